@@ -25,17 +25,17 @@ extended=(
     diff_reports_only_what_upstream_has_not_published::case_1
     diff_reports_only_what_upstream_has_not_published::case_3
     diff_reports_all_of_14000_differences
-    a_change_is_published_when_the_watches_server_loses_etcd
+    a_change_is_published_when_the_api_server_of_the_leader_loses_etcd
     # These also run with Kubernetes 1.30 or 1.34.
-    it_passes_with_working_components_or_none_and_fails_with_stopped_ones::case_2
+    verify_passes_with_working_or_uninstalled_components_and_fails_with_stopped_components::case_2
     without_the_service_cidr_api_only_node_ports_are_managed::case_2
     our_components_differ_from_a_bare_server_only_by_counted_exemptions::case_2_v1_33
-    everything_supported_runs_and_the_rest_is_named_once::case_2_v1_32
-    everything_supported_runs_and_the_rest_is_named_once::case_3_v1_33
+    components_run_on_old_servers_and_log_each_missing_kind_once::case_2_v1_32
+    components_run_on_old_servers_and_log_each_missing_kind_once::case_3_v1_33
     # The simulation, the control experiment and smaller tests cover the same faults and load.
-    a_fault_causes_no_exit_and_few_more_requests_than_upstream_sends
-    replicas_lose_nothing_in_rolling_restarts_and_fill_a_pool_to_its_last_value
-    case_08_idle_announcers_with_a_thousand_services_write_nothing
+    controllers_survive_faults_without_excessive_requests
+    a_pool_can_be_filled_completely_after_rolling_restarts_under_load
+    idle_announcers_with_a_thousand_services_write_nothing
     # This also runs without the idle time.
     no_reader_loses_a_ready_pod::case_2_then_idle
     # CI runs three of these rows.
@@ -57,9 +57,9 @@ extended=(
     # The test of the kind guide installs the same components on a cluster, with Helm.
     installs_carries_traffic_survives_power_cuts_and_uninstalls
     # Unit tests cover how `probe` chooses a cause.
-    each_planted_cause_comes_first_and_nothing_is_left_behind
+    probe_reports_each_injected_fault_as_the_only_problem_and_removes_its_objects
     # Each takes minutes on a cluster. CI tests the hand-over and a reboot on one node, and the chart's checks on kube-apiserver.
-    traffic_survives_the_move_upgrades_a_reboot_and_the_way_back
+    traffic_survives_the_migration_upgrades_a_reboot_and_the_rollback
     traffic_survives_single_components_and_a_failed_installation
     traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node
 )

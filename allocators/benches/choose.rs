@@ -1,4 +1,4 @@
-//! Measures choosing, allocating and releasing one value.
+//! Measures choosing, allocating and releasing one cluster IP or node port.
 //!
 //! The name of each benchmark states the size of the range and how full the range is.
 #![allow(clippy::unwrap_used, missing_docs)]

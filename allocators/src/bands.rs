@@ -1,4 +1,4 @@
-//! The two bands of a range.
+//! The two bands of a range of values. A *value* is an IP address or a node port.
 //!
 //! The lower band is the first part of a range, and the upper band is the rest. Automatic allocation uses the lower band only when the
 //! upper band is full, which leaves the lower band for Services that request a specific value. A Service may request a value of either
@@ -49,7 +49,7 @@ fn lower_band_size(range_size: u128, divisor: u128, max: u128) -> u64 {
     u64::try_from((range_size / divisor).clamp(MIN_LOWER_SIZE, max)).unwrap_or(0)
 }
 
-/// The usable values of one range, divided into its bands.
+/// The usable values of one range, divided into its bands. A [`Key`] is a value as a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Bands {
     first: Key,
@@ -82,7 +82,7 @@ impl Bands {
         self.all().contains(&value).then_some(band)
     }
 
-    /// Like [`Self::band_of`], but `None` if the range has no lower band, so that messages mention no band for a range that has only one.
+    /// The band to name in messages. It is the same as [`Self::band_of`], except that it is `None` for a range with only an upper band.
     pub(crate) fn reported_band(self, value: Key) -> Option<Band> {
         self.band_of(value).filter(|_| !self.lower().is_empty())
     }

@@ -38,7 +38,7 @@ pub enum AddressError {
     /// No range is ready.
     #[error("allocator not ready")]
     NotReady,
-    /// A ServicePool withholds the address.
+    /// A ServicePool does not let this Service have the address.
     #[error(transparent)]
     Pool(#[from] PoolRefusal),
 }

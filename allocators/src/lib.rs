@@ -1,6 +1,6 @@
 //! Allocation of cluster IPs and node ports for Kubernetes Services.
 //!
-//! The crate is pure: the caller supplies the time and the randomness, and stores the objects. In this documentation, a *value* is
+//! The crate does no I/O: the caller supplies the time and the randomness, and stores the objects. In this documentation, a *value* is
 //! a cluster IP or a node port.
 //!
 //! # Allocating for a Service
@@ -65,8 +65,8 @@
 //! # How a free value is chosen
 //!
 //! An allocator that tries values until one is free slows down as the range fills. This allocator counts the free values instead. If a band
-//! has `n` free values, it draws one random number `k` below `n`, and takes the `k`-th free value. Every free value is equally likely, and
-//! finding the last free value of a range is as fast as finding a value in an empty range. The source has one module for each step:
+//! has `n` free values, the allocator draws a random number `k` below `n`, and takes the `k`-th free value. Every free value is equally
+//! likely, and finding the last free value of a range is as fast as finding a value in an empty range. Each step has its own module:
 //!
 //! 1. `bands` divides a range into its two bands.
 //! 2. `segments` splits overlapping ranges into disjoint parts, and offers the parts in the upper bands first.

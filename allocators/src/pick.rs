@@ -1,4 +1,4 @@
-//! Chooses uniformly among the free values of several intervals. Cluster IPs, node ports and pools all use this sampler.
+//! Chooses uniformly among the free values of several intervals. A *value* is a cluster IP or a node port, as a number.
 //!
 //! The *rank* of a free value is the number of free values before it:
 //!
@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Each free value has exactly one rank, so drawing a random rank and looking up its value is a uniform choice. The draw never lands on an
-//! allocated value, so it needs no retries, however full the intervals are.
+//! allocated value, so it needs no retries, even if the intervals are nearly full.
 
 use rand::{Rng, RngExt};
 use smallvec::SmallVec;
@@ -33,7 +33,7 @@ pub(crate) struct Interval<'a> {
 }
 
 impl<'a> Interval<'a> {
-    /// The values `start..end`, clamped to `set`, whose first value is `base`.
+    /// The interval of the values `start..end`, clamped to the values of `set`. `base` is the value at offset 0 of `set`.
     pub(crate) fn new(set: &'a FreeSet, base: u128, start: u128, end: u128) -> Self {
         let offset =
             |value: u128| u64::try_from(value.saturating_sub(base)).unwrap_or(u64::MAX).min(set.universe());
@@ -48,7 +48,7 @@ impl<'a> Interval<'a> {
         self.free
     }
 
-    /// The number of unavailable values.
+    /// The number of values that are not free.
     pub(crate) fn taken(&self) -> u64 {
         (self.end - self.start) - self.free
     }
@@ -99,7 +99,7 @@ fn random_rank(total: u128, rng: &mut impl Rng) -> Option<u128> {
     match u64::try_from(total) {
         Ok(0) => None,
         Ok(total) => Some(u128::from(rng.random_range(0..total))),
-        // Only several IPv6 ranges of the largest size have this many addresses.
+        // The total exceeds a `u64` only if the intervals span several huge IPv6 ranges.
         Err(_) => Some(rng.random_range(0..total)),
     }
 }
@@ -116,8 +116,8 @@ fn value_at_rank(intervals: &[Interval<'_>], mut rank: u128) -> Option<u128> {
     None
 }
 
-/// Chooses in a single draw: draws a rank among the permitted values, and then increases the rank by one for each excluded value at or
-/// before that rank.
+/// Chooses with a single random number. It draws a rank as if the excluded values did not exist, and then adds one for each excluded value
+/// at or before that rank.
 fn draw_skipping_excluded<N: Copy + Into<u128>>(
     intervals: &[Interval<'_>],
     excluded: &[N],
@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(intervals.iter().map(Interval::taken).sum::<u64>(), 3);
     }
 
-    /// Excludes none, half, most and nearly all of the values.
+    /// The four rounds exclude no value, half of the values, most of them, and nearly all of them.
     #[test]
     fn uniform_stays_uniform_with_exclusions() {
         let set = FreeSet::new(1000);
@@ -193,11 +193,11 @@ mod tests {
     fn uniform_returns_none_without_a_permitted_value() {
         let set = FreeSet::new(20);
         let mut rng = StdRng::seed_from_u64(1);
-        let none: [u128; 0] = [];
+        let no_exclusions: [u128; 0] = [];
         assert_eq!(uniform(&[Interval::new(&set, 0, 0, 2)], &[0_u128, 1], &mut rng), None);
         let all: Vec<u16> = (0..20).collect();
         assert_eq!(uniform(&[Interval::new(&set, 0, 0, 20)], &all, &mut rng), None);
-        assert_eq!(uniform(&[Interval::new(&set, 5, 0, 4)], &none, &mut rng), None);
-        assert_eq!(uniform(&[], &none, &mut rng), None);
+        assert_eq!(uniform(&[Interval::new(&set, 5, 0, 4)], &no_exclusions, &mut rng), None);
+        assert_eq!(uniform(&[], &no_exclusions, &mut rng), None);
     }
 }

@@ -114,7 +114,7 @@ impl ServicePrefix {
         self.address(self.usable().checked_sub(1)?)
     }
 
-    /// The usable address at `offset`, where the first one has offset 0.
+    /// The usable address at `offset`. The first usable address has offset 0.
     pub fn address(self, offset: u64) -> Option<IpAddr> {
         if offset >= self.usable() {
             return None;

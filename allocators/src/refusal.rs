@@ -1,4 +1,6 @@
-//! Why a ServicePool denies a Service a value, and the messages that the user sees. The rules themselves are in `pools`.
+//! Why a ServicePool denies a Service a value (a cluster IP or node port), and the messages that the user sees.
+//!
+//! The rules themselves are in `pools`.
 
 use crate::service_key::ServiceKey;
 use crate::value::{Seconds, Value};
@@ -16,7 +18,7 @@ pub enum PoolRefusal {
         /// The pool that has the reservation.
         pool: String,
     },
-    /// The value was released recently, and its cool-down has not ended.
+    /// The value was released recently, and is in its cool-down: the period for which the pool keeps it for its previous Service.
     #[error("{value} was released {}and is cooling down in ServicePool {pool} for another {left}s", by_owner(.owner.as_ref()))]
     Cooling {
         /// The value.

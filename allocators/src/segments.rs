@@ -1,4 +1,5 @@
-//! The allocated values of a set of ranges, and the choice of a free value. Cluster IPs and node ports share this code.
+//! The allocated values of a set of ranges, and the choice of a free value. A *value* is a cluster IP or a node port. The lower *band* is
+//! the first part of a range, which automatic allocation uses last, and the upper band is the rest.
 //!
 //! Ranges may overlap, and each has its own two bands. So the values are split at every boundary of a range or a band. The
 //! resulting *segments* do not overlap, and all values of one segment are in the same ranges and bands:
@@ -26,11 +27,11 @@ use crate::value::Key;
 /// How the values of a segment may be allocated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Automatically, as part of this band, or on request.
+    /// The values are chosen automatically as part of this band, and can also be requested.
     Dynamic(Band),
-    /// Only on request.
+    /// The values are allocated only on request.
     StaticOnly,
-    /// Not at all, because none of their ServiceCIDRs is ready. Values that are already allocated still count towards the usage.
+    /// The values cannot be allocated, because none of their ServiceCIDRs is ready. Existing allocations still count towards the usage.
     NotReady,
 }
 
@@ -127,7 +128,7 @@ impl Segments {
         (sets.clone().map(FreeSet::taken).sum(), sets.map(FreeSet::free).sum())
     }
 
-    /// [`Self::count`] for the lower and the upper band of one range, regardless of the bands of ranges that overlap it.
+    /// Calls [`Self::count`] for the lower and the upper band of one range. The bands of overlapping ranges do not affect the result.
     pub(crate) fn count_by_band(&self, bands: Bands) -> [(u64, u64); 2] {
         [self.count(bands.lower()), self.count(bands.upper())]
     }

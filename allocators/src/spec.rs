@@ -1,4 +1,4 @@
-//! Accessors for the allocated values of a Service, in addition to the accessors in `service-api`.
+//! Accessors for the cluster IPs and node ports of a Service, in addition to the accessors in `service-api`.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -19,7 +19,7 @@ pub(crate) fn key(service: &Service) -> ServiceKey {
     ServiceKey::new(text(&service.metadata.namespace), text(&service.metadata.name))
 }
 
-/// Whether each port that requests no node port gets one automatically. A load balancer can opt out (KEP-1864).
+/// Whether missing node ports are allocated automatically. A load balancer can opt out (KEP-1864).
 pub(crate) fn allocates_node_ports(spec: &ServiceSpec) -> bool {
     match type_of(spec) {
         "NodePort" => true,
@@ -51,12 +51,12 @@ pub(crate) fn held_addresses(spec: &ServiceSpec) -> Vec<IpAddr> {
     stored_cluster_ips(spec).iter().filter_map(|text| address(text)).collect()
 }
 
-/// The cluster IPs that a Service does not write in canonical form, each with its spelling.
+/// The cluster IPs that are not spelled canonically in the spec. Each item is the parsed address and its spelling in the spec.
 ///
-/// kube-apiserver's repair loop compares the spelling with the name of the IPAddress, finds no match, and so deletes the IPAddress as
-/// unused.
+/// The spelling matters because kube-apiserver's repair loop compares it with the name of the IPAddress, which is canonical. If the two
+/// differ, the loop considers the IPAddress unused and deletes it.
 pub fn non_canonical_addresses(spec: &ServiceSpec) -> impl Iterator<Item = (IpAddr, &str)> {
-    // An IPv4 address that parses strictly is canonical, so most Services need no formatting.
+    // An IPv4 address that parses strictly is canonical, so most addresses can skip the comparison below.
     let candidates = stored_cluster_ips(spec).iter().filter(|text| text.parse::<Ipv4Addr>().is_err());
     candidates.filter_map(|text| {
         let ip = address(text)?;

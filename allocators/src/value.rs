@@ -1,4 +1,4 @@
-//! A value, which is a cluster IP or a node port.
+//! Types that let the same code handle cluster IPs and node ports. A *value* is either of the two.
 
 use std::net::IpAddr;
 
@@ -70,7 +70,7 @@ impl std::fmt::Display for Value {
 /// A value as a number, so that addresses and ports can share their data structures.
 ///
 /// The key of a port is its number. The key of an address is its number minus one, so that the exclusive end of the last IPv6
-/// range still fits in a `u128`. The all-zero address, which is usable in no range, wraps around to the largest key.
+/// range still fits in a `u128`. The all-zero address, which is never usable, wraps around to the largest key.
 pub(crate) type Key = u128;
 
 pub(crate) fn address_key(address: IpAddr) -> Key {
@@ -102,7 +102,7 @@ impl Value {
     }
 
     /// The inverse of [`Self::kind_and_key`].
-    pub(crate) fn at(kind: Kind, key: Key) -> Option<Self> {
+    pub(crate) fn from_key(kind: Kind, key: Key) -> Option<Self> {
         match kind {
             Kind::V4 => address_at(Family::V4, key).map(Self::Address),
             Kind::V6 => address_at(Family::V6, key).map(Self::Address),

@@ -5,6 +5,8 @@
 //! API server <- cluster <- results    <-
 //! ```
 //!
+//! The *candidates* of an address are the nodes that may announce it. The announcers elect one of them by exchanging heartbeats.
+//!
 //! `plan` makes all decisions, and `wire` encodes and decodes frames. Neither module does any I/O. `cluster` talks to the API server, and
 //! `node` talks to the kernel. `cluster` and `node` communicate only by messages, so the election never waits for the API server.
 //!

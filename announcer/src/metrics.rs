@@ -1,4 +1,7 @@
 //! The announcer's own metrics.
+//!
+//! The *holder* of an address is the node that announces it. After an address has moved to another node, the new holder forwards the
+//! packets of established connections to the previous holders.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! The health checks of this node's Service proxy. Without the proxy's rules, the node would attract traffic that it cannot deliver.
+//! The health checks of this node's Service proxy. Without the proxy's rules, the node would attract traffic that it cannot pass to a pod.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,15 +19,16 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 const ENDPOINT_INTERVAL: Duration = Duration::from_millis(50);
 const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reports each change of the proxy's state, and never returns. `starting` is dropped when the proxy is healthy or has taken too long to
-/// start.
+/// Reports each change of the proxy's state, and never returns. `starting` keeps the announcer unready. It is dropped when the proxy is
+/// healthy or has taken too long to start.
 pub(crate) async fn follow(address: SocketAddr, starting: Pending, report: impl Fn(ProxyState)) {
     let mut starting = Some(starting);
     let mut last_healthy = Instant::now();
     let mut has_responded = false;
     let mut reported = None;
     loop {
-        let response = timeout(TIMEOUT, is_healthy(address)).await.unwrap_or_else(|late| Err(late.into()));
+        let response =
+            timeout(TIMEOUT, is_healthy(address)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
         has_responded |= response.is_ok();
         let is_overdue = last_healthy.elapsed() >= RESTART_TIMEOUT;
         let state = match response {
@@ -40,18 +41,19 @@ pub(crate) async fn follow(address: SocketAddr, starting: Pending, report: impl 
         }
         let has_started = (state == ProxyState::Healthy || is_overdue) && starting.take().is_some();
         if has_started && state == ProxyState::Unknown {
-            tracing::info!(%address, "no proxy responds on this node, so any node whose proxy does is preferred");
+            tracing::info!(%address, "no proxy responds on this node, so nodes with a healthy proxy are preferred for announcing");
         }
         if reported.replace(state) != Some(state) {
-            let error =
-                response.err().map_or_else(|| "it reports a failure".to_owned(), |error| error.to_string());
+            let error = response
+                .err()
+                .map_or_else(|| "the health check reports a failure".to_owned(), |error| error.to_string());
             match state {
                 ProxyState::Healthy => tracing::info!(%address, "this node's proxy is healthy"),
                 ProxyState::Unknown => {
                     tracing::info!(%address, error, "waiting for this node's proxy to become healthy");
                 }
                 ProxyState::Failed => {
-                    tracing::warn!(%address, error, "this node's proxy is unhealthy, so other nodes take over its addresses");
+                    tracing::warn!(%address, error, "this node's proxy is unhealthy, so other nodes take over this node's addresses");
                 }
             }
             report(state);

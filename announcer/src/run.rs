@@ -25,7 +25,7 @@ use crate::plan::timers::Timers;
 
 const API_QPS: f64 = 100.0;
 const API_BURST: u32 = 200;
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The settings of an announcer.
@@ -40,8 +40,7 @@ pub struct Settings {
     pub metallb_namespace: Option<String>,
     /// Whether nodes with the label `node.kubernetes.io/exclude-from-external-load-balancers` announce too.
     pub ignore_exclude_label: bool,
-    /// The address of the health check of this node's proxy. The result is part of the node's rank: a node whose proxy is healthy is
-    /// preferred.
+    /// The address of the health check of this node's proxy. The election prefers nodes whose proxy is healthy.
     pub proxy_healthz: Option<SocketAddr>,
     /// The timers of the election.
     pub timers: Timers,
@@ -109,13 +108,13 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
         OptionFuture::from(proxy).await;
         std::future::pending::<()>().await;
     };
-    let has_started = CancellationToken::new();
+    let caches_synced = CancellationToken::new();
     let follow_cluster = async {
         tokio::select! {
             () = runtime.first_lists() => {}
             panic = runtime.panicked() => return Err(panic),
         }
-        has_started.cancel();
+        caches_synced.cancel();
         tokio::select! {
             result = runtime.run(&stop) => result,
             () = cluster.exchange(&inputs, reports, metrics.watches().health().clone(), starting) => Ok(()),
@@ -123,7 +122,7 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
     };
     let packet_thread = async {
         packet_thread.await?;
-        if has_started.is_cancelled() {
+        if caches_synced.is_cancelled() {
             // `follow_cluster` returns when it has written the last conditions.
             std::future::pending::<()>().await;
         }
@@ -162,6 +161,6 @@ async fn cluster_id(client: &kube::Client, class: Option<&str>) -> ClusterId {
         if failures.is_power_of_two() {
             tracing::warn!(%error, "cannot get the Namespace kube-system, which identifies the cluster; retrying");
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }

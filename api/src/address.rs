@@ -1,6 +1,7 @@
-//! Parses and validates IP addresses and CIDRs, with upstream's errors and its warnings about spellings that are not canonical.
+//! Parses and validates IP addresses and CIDRs. The errors, and the warnings about non-canonical spellings, are the same as upstream's.
 //!
-//! Strict parsing accepts neither leading zeros nor IPv4-mapped IPv6 addresses (KEP-4858).
+//! A *fault* is a validation message that is not yet tied to a field. Strict parsing accepts neither leading zeros nor IPv4-mapped IPv6
+//! addresses (KEP-4858).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -106,21 +107,21 @@ pub fn ip_faults(text: &str) -> Vec<String> {
 
 /// Returns the validation messages for an IP address that must be in canonical form.
 pub fn canonical_ip_faults(text: &str) -> Vec<String> {
-    let faults = ip_faults(text);
-    if !faults.is_empty() {
-        return faults;
+    let messages = ip_faults(text);
+    if !messages.is_empty() {
+        return messages;
     }
     match parse_lenient(text) {
         Some(ip) if canonical(ip) != text => {
             vec![format!("must be in canonical form ({})", go_quote(&canonical(ip)))]
         }
-        _ => faults,
+        _ => messages,
     }
 }
 
-/// Converts the messages in `faults` to errors of the field at `path`.
-pub(crate) fn to_errors(path: &Path, text: &str, faults: Vec<String>) -> FieldErrors {
-    faults.into_iter().map(|fault| invalid(path, text, fault)).collect()
+/// Converts validation messages to errors of the field at `path`.
+pub(crate) fn to_errors(path: &Path, text: &str, messages: Vec<String>) -> FieldErrors {
+    messages.into_iter().map(|message| invalid(path, text, message)).collect()
 }
 
 /// Validates a field that holds an IP address.
@@ -138,7 +139,7 @@ pub fn validate_endpoint_ip(path: &Path, text: &str) -> FieldErrors {
         IpAddr::V4(_) => ip,
     };
     let mut errors = FieldErrors::new();
-    let mut reject = |fault: String| errors.push(invalid(path, text, fault));
+    let mut reject = |message: String| errors.push(invalid(path, text, message));
     if ip.is_unspecified() {
         reject(format!("may not be unspecified ({text})"));
     }
@@ -304,16 +305,19 @@ mod tests {
     #[case("010.0.0.1", &["must not have leading 0s"])]
     #[case("::ffff:1.2.3.4", &["must not be an IPv4-mapped IPv6 address"])]
     #[case("::ffff:1.2.3.04", &["must not have leading 0s"])]
-    fn ip_validation_rejects_malformed_and_ambiguous_addresses(#[case] text: &str, #[case] faults: &[&str]) {
-        assert_eq!(ip_faults(text), faults);
+    fn ip_validation_rejects_malformed_and_ambiguous_addresses(
+        #[case] text: &str,
+        #[case] messages: &[&str],
+    ) {
+        assert_eq!(ip_faults(text), messages);
     }
 
     #[rstest]
     #[case("2001:db8:0::1", &["must be in canonical form (\"2001:db8::1\")"])]
     #[case("2001:db8::1", &[])]
     #[case("10.1.2.3", &[])]
-    fn canonical_ip_validation_rejects_other_spellings(#[case] text: &str, #[case] faults: &[&str]) {
-        assert_eq!(canonical_ip_faults(text), faults);
+    fn canonical_ip_validation_rejects_other_spellings(#[case] text: &str, #[case] messages: &[&str]) {
+        assert_eq!(canonical_ip_faults(text), messages);
     }
 
     #[rstest]
@@ -329,8 +333,8 @@ mod tests {
     #[case("::ffff:10.0.0.1/104", &["must not have an IPv4-mapped IPv6 address"])]
     #[case("010.0.0.1/8", &["must not have leading 0s in IP or prefix length"])]
     #[case("FD00::1/64", &["must not have bits set beyond the prefix length"])]
-    fn cidr_validation_reports_the_first_error(#[case] text: &str, #[case] faults: &[&str]) {
-        assert_eq!(cidr_faults(text, true), faults);
+    fn cidr_validation_reports_the_first_error(#[case] text: &str, #[case] messages: &[&str]) {
+        assert_eq!(cidr_faults(text, true), messages);
     }
 
     #[rstest]
@@ -340,10 +344,10 @@ mod tests {
     #[case("224.0.0.9", "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)")]
     #[case("ff02::1", "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)")]
     #[case("febf::1", "may not be in the link-local range (169.254.0.0/16, fe80::/10)")]
-    fn endpoint_ip_validation_rejects_special_addresses(#[case] text: &str, #[case] fault: &str) {
+    fn endpoint_ip_validation_rejects_special_addresses(#[case] text: &str, #[case] message: &str) {
         let errors = validate_endpoint_ip(&Path::root("ip"), text);
         assert_eq!(errors.len(), 1);
-        assert_eq!(errors[0].detail, fault);
+        assert_eq!(errors[0].detail, message);
     }
 
     #[test]

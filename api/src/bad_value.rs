@@ -11,7 +11,7 @@ use crate::cut::{PrefixBuffer, cut, cut_owned};
 pub enum BadValue {
     /// Nothing is printed.
     Omitted,
-    /// `null`: an unset pointer or list.
+    /// Printed as `null`, as Go prints a nil pointer or list.
     Null,
     /// A plain string; printed in Go's quotes.
     Text(String),
@@ -25,7 +25,7 @@ pub enum BadValue {
 
 impl BadValue {
     /// A value printed as JSON. Keys keep the order of `T`'s fields, which upstream's messages
-    /// depend on. A value that can not be written as JSON is printed as `null`.
+    /// depend on. A value that cannot be written as JSON is printed as `null`.
     pub fn json<T: Serialize + ?Sized>(value: &T) -> Self {
         let mut beginning = PrefixBuffer::default();
         let written = serde_json::to_writer(&mut beginning, value);
@@ -37,8 +37,8 @@ impl BadValue {
         }
     }
 
-    /// Creates the value of a string enum. Upstream gives such enums their own types and therefore prints them as JSON, which escapes
-    /// unusual characters differently from Go's quoting.
+    /// Creates the value of a string enum, which is a named type in Go. Upstream prints named types as JSON, so unusual characters are
+    /// escaped differently than in a plain string.
     pub fn named(value: &str) -> Self {
         Self::json(value)
     }
@@ -115,7 +115,7 @@ impl From<&[String]> for BadValue {
     }
 }
 
-/// Escapes the characters that Go's JSON encoder escapes so that JSON can be embedded in HTML.
+/// Escapes the characters that are unsafe in HTML, as Go's JSON encoder does.
 fn escape_html(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {

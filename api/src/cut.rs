@@ -1,8 +1,8 @@
-//! Truncates a client's input before it is repeated in a message.
+//! Truncates (*cuts*) a client's input before it is quoted in a message.
 
 use std::borrow::Cow;
 
-/// The maximum length in bytes of a value, a field's path or a description in a message.
+/// The maximum length in bytes of one piece of a message. A piece is a value, a field's path or a description.
 pub const MAX_PIECE: usize = 2048;
 
 /// Returns the text unchanged if it has at most `max` bytes. Otherwise returns the beginning of the text, followed by its full length.

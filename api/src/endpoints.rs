@@ -9,7 +9,7 @@ use crate::names;
 use crate::object::Normalize;
 use crate::service::PROTOCOLS;
 
-/// The warning for every request for Endpoints, including reads and deletes.
+/// This warning is sent in response to every Endpoints request, including reads and deletes.
 pub const DEPRECATED: &str = "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice";
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const CONTROLLER: &str = "endpoint-controller";
@@ -91,12 +91,12 @@ fn validate_address(address: &EndpointAddress, path: &Path) -> FieldErrors {
     let mut errors = to_errors(&ip, &address.ip, ip_faults(&address.ip));
     let hostname = address.hostname.as_deref().unwrap_or_default();
     if !hostname.is_empty() {
-        let faults = names::dns_label(hostname);
-        errors.extend(to_errors(&path.child("hostname"), hostname, faults));
+        let messages = names::dns_label(hostname);
+        errors.extend(to_errors(&path.child("hostname"), hostname, messages));
     }
     if let Some(node) = &address.node_name {
-        let faults = names::dns_subdomain(node);
-        errors.extend(to_errors(&path.child("nodeName"), node, faults));
+        let messages = names::dns_subdomain(node);
+        errors.extend(to_errors(&path.child("nodeName"), node, messages));
     }
     errors.extend(validate_endpoint_ip(&ip, &address.ip));
     errors
@@ -111,25 +111,25 @@ fn validate_port(port: &EndpointPort, needs_name: bool, path: &Path) -> FieldErr
     } else if needs_name {
         errors.push(required(&field, ""));
     }
-    for fault in names::port_number(port.port) {
-        errors.push(invalid(path.child("port"), port.port, fault));
+    for message in names::port_number(port.port) {
+        errors.push(invalid(path.child("port"), port.port, message));
     }
     let field = path.child("protocol");
     match port.protocol.as_deref().unwrap_or_default() {
         "" => errors.push(required(&field, "")),
-        known if PROTOCOLS.contains(&known) => {}
+        protocol if PROTOCOLS.contains(&protocol) => {}
         other => errors.push(not_supported(&field, BadValue::named(other), &PROTOCOLS)),
     }
     if let Some(protocol) = &port.app_protocol {
-        for fault in names::qualified_name(protocol) {
-            errors.push(invalid(path.child("appProtocol"), protocol, fault));
+        for message in names::qualified_name(protocol) {
+            errors.push(invalid(path.child("appProtocol"), protocol, message));
         }
     }
     errors
 }
 
-/// Returns warnings about the spelling of addresses, which are sent in addition to [`DEPRECATED`]. Endpoints that Kubernetes' own
-/// controller manages are not checked.
+/// Returns warnings about the spelling of addresses. They are sent in addition to [`DEPRECATED`]. The check is skipped if Kubernetes' own
+/// controller manages the object.
 pub fn warnings(new: &Endpoints, _old: Option<&Endpoints>) -> Vec<String> {
     let manager = new.metadata.labels.as_ref().and_then(|l| l.get(MANAGED_BY));
     if manager.is_some_and(|m| m == CONTROLLER) {
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn update_also_validates_the_metadata_as_a_create() {
+    fn update_also_runs_the_metadata_checks_of_a_create() {
         let with_labels = |labels: Value| -> Endpoints {
             serde_json::from_value(json!({"metadata": {
                 "name": "a", "namespace": "default", "resourceVersion": "1", "labels": labels,
@@ -191,11 +191,12 @@ mod tests {
         };
         assert_eq!(validate_create(&with_labels(json!({"k": "-"}))).len(), 1);
         let found = validate_update(&with_labels(json!({"k": "-"})), &with_labels(json!({})));
+        // As in upstream, the update checks report the invalid label three times, and the create checks report it once more.
         assert_eq!(found.len(), 4, "{found:?}");
     }
 
     #[test]
-    fn not_ready_addresses_are_enough() {
+    fn create_accepts_a_subset_with_only_not_ready_addresses() {
         assert!(errors_of(json!({"notReadyAddresses": [{"ip": "10.0.0.1"}]})).is_empty());
     }
 }

@@ -59,9 +59,10 @@ pub fn prepare_update(new: &mut EndpointSlice, old: &EndpointSlice) {
     }
 }
 
-/// Drops `topology`, which the v1 API does not have. A node name that an older API version stored there moves to `nodeName`.
+/// Drops `deprecatedTopology`, which cannot be written through the v1 API. If that field names a node, the name moves to `nodeName`.
+/// This happens only for names that the stored slice already had in its `deprecatedTopology`.
 fn drop_topology(slice: &mut EndpointSlice, old: Option<&EndpointSlice>) {
-    let known: BTreeSet<String> = old
+    let stored_node_names: BTreeSet<String> = old
         .into_iter()
         .flat_map(|old| old.endpoints.items())
         .filter_map(|e| e.deprecated_topology.as_ref()?.get(HOSTNAME_LABEL).cloned())
@@ -71,7 +72,7 @@ fn drop_topology(slice: &mut EndpointSlice, old: Option<&EndpointSlice>) {
         let node = topology.as_ref().and_then(|t| t.get(HOSTNAME_LABEL));
         if let Some(node) = node
             && endpoint.node_name.is_none()
-            && known.contains(node)
+            && stored_node_names.contains(node)
             && names::dns_subdomain(node).is_empty()
         {
             endpoint.node_name = Some(node.clone());
@@ -91,7 +92,7 @@ fn validate_except_endpoints(slice: &EndpointSlice) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&slice.metadata, Naming::SUBDOMAIN);
     match slice.address_type.as_str() {
         "" => errors.push(required("addressType", "")),
-        known if ADDRESS_TYPES.contains(&known) => {}
+        address_type if ADDRESS_TYPES.contains(&address_type) => {}
         other => errors.push(not_supported("addressType", BadValue::named(other), &ADDRESS_TYPES)),
     }
     errors.extend(validate_ports(slice, &Path::root("ports")));
@@ -150,12 +151,12 @@ fn validate_addresses(endpoint: &Endpoint, address_type: &str, path: &Path) -> F
 }
 
 fn validate_address(address: &str, family: Family, field: &Path, list: &Path) -> FieldErrors {
-    let faults = match family {
+    let messages = match family {
         Family::V4 => ip_faults(address),
         Family::V6 => canonical_ip_faults(address),
     };
-    if !faults.is_empty() {
-        return to_errors(field, address, faults);
+    if !messages.is_empty() {
+        return to_errors(field, address, messages);
     }
     let mut errors = FieldErrors::new();
     if parse_lenient(address).map(Family::of) != Some(family) {
@@ -170,7 +171,7 @@ fn validate_domain(address: &str, field: &Path) -> FieldErrors {
         return vec![required(field, "")].into();
     }
     names::fully_qualified_domain(address)
-        .map(|(part, fault)| invalid(field, part, fault))
+        .map(|(part, message)| invalid(field, part, message))
         .into_iter()
         .collect()
 }
@@ -178,8 +179,8 @@ fn validate_domain(address: &str, field: &Path) -> FieldErrors {
 fn validate_endpoint(endpoint: &Endpoint, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
     if let Some(node) = &endpoint.node_name {
-        let faults = names::dns_subdomain(node);
-        errors.extend(to_errors(&path.child("nodeName"), node, faults));
+        let messages = names::dns_subdomain(node);
+        errors.extend(to_errors(&path.child("nodeName"), node, messages));
     }
     if let Some(topology) = &endpoint.deprecated_topology {
         let field = path.child("deprecatedTopology");
@@ -192,8 +193,8 @@ fn validate_endpoint(endpoint: &Endpoint, path: &Path) -> FieldErrors {
         }
     }
     if let Some(hostname) = &endpoint.hostname {
-        let faults = names::dns_label(hostname);
-        errors.extend(to_errors(&path.child("hostname"), hostname, faults));
+        let messages = names::dns_label(hostname);
+        errors.extend(to_errors(&path.child("hostname"), hostname, messages));
     }
     if let Some(hints) = &endpoint.hints {
         errors.extend(validate_hints(hints, &path.child("hints")));
@@ -254,20 +255,20 @@ fn validate_port(port: &EndpointPort, path: &Path) -> FieldErrors {
     let field = path.child("protocol");
     match port.protocol.as_deref() {
         None => errors.push(required(&field, "")),
-        Some(known) if PROTOCOLS.contains(&known) => {}
+        Some(protocol) if PROTOCOLS.contains(&protocol) => {}
         Some(other) => errors.push(not_supported(&field, BadValue::named(other), &PROTOCOLS)),
     }
     if let Some(protocol) = &port.app_protocol {
-        for fault in names::qualified_name(protocol) {
+        for message in names::qualified_name(protocol) {
             let bad = BadValue::from(protocol);
-            errors.push(invalid(path.child("appProtocol"), bad, fault));
+            errors.push(invalid(path.child("appProtocol"), bad, message));
         }
     }
     errors
 }
 
-/// Warnings of a create or an update, about unusual spellings of addresses and about a new slice's deprecated address type.
-/// Spellings are not checked in the slices of Kubernetes' own controllers.
+/// Returns the warnings for a create or an update. A create gets a warning if the address type is deprecated. Addresses that are not in
+/// canonical form get a warning too, except in the slices of Kubernetes' own controllers.
 pub fn warnings(new: &EndpointSlice, old: Option<&EndpointSlice>) -> Vec<String> {
     let mut out = Vec::new();
     if old.is_none() && new.address_type == "FQDN" {
@@ -335,8 +336,9 @@ mod tests {
         let mut new = old.clone();
         new.metadata.labels = Some([("a".to_owned(), "b".to_owned())].into());
         assert_eq!(validate_update(&new, &old), vec![]);
-        let more = slice(json!({"addressType": "IPv4", "endpoints": [{"addresses": ["127.0.0.2"]}]}));
-        assert_eq!(validate_update(&more, &old).len(), 1);
+        let with_changed_endpoint =
+            slice(json!({"addressType": "IPv4", "endpoints": [{"addresses": ["127.0.0.2"]}]}));
+        assert_eq!(validate_update(&with_changed_endpoint, &old).len(), 1);
     }
 
     #[test]
@@ -361,23 +363,26 @@ mod tests {
 
     #[test]
     fn the_deprecated_address_type_causes_a_warning_only_on_create() {
-        let names =
+        let fqdn_slice =
             slice(json!({"addressType": "FQDN", "endpoints": [{"addresses": ["a.example", "010.0.0.1"]}]}));
         let spelling =
             "endpoints[0].addresses[1]: non-standard IP address \"010.0.0.1\" is invalid: use \"10.0.0.1\"";
-        assert_eq!(warnings(&names, None), ["spec.addressType: FQDN endpoints are deprecated", spelling]);
-        assert_eq!(warnings(&names, Some(&names)), [spelling]);
+        assert_eq!(
+            warnings(&fqdn_slice, None),
+            ["spec.addressType: FQDN endpoints are deprecated", spelling]
+        );
+        assert_eq!(warnings(&fqdn_slice, Some(&fqdn_slice)), [spelling]);
     }
 
     #[test]
     fn update_increments_the_generation_only_for_content_and_labels() {
         let mut old = slice(json!({"addressType": "IPv4"}));
         prepare_create(&mut old);
-        let mut same = old.clone();
-        same.endpoints = Some(vec![]);
-        same.metadata.annotations = Some([("a".to_owned(), "b".to_owned())].into());
-        prepare_update(&mut same, &old);
-        assert_eq!(same.metadata.generation, Some(1));
+        let mut annotated = old.clone();
+        annotated.endpoints = Some(vec![]);
+        annotated.metadata.annotations = Some([("a".to_owned(), "b".to_owned())].into());
+        prepare_update(&mut annotated, &old);
+        assert_eq!(annotated.metadata.generation, Some(1));
         let mut labelled = old.clone();
         labelled.metadata.labels = Some([("a".to_owned(), "b".to_owned())].into());
         prepare_update(&mut labelled, &old);

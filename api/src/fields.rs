@@ -18,10 +18,10 @@ pub enum FieldSelectorError {
     /// A backslash precedes a character other than `\`, `,` or `=`.
     #[error("invalid field selector: invalid escape sequence: {0}")]
     Escape(String),
-    /// `,` or `=` in a value has to be escaped; the number is its code point.
+    /// A value contains an unescaped `,` or `=`. The number is the code point of that character.
     #[error("invalid field selector: unescaped character in value: {0}")]
     Unescaped(u32),
-    /// Objects of this kind can not be selected by this field.
+    /// Objects of this kind cannot be selected by this field.
     #[error("field label not supported: {0}")]
     NotSupported(String),
     /// The kind supports only `metadata.name` and `metadata.namespace`.
@@ -72,7 +72,7 @@ impl Selector {
         Ok(Self { terms })
     }
 
-    /// Checks that objects of `kind` can be selected by all the fields, and replaces old field names with the current ones.
+    /// Checks that `kind` supports every field in the selector, and replaces old field names with the current ones.
     pub fn check(&mut self, kind: &str) -> Result<(), FieldSelectorError> {
         for term in &mut self.terms {
             if kind == "Pod" && term.field == "spec.host" {
@@ -93,13 +93,13 @@ impl Selector {
         self.terms.is_empty()
     }
 
-    /// Returns the value that the selector requires `field` to have, if any.
+    /// If the selector requires `field` to equal a value, returns that value.
     pub fn exact(&self, field: &str) -> Option<&str> {
         self.terms.iter().find(|t| t.field == field && !t.negated).map(|t| t.value.as_str())
     }
 }
 
-/// Returns the fields other than name and namespace by which objects of `kind` can be selected, or `None` if there are no such fields.
+/// Returns the selectable fields that are specific to `kind`, such as `spec.type` for a Service, or `None` if it has no such fields.
 fn fields_of(kind: &str) -> Option<&'static [&'static str]> {
     Some(match kind {
         "Service" => &["spec.clusterIP", "spec.type"],
@@ -151,7 +151,7 @@ fn check_field(kind: &str, field: &str) -> Result<(), FieldSelectorError> {
     }
 }
 
-/// Splits at commas that no backslash escapes.
+/// Splits the text at each unescaped comma.
 fn split_parts(text: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut start = 0;
@@ -171,6 +171,7 @@ fn split_parts(text: &str) -> Vec<&str> {
     parts
 }
 
+/// Splits a condition at its operator. Returns the field, a flag that is true for `!=`, and the value.
 fn split_term(part: &str) -> Option<(&str, bool, &str)> {
     for (i, _) in part.char_indices() {
         let rest = &part[i..];

@@ -85,8 +85,8 @@ fn validate_parent(address: &Address) -> FieldErrors {
     let mut errors = FieldErrors::new();
     let group = parent.group.as_deref().unwrap_or_default();
     if !group.is_empty() {
-        let faults = names::dns_subdomain(group);
-        errors.extend(to_errors(&path.child("group"), group, faults));
+        let messages = names::dns_subdomain(group);
+        errors.extend(to_errors(&path.child("group"), group, messages));
     }
     for (field, value) in [("resource", &parent.resource), ("name", &parent.name)] {
         let field = path.child(field);
@@ -98,8 +98,8 @@ fn validate_parent(address: &Address) -> FieldErrors {
     }
     let namespace = parent.namespace.as_deref().unwrap_or_default();
     if !namespace.is_empty() {
-        let faults = names::path_segment(namespace);
-        errors.extend(to_errors(&path.child("namespace"), namespace, faults));
+        let messages = names::path_segment(namespace);
+        errors.extend(to_errors(&path.child("namespace"), namespace, messages));
     }
     errors
 }

@@ -1,5 +1,5 @@
-//! Defaulting, validation and update rules for Services and related objects, with the errors of Kubernetes v1.36, and
-//! the types of this project's CRDs.
+//! Defaulting, validation and update rules for Services and related objects. The errors match those of Kubernetes v1.36. This crate also
+//! defines the types of this project's CRDs.
 //!
 //! Everything is a pure function of API objects, with no I/O, clock or randomness. Allocation is in `service-allocators`.
 //!
@@ -26,7 +26,7 @@
 //! ```
 //!
 //! An update takes the same steps with [`service::prepare_update`] and [`service::validate_update`]. If the client has omitted allocated
-//! values, `prepare_update` copies them from the stored Service.
+//! addresses or ports, `prepare_update` copies them from the stored Service.
 //!
 //! # Modules
 //!

@@ -1,16 +1,19 @@
 //! Converts OpenMetrics text to the Prometheus text format 0.0.4, which Kubernetes components serve.
 
-/// The name endings of the upstream counters whose names lack the usual `_total`.
+/// If a counter's name ends with one of these suffixes, upstream serves it without the usual `_total`.
 const WITHOUT_TOTAL: [&str; 2] = ["_controller_changes", "_controller_syncs"];
-/// Upstream has added `_total` to this counter, and serves it under both names.
-const RENAMED: &str = "endpoint_slice_controller_changes";
+/// Upstream serves this counter under two names: with `_total` and without it.
+const COUNTER_WITH_TWO_NAMES: &str = "endpoint_slice_controller_changes";
 
-/// Converts a whole scrape, giving counters their upstream names.
+/// Converts a whole scrape to the Prometheus text format, and gives counters their upstream names.
 pub fn plain(open_metrics: &str) -> String {
     let text = convert(open_metrics);
-    let renamed = text.lines().filter(|line| family_of(line) == Some(RENAMED));
-    let copy: String =
-        renamed.map(|line| line.replacen(RENAMED, &format!("{RENAMED}_total"), 1) + "\n").collect();
+    let renamed = text.lines().filter(|line| family_of(line) == Some(COUNTER_WITH_TWO_NAMES));
+    let copy: String = renamed
+        .map(|line| {
+            line.replacen(COUNTER_WITH_TWO_NAMES, &format!("{COUNTER_WITH_TWO_NAMES}_total"), 1) + "\n"
+        })
+        .collect();
     text + copy.as_str()
 }
 

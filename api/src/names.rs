@@ -60,22 +60,22 @@ fn is_qualified_part(s: &str) -> bool {
 
 /// Checks that `name` is a lowercase RFC 1123 label of at most 63 characters.
 pub fn dns_label(name: &str) -> Vec<String> {
-    let mut faults = Vec::new();
+    let mut messages = Vec::new();
     if name.len() > 63 {
-        faults.push(too_long(63));
+        messages.push(too_long(63));
     }
     if !is_label(name) {
         if is_subdomain(name) {
-            faults.push("must not contain dots".to_owned());
+            messages.push("must not contain dots".to_owned());
         } else {
-            faults.push(regex_mismatch_message(
+            messages.push(regex_mismatch_message(
                 "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character",
                 LABEL_FORMAT,
                 &["my-name", "123-abc"],
             ));
         }
     }
-    faults
+    messages
 }
 
 /// Checks that `name` is a lowercase RFC 1123 subdomain of at most 253 characters.
@@ -83,19 +83,19 @@ pub fn dns_subdomain(name: &str) -> Vec<String> {
     subdomain(name, too_long(253))
 }
 
-fn subdomain(name: &str, length_fault: String) -> Vec<String> {
-    let mut faults = Vec::new();
+fn subdomain(name: &str, too_long_message: String) -> Vec<String> {
+    let mut messages = Vec::new();
     if name.len() > 253 {
-        faults.push(length_fault);
+        messages.push(too_long_message);
     }
     if !is_subdomain(name) {
-        faults.push(regex_mismatch_message(
+        messages.push(regex_mismatch_message(
             "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character",
             SUBDOMAIN_FORMAT,
             &["example.com"],
         ));
     }
-    faults
+    messages
 }
 
 /// Checks that `name` can be a segment of a URL path.
@@ -115,34 +115,34 @@ pub fn fully_qualified_domain(name: &str) -> Option<(String, String)> {
         return None;
     }
     let name = name.strip_suffix('.').unwrap_or(name);
-    let fault = |part: &str, faults: &[String]| Some((part.to_owned(), faults.join(",")));
-    let faults = dns_subdomain(name);
-    if !faults.is_empty() {
-        return fault(name, &faults);
+    let reject = |part: &str, messages: &[String]| Some((part.to_owned(), messages.join(",")));
+    let messages = dns_subdomain(name);
+    if !messages.is_empty() {
+        return reject(name, &messages);
     }
     if !name.contains('.') {
         let explanation = "should be a domain with at least two segments separated by dots";
-        return fault(name, &[explanation.to_owned()]);
+        return reject(name, &[explanation.to_owned()]);
     }
     name.split('.')
         .map(|label| (label, dns_label(label)))
-        .find(|(_, faults)| !faults.is_empty())
-        .and_then(|(label, faults)| fault(label, &faults))
+        .find(|(_, messages)| !messages.is_empty())
+        .and_then(|(label, messages)| reject(label, &messages))
 }
 
 /// Validates a label or annotation key: a name, optionally preceded by a DNS prefix and a slash.
 pub fn qualified_name(name: &str) -> Vec<String> {
     let examples = ["MyName", "my.name", "123-abc"];
     let parts: Vec<&str> = name.split('/').collect();
-    let mut faults = Vec::new();
+    let mut messages = Vec::new();
     let part = match parts.as_slice() {
         [part] => *part,
         [prefix, part] => {
             if prefix.is_empty() {
-                faults.push("prefix part must be non-empty".to_owned());
+                messages.push("prefix part must be non-empty".to_owned());
             } else {
                 let prefixed = subdomain(prefix, too_long_bytes(253));
-                faults.extend(prefixed.iter().map(|f| format!("prefix part {f}")));
+                messages.extend(prefixed.iter().map(|f| format!("prefix part {f}")));
             }
             *part
         }
@@ -154,54 +154,54 @@ pub fn qualified_name(name: &str) -> Vec<String> {
         }
     };
     if part.is_empty() {
-        faults.push("name part must be non-empty".to_owned());
+        messages.push("name part must be non-empty".to_owned());
     } else if part.len() > 63 {
-        faults.push(format!("name part {}", too_long_bytes(63)));
+        messages.push(format!("name part {}", too_long_bytes(63)));
     }
     if !is_qualified_part(part) {
-        faults.push(format!(
+        messages.push(format!(
             "name part {}",
             regex_mismatch_message(QUALIFIED_MESSAGE, QUALIFIED_FORMAT, &examples)
         ));
     }
-    faults
+    messages
 }
 
 /// Validates the value of a label.
 pub fn label_value(value: &str) -> Vec<String> {
-    let mut faults = Vec::new();
+    let mut messages = Vec::new();
     if value.len() > 63 {
-        faults.push(too_long_bytes(63));
+        messages.push(too_long_bytes(63));
     }
     if !value.is_empty() && !is_qualified_part(value) {
-        faults.push(regex_mismatch_message(
+        messages.push(regex_mismatch_message(
             "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character",
             LABEL_VALUE_FORMAT,
             &["MyValue", "my_value", "12345"],
         ));
     }
-    faults
+    messages
 }
 
 /// Validates a port name according to RFC 6335 (IANA service names).
 pub fn port_name(name: &str) -> Vec<String> {
-    let mut faults = Vec::new();
+    let mut messages = Vec::new();
     if name.len() > 15 {
-        faults.push(too_long(15));
+        messages.push(too_long(15));
     }
     if name.is_empty() || !name.bytes().all(|b| is_lower_alphanumeric(b) || b == b'-') {
-        faults.push("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)".to_owned());
+        messages.push("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)".to_owned());
     }
     if !name.bytes().any(|b| b.is_ascii_lowercase()) {
-        faults.push("must contain at least one letter (a-z)".to_owned());
+        messages.push("must contain at least one letter (a-z)".to_owned());
     }
     if name.contains("--") {
-        faults.push("must not contain consecutive hyphens".to_owned());
+        messages.push("must not contain consecutive hyphens".to_owned());
     }
     if name.starts_with('-') || name.ends_with('-') {
-        faults.push("must not begin or end with a hyphen".to_owned());
+        messages.push("must not begin or end with a hyphen".to_owned());
     }
-    faults
+    messages
 }
 
 /// Checks that `port` is between 1 and 65535.
@@ -215,32 +215,32 @@ pub fn port_number(port: i32) -> Vec<String> {
 
 /// Validates a key of a ConfigMap.
 pub fn config_map_key(key: &str) -> Vec<String> {
-    let mut faults = Vec::new();
+    let mut messages = Vec::new();
     if key.len() > 253 {
-        faults.push(too_long(253));
+        messages.push(too_long(253));
     }
     let has_valid_characters =
         !key.is_empty() && key.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
     if !has_valid_characters {
-        faults.push(regex_mismatch_message(
+        messages.push(regex_mismatch_message(
             "a valid config key must consist of alphanumeric characters, '-', '_' or '.'",
             CONFIG_MAP_KEY_FORMAT,
             &["key.name", "KEY_NAME", "key-name"],
         ));
     }
     if key == "." {
-        faults.push("must not be '.'".to_owned());
+        messages.push("must not be '.'".to_owned());
     }
     if key == ".." {
-        faults.push("must not be '..'".to_owned());
+        messages.push("must not be '..'".to_owned());
     } else if key.starts_with("..") {
-        faults.push("must not start with '..'".to_owned());
+        messages.push("must not start with '..'".to_owned());
     }
-    faults
+    messages
 }
 
-/// Rewrites a `generateName` that ends in a dash so that it can be validated as a name, as upstream does. The dash is harmless, because the
-/// generated suffix will follow it.
+/// Rewrites a `generateName` so that a trailing dash does not fail validation. As in upstream, the dash and the character before it are
+/// replaced with one `a`. The dash is harmless, because the generated suffix will follow it.
 pub fn without_trailing_dash(prefix: &str) -> String {
     if prefix.len() > 1 && prefix.ends_with('-') {
         let mut masked_prefix: String = prefix.chars().collect();
@@ -267,8 +267,8 @@ mod tests {
     #[case("a-", false)]
     #[case("A", false)]
     #[case("a.b", false)]
-    fn dns_label_accepts_only_rfc_1123_labels(#[case] name: &str, #[case] good: bool) {
-        assert_eq!(dns_label(name).is_empty(), good, "{:?}", dns_label(name));
+    fn dns_label_accepts_only_rfc_1123_labels(#[case] name: &str, #[case] is_valid: bool) {
+        assert_eq!(dns_label(name).is_empty(), is_valid, "{:?}", dns_label(name));
     }
 
     #[test]
@@ -286,8 +286,8 @@ mod tests {
     #[case("A_/b", 1)]
     #[case("a/b/c", 1)]
     #[case("", 2)]
-    fn qualified_name_reports_each_violation(#[case] name: &str, #[case] faults: usize) {
-        assert_eq!(qualified_name(name).len(), faults, "{:?}", qualified_name(name));
+    fn qualified_name_reports_each_violation(#[case] name: &str, #[case] error_count: usize) {
+        assert_eq!(qualified_name(name).len(), error_count, "{:?}", qualified_name(name));
     }
 
     #[rstest]
@@ -296,8 +296,8 @@ mod tests {
     #[case("a--b", 1)]
     #[case("", 2)]
     #[case("-", 2)]
-    fn port_name_reports_each_violation(#[case] name: &str, #[case] faults: usize) {
-        assert_eq!(port_name(name).len(), faults, "{:?}", port_name(name));
+    fn port_name_reports_each_violation(#[case] name: &str, #[case] error_count: usize) {
+        assert_eq!(port_name(name).len(), error_count, "{:?}", port_name(name));
     }
 
     #[rstest]
@@ -331,7 +331,7 @@ mod tests {
     #[case("..a", 1)]
     #[case(".", 1)]
     #[case("a b", 1)]
-    fn config_map_key_rejects_invalid_keys(#[case] key: &str, #[case] faults: usize) {
-        assert_eq!(config_map_key(key).len(), faults);
+    fn config_map_key_rejects_invalid_keys(#[case] key: &str, #[case] error_count: usize) {
+        assert_eq!(config_map_key(key).len(), error_count);
     }
 }

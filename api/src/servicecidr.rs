@@ -45,7 +45,7 @@ fn cidrs_value(cidr: &ServiceCIDR) -> BadValue {
 
 /// How upstream prints a whole spec.
 #[derive(Serialize)]
-struct Spec<'a> {
+struct PrintedSpec<'a> {
     #[serde(rename = "CIDRs")]
     cidrs: &'a [String],
 }
@@ -64,12 +64,16 @@ fn validate_spec(cidr: &ServiceCIDR) -> FieldErrors {
         return vec![required(&path, "at least one CIDR required")].into();
     }
     if list.len() > MAX_CIDRS {
-        return vec![invalid(&path, BadValue::json(&Spec { cidrs: list }), "may only hold up to 2 values")]
-            .into();
+        return vec![invalid(
+            &path,
+            BadValue::json(&PrintedSpec { cidrs: list }),
+            "may only hold up to 2 values",
+        )]
+        .into();
     }
-    let each = list.iter().enumerate();
+    let entries = list.iter().enumerate();
     let mut errors: FieldErrors =
-        each.flat_map(|(i, text)| validate_cidr(&path.index(i), text, true)).collect();
+        entries.flat_map(|(i, text)| validate_cidr(&path.index(i), text, true)).collect();
     if has_duplicate_family(list) {
         errors.push(invalid(
             &path,
@@ -90,8 +94,8 @@ pub fn validate_update(new: &ServiceCIDR, old: &ServiceCIDR) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update(&new.metadata, &old.metadata);
     let path = Path::root("spec").child("cidrs");
     let (list, old_list) = (cidrs(new), cidrs(old));
-    let extends = old_list.len() == 1 && list.len() == MAX_CIDRS;
-    if !extends && list.len() != old_list.len() {
+    let adds_second_cidr = old_list.len() == 1 && list.len() == MAX_CIDRS;
+    if !adds_second_cidr && list.len() != old_list.len() {
         errors.push(invalid(&path, cidrs_value(new), meta::IMMUTABLE));
         return errors;
     }
@@ -99,7 +103,7 @@ pub fn validate_update(new: &ServiceCIDR, old: &ServiceCIDR) -> FieldErrors {
     for (i, (text, _)) in pairs.filter(|(_, (new, old))| new != old) {
         errors.push(invalid(path.index(i), text, meta::IMMUTABLE));
     }
-    if extends {
+    if adds_second_cidr {
         errors.extend(validate_spec(new));
     }
     errors

@@ -68,7 +68,7 @@ pub fn invalid(group: &str, kind: &str, name: &str, errors: impl Into<FieldError
     };
     let notice = errors
         .is_cut()
-        .then(|| StatusCause { message: Some(errors::cut_notice()), ..StatusCause::default() });
+        .then(|| StatusCause { message: Some(errors::truncation_notice()), ..StatusCause::default() });
     let listed = errors.into_iter().take(errors::MAX_ERRORS).map(cause);
     let causes: Vec<_> = listed.chain(notice).collect();
     let details =
@@ -112,8 +112,10 @@ pub fn conflict(group: &str, resource: &str, name: &str, message: &str) -> Statu
 pub const STALE: &str =
     "the object has been modified; please apply your changes to the latest version and try again";
 
-/// 409: an apply would change fields that other managers own. `conflicts` are `(manager, field)` pairs such as `("\"tool-a\"",
-/// ".spec.selector")`. The manager is printed as given, and the fields of one manager are grouped. A long list is truncated.
+/// 409: a server-side apply would change fields that other managers own.
+///
+/// `conflicts` are `(manager, field)` pairs such as `("\"tool-a\"", ".spec.selector")`. The manager is printed as given, and the fields of
+/// one manager are grouped. A long list is truncated.
 pub fn apply_conflict(conflicts: &[(String, String)]) -> Status {
     let notice = (conflicts.len() > errors::MAX_ERRORS).then(|| StatusCause {
         message: Some(format!(
@@ -171,11 +173,11 @@ pub fn unauthorized() -> Status {
 
 /// 403: the action on that object is not allowed. `message` gives the reason.
 pub fn forbidden(group: &str, resource: &str, name: &str, message: &str) -> Status {
-    let what = qualified(group, resource);
-    let message = match (what.is_empty(), name.is_empty()) {
+    let qualified_resource = qualified(group, resource);
+    let message = match (qualified_resource.is_empty(), name.is_empty()) {
         (true, _) => format!("forbidden: {message}"),
-        (false, true) => format!("{what} is forbidden: {message}"),
-        (false, false) => format!("{what} {} is forbidden: {message}", go_quote(name)),
+        (false, true) => format!("{qualified_resource} is forbidden: {message}"),
+        (false, false) => format!("{qualified_resource} {} is forbidden: {message}", go_quote(name)),
     };
     failure(403, Some("Forbidden"), message, Some(details(group, resource, name)))
 }
@@ -206,13 +208,14 @@ pub fn not_acceptable(available: &[&str]) -> Status {
     failure(406, Some("NotAcceptable"), message, Some(StatusDetails::default()))
 }
 
-/// 406: the object cannot be converted to the form that the client requests. As in upstream, the message names the object's Go type.
+/// 406: the object cannot be converted to the representation that the client requests, such as a Table.
+/// As in upstream, the message names the object's Go type.
 pub fn other_shape(wanted: &str, group: &str, kind: &str) -> Status {
     let package = group.split('.').next().filter(|group| !group.is_empty()).unwrap_or("core");
     failure(406, Some("NotAcceptable"), format!("you requested {wanted} (*{package}.{kind})"), None)
 }
 
-/// 415: the body of a write has a media type the server can not read.
+/// 415: the server cannot read the media type of the request's body.
 pub fn unsupported_media_type(accepted: &[&str]) -> Status {
     failure(
         415,
@@ -292,12 +295,12 @@ pub fn internal_error(cause: &str) -> Status {
     )
 }
 
-/// 500 without a reason, which upstream returns when a plain error reaches the client.
+/// 500: an error without a `reason` field. Upstream returns this for a plain Go error that has no Status of its own.
 pub fn plain_500(message: impl Into<String>) -> Status {
     failure(500, None, message, None)
 }
 
-/// 200: the action was carried out; `details` name the object.
+/// 200: the action was carried out. `details` identifies the object.
 pub fn success(details: StatusDetails) -> Status {
     Status { details: Some(details), status: Some("Success".to_owned()), ..Status::default() }
 }
@@ -327,10 +330,10 @@ mod tests {
 
     #[test]
     fn several_apply_conflicts_are_listed_by_manager() {
-        let of = |m: &str, f: &str| (format!("\"{m}\""), f.to_owned());
-        let one = apply_conflict(&[of("a", ".spec.x")]);
+        let conflict_entry = |m: &str, f: &str| (format!("\"{m}\""), f.to_owned());
+        let one = apply_conflict(&[conflict_entry("a", ".spec.x")]);
         assert_eq!(message(&one), "Apply failed with 1 conflict: conflict with \"a\": .spec.x");
-        let two = apply_conflict(&[of("a", ".spec.x"), of("a", ".spec.y")]);
+        let two = apply_conflict(&[conflict_entry("a", ".spec.x"), conflict_entry("a", ".spec.y")]);
         assert_eq!(
             message(&two),
             "Apply failed with 2 conflicts: conflicts with \"a\":\n- .spec.x\n- .spec.y"

@@ -1,4 +1,4 @@
-//! Access to the fields whose types depend on the Kubernetes version that a program selects in `k8s-openapi`.
+//! Uniform access to fields whose types differ between Kubernetes versions. A program selects its version with a feature of `k8s-openapi`.
 
 /// A list that some versions declare as required, and others as optional, such as `EndpointSlice.endpoints`.
 pub(crate) trait List<T> {

@@ -156,7 +156,8 @@ pub fn metadata_from_protobuf(body: &Bytes) -> Result<crate::objects::MetaWire, 
     crate::protobuf::decode::<crate::objects::messages::PartialObjectMetadata, _>(&Envelope::open(body)?.raw)
 }
 
-/// The message of the response to a write that shadow mode withholds. Such a write is reported as a difference, not as a failure.
+/// The error message for a write that was not sent because of shadow mode. In shadow mode, the controllers run without changing the
+/// cluster. Each unsent write is reported as a difference between the desired and the stored object, not as a failure.
 pub const WITHHELD: &str = "shadow mode: nothing is written";
 
 /// Why a request failed.
@@ -201,8 +202,8 @@ pub enum RequestError {
     NotLeading(#[from] NotLeading),
 }
 
-// This enum is part of a released API, so adding a variant would be a breaking change. Each error case that lacks its own variant has a
-// constructor or a predicate here, so that no other code depends on how the case is represented.
+// This enum is part of a released API, so adding a variant would be a breaking change. Some errors therefore reuse an existing variant.
+// The constructors and predicates below create and recognise those errors, so that no other code depends on their representation.
 impl RequestError {
     /// A request that could not be encoded, and so was never sent. It has no HTTP status code.
     #[must_use]
@@ -210,7 +211,7 @@ impl RequestError {
         Self::Rejected { code: 0, message: error.to_string() }
     }
 
-    /// A write that the server rejected with `error` because it was protobuf. A retry as JSON can succeed.
+    /// Wraps the `error` with which the server rejected a write for being encoded as protobuf. A retry as JSON can succeed.
     #[must_use]
     pub fn protobuf_rejected(error: &Self) -> Self {
         Self::Busy { message: format!("{PROTOBUF_REJECTED}: {error}"), after: None }
@@ -282,7 +283,7 @@ pub enum WatchError {
 }
 
 impl WatchError {
-    /// Whether this error means that the server does not serve `kind`, and that the consumers of `kind` can run without it.
+    /// Whether the request failed because an optional `kind` is not served (404). For a required kind, the result is always `false`.
     #[must_use]
     pub const fn is_not_served(&self, kind: ObjectKind) -> bool {
         matches!(self, Self::Refused(RequestError::NotFound(_))) && kind.if_not_served().is_some()

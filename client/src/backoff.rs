@@ -58,9 +58,9 @@ mod tests {
     fn the_delay_doubles_unless_the_server_specifies_one() {
         let mut backoff = Backoff::default();
         let unknown = RequestError::Unknown(String::new());
-        for doubled in [50, 100, 200, 400] {
+        for base_millis in [50, 100, 200, 400] {
             let wait = backoff.after(&unknown).as_millis();
-            assert!((doubled * 3 / 4..=doubled * 5 / 4).contains(&wait), "{wait} ms");
+            assert!((base_millis * 3 / 4..=base_millis * 5 / 4).contains(&wait), "{wait} ms");
         }
         let busy = RequestError::Busy { message: String::new(), after: Some(Duration::from_secs(2)) };
         for _ in 0..20 {

@@ -63,7 +63,7 @@ mod tests {
 
     #[rstest::rstest]
     #[case::priority_and_fairness("Too many requests, please try again later.\n")]
-    #[case::a_status(
+    #[case::status_object(
         r#"{"kind":"Status","code":429,"message":"Too many requests, please try again later."}"#
     )]
     #[tokio::test]
@@ -93,13 +93,13 @@ mod tests {
     }
 
     #[rstest::rstest]
-    #[case::no_answer(false)]
-    #[case::half_an_answer(true)]
+    #[case::no_response(false)]
+    #[case::headers_without_a_body(true)]
     #[tokio::test(start_paused = true)]
     async fn a_request_to_a_silent_server_times_out(#[case] sends_headers: bool) {
-        let (api, begun) = (silent_server(sends_headers), Instant::now());
-        let failed = api.get("web").await.unwrap_err();
-        assert_eq!(begun.elapsed(), REQUEST);
-        assert!(crate::status::request_error_of(&failed).is_uncertain(), "{failed}");
+        let (api, started_at) = (silent_server(sends_headers), Instant::now());
+        let error = api.get("web").await.unwrap_err();
+        assert_eq!(started_at.elapsed(), REQUEST);
+        assert!(crate::status::request_error_of(&error).is_uncertain(), "{error}");
     }
 }

@@ -1,6 +1,6 @@
 //! Classifies failures for reporting: which failures count as the same problem, and what an operator can do about each.
 //!
-//! This module is pure. It knows neither which component failed nor when.
+//! The classification depends only on the error, not on the component that failed or on the time of the failure.
 
 use crate::api::RequestError;
 use crate::api::WITHHELD;
@@ -36,7 +36,7 @@ pub enum Cause {
     NotLeading,
     /// The server rejected the request. Holds its message without the parts that vary between attempts.
     Rejected(String),
-    /// Shadow mode withheld the write, and reports the withheld write itself.
+    /// The write was not sent because the controllers run in shadow (read-only) mode. That mode has its own report of such writes.
     Withheld,
 }
 
@@ -93,22 +93,24 @@ impl Cause {
         matches!(self, Self::Unreachable | Self::Untrusted)
     }
 
-    /// Whether this cause shows that the server is responding. A broken connection does not, because the data that arrived before it broke
-    /// proves nothing about the time afterwards.
+    /// Whether this cause shows that the server is responding. A broken connection does not count, because the server may have become
+    /// unreachable after it sent the first part of the response.
     #[must_use]
     pub fn is_answer(&self) -> bool {
         !self.is_silence() && !matches!(self, Self::Broken | Self::NotLeading | Self::Withheld)
     }
 
-    /// Whether this cause is reported as one problem for all the objects and watches that it affects, instead of once for each of them.
+    /// Whether this cause is reported only once, however many objects and watches it affects.
     #[must_use]
     pub fn is_shared(&self) -> bool {
         self.is_silence()
             || matches!(self, Self::Unauthorized | Self::Denied(_) | Self::Unwell(_) | Self::NotLeading)
     }
 
-    /// The number of consecutive failures at which a warning is logged. A retry usually resolves a broken connection,
-    /// a rejected encoding or a conflict. A write that shadow mode withholds is not a failure.
+    /// Returns how many consecutive failures with this cause are worth a warning in the log.
+    ///
+    /// The number is higher for a broken connection, a rejected encoding or a conflict, because a retry usually resolves these. A write
+    /// that is withheld in shadow mode is not a failure, so it never causes a warning.
     #[must_use]
     pub fn worth_telling(&self) -> u64 {
         match self {
@@ -120,7 +122,7 @@ impl Cause {
         }
     }
 
-    /// Whether a first failure of this kind is routine, because the controllers recover from it by themselves.
+    /// Whether a first failure with this cause is routine, because the controllers recover from it by themselves.
     #[must_use]
     pub fn is_usual(&self) -> bool {
         matches!(self, Self::Expired)
@@ -284,23 +286,22 @@ mod tests {
         let page =
             std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/troubleshooting.md"))
                 .unwrap();
-        let text = String::new;
         for cause in [
             Cause::Unreachable,
             Cause::Untrusted,
             Cause::Unauthorized,
-            Cause::Denied(text()),
-            Cause::Unwell(text()),
+            Cause::Denied(String::new()),
+            Cause::Unwell(String::new()),
             Cause::Broken,
             Cause::Overtaken,
             Cause::Expired,
             Cause::Back,
             Cause::NotServed,
             Cause::Unreadable,
-            Cause::Rejected(text()),
+            Cause::Rejected(String::new()),
         ] {
-            let (what, _) = cause.words().trouble.split_once(';').unwrap();
-            assert!(page.contains(&format!("| {what} |")), "docs/troubleshooting.md lacks: {what}");
+            let (problem, _) = cause.words().trouble.split_once(';').unwrap();
+            assert!(page.contains(&format!("| {problem} |")), "docs/troubleshooting.md lacks: {problem}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Errors that stop the controllers or prevent them from starting.
 
-/// An error of the set of controllers.
+/// Why the controllers stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Another process holds the Lease, or may soon hold it, so this process must stop writing.
@@ -32,7 +32,8 @@ impl Error {
 /// The length in bytes at which a message is truncated. The message of an Event is limited to 1024 characters.
 const MAX_MESSAGE_BYTES: usize = 1024;
 
-/// Formats an error with its chain of causes, without repeating a cause. A client error's own message usually omits the actual reason.
+/// Formats an error with its chain of causes, without repeating a cause. The causes matter because the top-level message of an HTTP client
+/// error usually omits the actual reason.
 #[must_use]
 pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
@@ -52,9 +53,9 @@ pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
 /// limit of an Event. A proxy's error page can be megabytes long.
 #[must_use]
 pub fn in_a_line(message: &str) -> String {
-    let blank = |c: char| if c.is_whitespace() || c.is_control() { ' ' } else { c };
+    let whitespace_to_space = |c: char| if c.is_whitespace() || c.is_control() { ' ' } else { c };
     let mut line = String::new();
-    for c in message.chars().map(blank) {
+    for c in message.chars().map(whitespace_to_space) {
         if line.len() >= MAX_MESSAGE_BYTES {
             line.push('…');
             break;
@@ -81,15 +82,16 @@ mod tests {
 
     #[derive(Debug, thiserror::Error)]
     #[error("{text}")]
-    struct Link {
+    struct ChainedError {
         text: &'static str,
-        source: Option<Box<Link>>,
+        source: Option<Box<ChainedError>>,
     }
 
     #[test]
     fn with_causes_includes_each_cause_once() {
-        let link = |text, source: Option<Link>| Link { text, source: source.map(Box::new) };
-        let error = link("client: connect", Some(link("connect", Some(link("refused", None)))));
+        let chained =
+            |text, source: Option<ChainedError>| ChainedError { text, source: source.map(Box::new) };
+        let error = chained("client: connect", Some(chained("connect", Some(chained("refused", None)))));
         assert_eq!(with_causes(&error), "client: connect: refused");
     }
 }

@@ -1,7 +1,8 @@
 //! Shares the current term of the leader election with all writers, so that they can check whether this process may write.
 //!
 //! This module tracks the end of the term with a clock that keeps running while the process is stopped (SIGSTOP) and while the machine is
-//! suspended. It never contacts the API server: `lease` begins and ends terms, and `client` checks the term before each write.
+//! suspended. It never contacts the API server. The leader election calls [`Leadership::begin`] and [`Leadership::end`], and writers
+//! call [`Leadership::check`] before each write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,25 +21,27 @@ pub struct NotLeading;
 /// A point in time whose age includes the time that the machine spent suspended.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
+    /// The reading of the monotonic clock, which stops during a suspend.
     awake: Instant,
+    /// How long the machine had been suspended since boot.
     suspended: Duration,
 }
 
 impl Moment {
     /// The current time.
     pub fn now() -> Self {
-        Self { awake: Instant::now(), suspended: suspended() }
+        Self { awake: Instant::now(), suspended: total_suspended_time() }
     }
 
     /// Returns the time since this moment, including the time that the machine spent suspended.
     pub fn elapsed(self) -> Duration {
-        self.awake.elapsed() + suspended().saturating_sub(self.suspended)
+        self.awake.elapsed() + total_suspended_time().saturating_sub(self.suspended)
     }
 }
 
 /// Returns how long the machine has been suspended since boot. `Instant` uses `CLOCK_MONOTONIC`, which stops during a suspend.
 #[cfg(target_os = "linux")]
-fn suspended() -> Duration {
+fn total_suspended_time() -> Duration {
     use rustix::time::{ClockId, clock_gettime};
     let read = |clock| Duration::try_from(clock_gettime(clock)).unwrap_or_default();
     let awake = read(ClockId::Monotonic);
@@ -48,20 +51,20 @@ fn suspended() -> Duration {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn suspended() -> Duration {
+fn total_suspended_time() -> Duration {
     Duration::ZERO
 }
 
-/// A leadership term. It starts when the request that acquired or renewed the Lease was sent.
+/// A leadership term. It is measured from the moment at which this process sent the request to acquire or renew the Lease.
 #[derive(Clone, Copy, Debug)]
 struct Term {
-    begun: Moment,
+    started_at: Moment,
     length: Duration,
 }
 
 impl Term {
-    fn left(self) -> Duration {
-        self.length.saturating_sub(self.begun.elapsed())
+    fn remaining(self) -> Duration {
+        self.length.saturating_sub(self.started_at.elapsed())
     }
 }
 
@@ -98,7 +101,7 @@ impl Leadership {
     /// # Errors
     /// Fails if the Lease is not held or its term has expired, even if the election has not noticed that yet.
     pub fn check(&self) -> Result<(), NotLeading> {
-        if self.left().is_some_and(|left| left.is_zero()) { Err(NotLeading) } else { Ok(()) }
+        if self.left().is_some_and(|remaining| remaining.is_zero()) { Err(NotLeading) } else { Ok(()) }
     }
 
     /// Wraps a client so that it sends writes only while this process is the leader, and abandons writes in flight when the term ends. Such
@@ -135,15 +138,15 @@ impl Leadership {
     /// Returns the remaining time of the term, or `None` without leader election.
     pub fn left(&self) -> Option<Duration> {
         let term = *self.0.as_ref()?.term.borrow();
-        Some(term.map_or(Duration::ZERO, Term::left))
+        Some(term.map_or(Duration::ZERO, Term::remaining))
     }
 
     /// Waits until this process leads.
     pub async fn gained(&self) {
         if let Some(election) = &self.0 {
             let mut terms = election.term.subscribe();
-            // The sender lives as long as this handle.
-            let _ = terms.wait_for(|term| term.is_some_and(|term| !term.left().is_zero())).await;
+            // `wait_for` cannot fail, because `self` keeps the sender alive.
+            let _ = terms.wait_for(|term| term.is_some_and(|term| !term.remaining().is_zero())).await;
         }
     }
 
@@ -152,12 +155,12 @@ impl Leadership {
         let Some(election) = &self.0 else { return std::future::pending().await };
         let mut terms = election.term.subscribe();
         loop {
-            let left = terms.borrow_and_update().map_or(Duration::ZERO, Term::left);
-            if left.is_zero() {
+            let remaining = terms.borrow_and_update().map_or(Duration::ZERO, Term::remaining);
+            if remaining.is_zero() {
                 return;
             }
-            // Whether the term has changed or run out, the next iteration reads it again.
-            let _ = timeout(left, terms.changed()).await;
+            // The result is not needed, because the next iteration reads the term again.
+            let _ = timeout(remaining, terms.changed()).await;
         }
     }
 
@@ -165,7 +168,7 @@ impl Leadership {
     /// request was sent.
     pub fn begin(&self, sent: Moment, length: Duration) {
         if let Some(Election { term }) = self.0.as_deref() {
-            term.send_replace(Some(Term { begun: sent, length }));
+            term.send_replace(Some(Term { started_at: sent, length }));
         }
     }
 
@@ -188,39 +191,39 @@ mod tests {
     const TERM: Duration = Duration::from_secs(10);
 
     #[tokio::test(start_paused = true)]
-    async fn a_term_expires_relative_to_the_request_that_began_it() {
+    async fn a_term_is_measured_from_when_the_lease_request_was_sent() {
         let leadership = Leadership::follower();
         assert_eq!(leadership.check(), Err(NotLeading));
         let sent = Moment::now();
         tokio::time::advance(Duration::from_secs(4)).await;
         leadership.begin(sent, TERM);
-        leadership.gained().now_or_never().expect("it leads");
+        leadership.gained().now_or_never().expect("the process must be the leader");
         tokio::time::advance(Duration::from_millis(5900)).await;
         assert_eq!(leadership.check(), Ok(()));
         tokio::time::advance(Duration::from_millis(100)).await;
         assert_eq!(leadership.check(), Err(NotLeading), "the term expires without a notification");
-        leadership.lost().now_or_never().expect("it is over");
+        leadership.lost().now_or_never().expect("the term must have ended");
         assert!(leadership.gained().now_or_never().is_none());
     }
 
     #[tokio::test(start_paused = true)]
     async fn lost_waits_through_renewals_and_returns_when_the_term_ends() {
-        let (leadership, begun) = (Leadership::follower(), Instant::now());
+        let (leadership, started_at) = (Leadership::follower(), Instant::now());
         leadership.begin(Moment::now(), TERM);
         let holder = leadership.clone();
-        let renews = async {
+        let renew_lease = async {
             sleep(Duration::from_secs(7)).await;
             holder.begin(Moment::now(), TERM);
         };
-        tokio::join!(renews, leadership.lost());
-        assert_eq!(begun.elapsed(), Duration::from_secs(17));
+        tokio::join!(renew_lease, leadership.lost());
+        assert_eq!(started_at.elapsed(), Duration::from_secs(17));
         leadership.begin(Moment::now(), TERM);
-        let ends = async {
+        let end_term = async {
             sleep(Duration::from_secs(1)).await;
             holder.end();
         };
-        tokio::join!(ends, leadership.lost());
-        assert_eq!(begun.elapsed(), Duration::from_secs(18));
+        tokio::join!(end_term, leadership.lost());
+        assert_eq!(started_at.elapsed(), Duration::from_secs(18));
     }
 
     #[tokio::test(start_paused = true)]

@@ -5,7 +5,7 @@
 //!
 //! | Module | Purpose |
 //! | --- | --- |
-//! | [`connect`] | A client from a kubeconfig or a service account, which detects dead connections and reloads credentials |
+//! | [`connect`] | A client that uses a kubeconfig or a service account, detects dead connections and reloads credentials |
 //! | [`watch`] | Paged lists and watches that back off, relist and skip undecodable objects |
 //! | [`protobuf`] | The protobuf encoding of built-in kinds |
 //! | [`retry`] | Retries for the reads of one-off commands |

@@ -11,7 +11,7 @@ use crate::{bounded::bounded_by, status::retry_after};
 
 /// Time limit of one attempt, including the response body. kube-apiserver has the same limit.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(1);
-/// No attempt starts later than this after the first attempt.
+/// All retries must start within this time after the first attempt.
 const RETRY_TIME_LIMIT: Duration = Duration::from_secs(90);
 /// The maximum number of retries when the server sends `Retry-After`.
 const MAX_RETRIES_WITH_RETRY_AFTER: u32 = 10;
@@ -22,25 +22,25 @@ const FIRST_DELAY: Duration = Duration::from_millis(200);
 
 /// Wraps `client` so that a GET is retried after a connection error, a timeout, 429, 500, 502, 503 or 504.
 ///
-/// `Retry-After` is honoured. When the retries or 90 s are used up, the last result is returned. Watches and other
-/// methods pass through unchanged.
+/// `Retry-After` is honoured. Retrying stops after a limited number of attempts or after 90 s, and the last result is returned. Watches,
+/// and requests with other methods, pass through unchanged.
 #[must_use]
 pub fn retrying(client: &Client) -> Client {
-    let (plain, bounded) = (client.clone(), bounded_by(client, ATTEMPT_TIMEOUT));
+    let (unbounded, bounded) = (client.clone(), bounded_by(client, ATTEMPT_TIMEOUT));
     let service = service_fn(move |request: Request<Body>| {
-        let (plain, bounded) = (plain.clone(), bounded.clone());
+        let (unbounded, bounded) = (unbounded.clone(), bounded.clone());
         async move {
             let is_watch =
                 request.uri().query().unwrap_or_default().split('&').any(|part| part == "watch=true");
             if is_watch || request.method() != Method::GET {
-                return plain.send(request).await;
+                return unbounded.send(request).await;
             }
             let (head, _) = request.into_parts();
             let (start, mut retries) = (Instant::now(), 0);
             loop {
                 let result = bounded.send(Request::from_parts(head.clone(), Body::empty())).await;
-                let left = RETRY_TIME_LIMIT.saturating_sub(start.elapsed());
-                let Some(delay) = delay(&result, retries).filter(|delay| *delay < left) else {
+                let remaining = RETRY_TIME_LIMIT.saturating_sub(start.elapsed());
+                let Some(delay) = delay(&result, retries).filter(|delay| *delay < remaining) else {
                     return result;
                 };
                 tracing::debug!(url = %head.uri, again = ?delay, "request failed; retrying");
@@ -79,28 +79,31 @@ mod tests {
     #[rstest::rstest]
     #[case::backoff(Method::GET, 503, "", 6, 6)]
     #[case::retry_after(Method::GET, 429, "2", 11, 20)]
-    #[case::beyond_the_budget(Method::GET, 429, "18446744073709551615", 1, 0)]
+    #[case::delay_exceeds_the_time_limit(Method::GET, 429, "18446744073709551615", 1, 0)]
     #[case::forbidden(Method::GET, 403, "", 1, 0)]
     #[case::write(Method::POST, 503, "1", 1, 0)]
     #[tokio::test(start_paused = true)]
     async fn retries_are_bounded(
         #[case] method: Method,
         #[case] status: u16,
-        #[case] after: &'static str,
+        #[case] retry_after_header: &'static str,
         #[case] attempts: u32,
-        #[case] virtual_seconds: u64,
+        #[case] elapsed_seconds: u64,
     ) {
         let (count, start) = (Arc::new(AtomicU32::new(0)), Instant::now());
-        let counted = Arc::clone(&count);
+        let server_count = Arc::clone(&count);
         let server = service_fn(move |_: Request<Body>| {
-            counted.fetch_add(1, Relaxed);
+            server_count.fetch_add(1, Relaxed);
             std::future::ready(
-                Response::builder().status(status).header("retry-after", after).body(Body::empty()),
+                Response::builder()
+                    .status(status)
+                    .header("retry-after", retry_after_header)
+                    .body(Body::empty()),
             )
         });
         let request = Request::builder().method(method).body(Body::empty()).unwrap();
         let response = retrying(&Client::new(server, "default")).send(request).await.unwrap();
         assert_eq!(response.status(), status);
-        assert_eq!((count.load(Relaxed), start.elapsed().as_secs()), (attempts, virtual_seconds));
+        assert_eq!((count.load(Relaxed), start.elapsed().as_secs()), (attempts, elapsed_seconds));
     }
 }

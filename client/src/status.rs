@@ -13,8 +13,8 @@ use crate::leadership::NotLeading;
 use crate::objects::messages;
 use crate::protobuf::{DecodeError, Envelope, decode};
 
-/// Requests only the metadata of the stored object in the response to a write (API concepts, "alternate representations of
-/// resources").
+/// The `Accept` header that asks the server to respond to a write with only the object's metadata (Kubernetes API concepts, "alternate
+/// representations of resources").
 pub const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 
 /// Like [`METADATA`], preferring protobuf.
@@ -22,10 +22,10 @@ pub const PROTOBUF_METADATA: &str = "application/vnd.kubernetes.protobuf;as=Part
     application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 
 /// The longest `Retry-After` that is honoured.
-const LONGEST_WAIT: Duration = Duration::from_mins(5);
-/// The longest wait for `Retry-After` inside a request. The wait delays the report of the request's error, and must end before the time
-/// limit for opening a watch.
-const LONGEST_WAIT_IN_REQUEST: Duration = Duration::from_secs(20);
+const MAX_RETRY_AFTER: Duration = Duration::from_mins(5);
+/// The longest time that `wait_after_server_error` waits. The wait counts as part of the request, so it must be shorter than the time limit
+/// for opening a watch.
+const MAX_WAIT_IN_REQUEST: Duration = Duration::from_secs(20);
 
 /// The fields of a `Status` that describe the error.
 #[derive(Default, Deserialize)]
@@ -54,17 +54,18 @@ pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     headers.get(header::RETRY_AFTER)?.to_str().ok()?.parse().ok().map(Duration::from_secs)
 }
 
-/// Waits for the `Retry-After` of a server error other than 503, as client-go does within the request.
+/// Waits for the `Retry-After` delay of a 5xx response other than 503. As in client-go, the wait is part of the request.
 ///
-/// Such a request may have been carried out, so its error cannot be [`RequestError::Busy`], the only error that has a delay.
+/// The wait happens here because no suitable error can carry the delay to the caller. [`RequestError::Busy`] has a delay, but it means
+/// that the request had no effect, and this request may have been carried out.
 pub async fn wait_after_server_error(code: StatusCode, after: Option<Duration>) {
     if let Some(after) = after.filter(|_| code.is_server_error() && code != StatusCode::SERVICE_UNAVAILABLE) {
-        tokio::time::sleep(after.min(LONGEST_WAIT_IN_REQUEST)).await;
+        tokio::time::sleep(after.min(MAX_WAIT_IN_REQUEST)).await;
     }
 }
 
-/// Moves the `Retry-After` of a 429 or a 503 into a JSON `Status`. kube's errors have no headers, and API Priority and Fairness sends the
-/// delay only in that header.
+/// Moves the `Retry-After` of a 429 or a 503 into a JSON `Status`. The delay would otherwise be lost, because API Priority and Fairness
+/// sends it only in that header, and kube's errors do not include headers.
 pub(crate) fn with_delay_in_status(mut response: Response<Bytes>) -> Response<Bytes> {
     let code = response.status();
     if code.is_success() {
@@ -101,7 +102,7 @@ pub fn request_error(code: StatusCode, after: Option<Duration>, body: &[u8]) -> 
     let details = status.details.unwrap_or_default();
     let message = in_a_line(&status.message);
     let after = after.or(details.retry_after_seconds.map(Duration::from_secs));
-    let after = after.map(|after| after.min(LONGEST_WAIT));
+    let after = after.map(|after| after.min(MAX_RETRY_AFTER));
     match code {
         StatusCode::CONFLICT if status.reason == "AlreadyExists" => RequestError::Exists(message),
         StatusCode::CONFLICT | StatusCode::GONE => RequestError::Conflict(message),

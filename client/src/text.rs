@@ -23,46 +23,46 @@ pub type Text = Arc<str>;
 pub struct Interner {
     texts: HashSet<Text>,
     labels: HashTable<Labels>,
-    prune_at: usize,
+    prune_threshold: usize,
 }
 
 impl Interner {
     /// The shared copy of `text`.
     pub fn text(&mut self, text: &str) -> Text {
-        if let Some(known) = self.texts.get(text) {
-            return Arc::clone(known);
+        if let Some(existing) = self.texts.get(text) {
+            return Arc::clone(existing);
         }
         self.prune();
-        let fresh: Text = text.into();
-        self.texts.insert(Arc::clone(&fresh));
-        fresh
+        let created: Text = text.into();
+        self.texts.insert(Arc::clone(&created));
+        created
     }
 
     /// The shared copy of a set of labels, given as pairs sorted by key.
     pub fn labels(&mut self, pairs: &[(String, String)]) -> Labels {
-        if let Some(known) = self.labels.find(PAIRS_HASHER.hash_one(pairs), |known| known.are(pairs)) {
-            return known.clone();
+        if let Some(existing) = self.labels.find(PAIRS_HASHER.hash_one(pairs), |stored| stored.are(pairs)) {
+            return existing.clone();
         }
-        let fresh = Labels::new(pairs.iter().map(|(k, v)| (self.text(k), self.text(v))).collect());
-        self.share(fresh)
+        let created = Labels::new(pairs.iter().map(|(k, v)| (self.text(k), self.text(v))).collect());
+        self.share(created)
     }
 
     /// The shared copy of `labels`.
     pub fn share(&mut self, labels: Labels) -> Labels {
         self.prune();
-        let entry = self.labels.entry(labels.hash, |known| *known == labels, |known| known.hash);
+        let entry = self.labels.entry(labels.hash, |stored| *stored == labels, |stored| stored.hash);
         entry.or_insert(labels).get().clone()
     }
 
-    /// Drops the strings and label sets that only the interner still references, if the number of entries has doubled since the last
-    /// pruning.
+    /// Drops the strings and label sets that are no longer used outside the interner. Does nothing until the number of entries has doubled
+    /// since the last pruning.
     fn prune(&mut self) {
-        if self.texts.len() + self.labels.len() < self.prune_at.max(1024) {
+        if self.texts.len() + self.labels.len() < self.prune_threshold.max(1024) {
             return;
         }
         self.labels.retain(|l| Arc::strong_count(&l.pairs) > 1);
         self.texts.retain(|t| Arc::strong_count(t) > 1);
-        self.prune_at = (self.texts.len() + self.labels.len()) * 2;
+        self.prune_threshold = (self.texts.len() + self.labels.len()) * 2;
     }
 
     /// How many distinct strings are held.
@@ -150,7 +150,7 @@ impl Labels {
             && self.iter().zip(pairs).all(|((k, v), (key, value))| **k == **key && **v == **value)
     }
 
-    /// Whether every pair of `wanted` is among these labels, which is how a Service's selector matches.
+    /// Whether these labels include every pair of `wanted`. This is the rule by which a Service's selector matches a pod.
     #[must_use]
     pub fn contain_all(&self, wanted: &Labels) -> bool {
         wanted.iter().all(|(k, v)| self.get(k) == Some(v))
@@ -188,7 +188,7 @@ impl Serialize for Labels {
     }
 }
 
-/// The uid of an object: a UUID in practice, any text in principle.
+/// The UID of an object. It is normally a UUID, but the API allows any text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Uid {
     /// The UID is empty.
@@ -241,7 +241,7 @@ fn hyphenated(bytes: &[u8; 16]) -> Hyphenated {
     Uuid::from_bytes(*bytes).hyphenated()
 }
 
-/// An address as the API spells it.
+/// An IP address or a hostname. It is printed exactly as it was written in the API object.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Address {
     /// An IPv4 address.
@@ -302,12 +302,12 @@ impl Address {
         }
     }
 
-    fn with_str<T>(&self, then: impl FnOnce(&str) -> T) -> T {
+    fn with_str<T>(&self, use_text: impl FnOnce(&str) -> T) -> T {
         match self {
             // Digits and dots are always valid UTF-8.
-            Self::V4(ip) => then(std::str::from_utf8(&format_ipv4(*ip)).unwrap_or_default()),
-            Self::V6(ip) => then(&ip.to_string()),
-            Self::Text(text) => then(text),
+            Self::V4(ip) => use_text(std::str::from_utf8(&format_ipv4(*ip)).unwrap_or_default()),
+            Self::V6(ip) => use_text(&ip.to_string()),
+            Self::Text(text) => use_text(text),
         }
     }
 }
@@ -415,13 +415,13 @@ mod tests {
     }
 
     #[test]
-    fn a_selector_needs_every_pair() {
+    fn contain_all_requires_every_label_of_the_selector() {
         let mut interner = Interner::default();
         let pair = |k: &str, v: &str| (k.to_owned(), v.to_owned());
         let pod = interner.labels(&[pair("app", "web"), pair("tier", "front")]);
-        let both = interner.labels(&[pair("app", "web"), pair("tier", "front")]);
-        let other = interner.labels(&[pair("app", "web"), pair("tier", "back")]);
-        assert!(pod.contain_all(&both) && pod.contain_all(&Labels::default()));
-        assert!(!pod.contain_all(&other));
+        let matching_selector = interner.labels(&[pair("app", "web"), pair("tier", "front")]);
+        let other_selector = interner.labels(&[pair("app", "web"), pair("tier", "back")]);
+        assert!(pod.contain_all(&matching_selector) && pod.contain_all(&Labels::default()));
+        assert!(!pod.contain_all(&other_selector));
     }
 }

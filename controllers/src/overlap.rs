@@ -1,8 +1,8 @@
 //! Warns when kube-controller-manager still runs an endpoint controller that this process also runs.
 //!
-//! If kube-controller-manager runs as a pod, as with kubeadm, its command line is visible and is read once. After that, this module looks
-//! for a new write by kube-controller-manager in the `managedFields` of a sample of objects. Both checks are best effort and do not log
-//! failed requests, because the watches already report such failures.
+//! If kube-controller-manager runs as a pod, as with kubeadm, this module first checks the pod's command line, once. After that, it
+//! samples objects, and looks in their `managedFields` for a new write by kube-controller-manager. Both checks are best effort and do not
+//! log failed requests, because the watches already report such failures.
 
 use std::{fmt::Debug, time::Duration};
 
@@ -81,7 +81,7 @@ async fn find_write(client: &Client, enabled_here: &[Controller], since: Timesta
     let (kind, object, _) = slices
         .chain(endpoints)
         .find(|(_, object, controller)| enabled_here.contains(controller) && upstream_wrote(object, since))?;
-    Some(format!("it wrote {kind} {}/{}", object.namespace.as_ref()?, object.name.as_ref()?))
+    Some(format!("{UPSTREAM} wrote {kind} {}/{}", object.namespace.as_ref()?, object.name.as_ref()?))
 }
 
 async fn sample<K>(client: &Client) -> Vec<ObjectMeta>
@@ -106,7 +106,7 @@ fn upstream_wrote(object: &ObjectMeta, since: Timestamp) -> bool {
     })
 }
 
-/// The entries of a pod's `--controllers` flags, or `None` if a wrapper hides the command line.
+/// The entries of a pod's `--controllers` flags, or `None` if the pod's command is another program, such as a shell.
 fn controllers_flag(pod: &Pod) -> Option<Vec<&str>> {
     let container = pod.spec.as_ref()?.containers.first()?;
     let mut words = container.command.iter().chain(&container.args).flatten().map(String::as_str);
@@ -119,7 +119,8 @@ fn controllers_flag(pod: &Pod) -> Option<Vec<&str>> {
     Some(if entries.is_empty() { vec!["*"] } else { entries })
 }
 
-/// Upstream's rule: the first entry that names the controller decides, and if no entry names it, the controller is enabled only by `*`.
+/// Whether the entries of `--controllers` enable a controller. As in upstream, the first entry that names the controller decides. If no
+/// entry names the controller, only `*` enables it.
 fn enables(entries: &[&str], controller: Controller) -> bool {
     let is_named = |name: &str| name == controller.name() || REPLACED.contains(&(controller, name));
     let named = entries.iter().find(|entry| is_named(entry.trim_start_matches('-')));

@@ -19,7 +19,7 @@ pub(crate) fn with_next_step(error: &ClusterError) -> String {
     if matches!(error, ClusterError::InCluster(InClusterError::ReadEnvironmentVariable(_)))
         && std::env::var_os("KUBERNETES_SERVICE_HOST").is_none()
     {
-        // Commands that read `~/.kube/config` by default would have used it. So if the file exists, this command ignores it.
+        // If `~/.kube/config` exists and there is still no configuration, the current command ignores that file by design.
         let has_default_file = std::env::home_dir().is_some_and(|home| home.join(".kube/config").is_file());
         if has_default_file && std::env::var_os("KUBECONFIG").is_none_or(|files| files.is_empty()) {
             return "no kubeconfig found: this command ignores ~/.kube/config, so that it never changes a cluster by accident; \

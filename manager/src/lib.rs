@@ -48,7 +48,7 @@ pub fn main() -> ExitCode {
     main_with(std::env::args_os())
 }
 
-/// Like [`main`], for a binary whose `--version` names this commit. An empty `commit` counts as unknown.
+/// Like [`main`], but `--version` also prints `commit`. An empty `commit` is ignored.
 pub fn main_built_from(commit: Option<&str>) -> ExitCode {
     dispatch(std::env::args_os().collect(), commit)
 }
@@ -77,7 +77,7 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
     }
     let mut command = args::help::arrange(called_as.command(), &arguments);
     if let Some(commit) = commit.map(str::trim).filter(|commit| !commit.is_empty()) {
-        // Scripts read the version from the last word.
+        // The commit comes first, because scripts expect the version to be the last word.
         command = command.long_version(&*format!("(commit {commit}) {}", env!("CARGO_PKG_VERSION")).leak());
     }
     let parsed = command.try_get_matches_from_mut(&arguments);
@@ -109,7 +109,7 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
     }
 }
 
-/// Runs one of the tools that this binary provides in the lab's pods, where it is invoked under that tool's name.
+/// Runs a tool such as `wget`. In the lab's pods, this binary acts as such a tool when it is invoked under the tool's name.
 #[allow(clippy::print_stdout, clippy::print_stderr)]
 #[cfg(target_os = "linux")]
 fn run_pod_tool(run: fn(&[String]) -> Result<String, String>, words: &[OsString]) -> ExitCode {
@@ -126,7 +126,7 @@ fn run_pod_tool(run: fn(&[String]) -> Result<String, String>, words: &[OsString]
     }
 }
 
-/// Runs a command that returns whether it passed. If it returns an error, the exit status is `on_error`.
+/// Runs a command. The exit status is 0 if the command returns `true`, 1 if it returns `false`, and `on_error` if it returns an error.
 fn run_to_completion<E: std::fmt::Display>(
     command: impl Future<Output = Result<bool, E>>,
     on_error: u8,
@@ -173,8 +173,10 @@ fn run(cli: args::Cli, flags: args::AddedFlags) -> ExitCode {
     }
 }
 
-/// Builds the runtime for a command. The lab and the webhook serve many clients concurrently, so they use several threads. The controllers
-/// mostly wait for one server and share one index. On a single thread an event costs a third less, because no other thread has to be woken.
+/// Builds the runtime for a command. The lab and the webhook serve many clients concurrently, so they use several threads.
+///
+/// The other commands use a single thread. The controllers mostly wait for one server and share one index. On a single thread, each
+/// event costs them a third less, because no other thread has to be woken.
 fn runtime(command: &args::Command) -> std::io::Result<tokio::runtime::Runtime> {
     match command {
         args::Command::Lab(_) | args::Command::Webhook(_) => tokio::runtime::Runtime::new(),
@@ -190,14 +192,14 @@ fn runtime(command: &args::Command) -> std::io::Result<tokio::runtime::Runtime> 
     }
 }
 
-/// Prints a fatal error in one line. Further lines that some libraries add, such as an excerpt of a file, are omitted.
+/// Prints a fatal error in one line. Some libraries add more lines, such as an excerpt of a file. Those are omitted.
 #[allow(clippy::print_stderr)]
 fn print_error(text: &str, code: u8) -> ExitCode {
     eprintln!("error: {}", first_line(text));
     ExitCode::from(code)
 }
 
-/// Reports a fatal error as the log's last line, so that it has a time and the log's format. Prints it if logging is off.
+/// Logs a fatal error, so that the error has a timestamp and the same format as the other log lines. If logging is off, prints the error.
 fn log_fatal(text: &str, code: u8) -> ExitCode {
     if !tracing::event_enabled!(tracing::Level::ERROR) {
         return print_error(text, code);

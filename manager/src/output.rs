@@ -11,16 +11,16 @@ use crate::args::ExplainFormat;
 /// Formats a result in the requested output format. `text` produces the text format.
 pub(crate) fn format_output<T: Serialize>(
     format: ExplainFormat,
-    found: &T,
+    result: &T,
     text: impl FnOnce() -> String,
 ) -> String {
     match format {
         ExplainFormat::Text => text(),
         ExplainFormat::Json => {
-            serde_json::to_string_pretty(found).map(|text| text + "\n").unwrap_or_default()
+            serde_json::to_string_pretty(result).map(|text| text + "\n").unwrap_or_default()
         }
         ExplainFormat::Yaml => {
-            let value = serde_json::to_value(found).unwrap_or_default();
+            let value = serde_json::to_value(result).unwrap_or_default();
             serde_saphyr::to_string(&value).unwrap_or_default()
         }
     }

@@ -1,6 +1,7 @@
-//! The URL path and the access control of the web UI of `lab` and `run`.
+//! Defines the URL path and the access control for the web UI, which the commands `lab` and `run` serve.
 //!
-//! The routes and the content of the web UI are in `service-page`.
+//! The routes and the content of the web UI are in `service-page`. That crate calls `Authority::may_look` to authorize a viewer. `Later` is
+//! a boxed future, and `Refused` is an HTTP error response.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,10 +20,10 @@ pub(crate) const ROOT: &str = "/page";
 const PATH: &str = "/page/";
 /// The sign-in message in the lab. The lab's API server also issues sign-in links, so kubectl can get a new link.
 const SIGN_IN_TO_LAB: &str = "the web UI requires the lab's token or the link that the lab printed; \
-    `kubectl get --raw /page/link` prints another";
-/// The sign-in message for `run`. kubectl does not reach the port of `run`, so the message suggests a token instead of a link.
+    `kubectl get --raw /page/link` prints another link";
+/// The sign-in message for `run`. It suggests a token instead of a link, because kubectl talks to the API server and not to `run`.
 const SIGN_IN_TO_RUN: &str = "the web UI requires the token of a user who may get the path /page/; \
-    `kubectl create token NAME` prints one for a service account";
+    `kubectl create token NAME` prints a token for a service account";
 
 /// The maximum sizes of EndpointSlices, which the web UI uses to show how full a slice is.
 pub(crate) fn slice_limits(sync: &SyncArgs) -> SliceLimits {
@@ -45,7 +46,7 @@ impl Authority for TokenAuthority {
     }
 }
 
-/// Grants access to the users whom the API server authorizes to `get` the path `/page/`.
+/// Grants access if the API server confirms that the user may `get` the path `/page/`.
 pub(crate) struct ReviewAuthority(pub(crate) Arc<Access>);
 
 impl Authority for ReviewAuthority {

@@ -1,4 +1,4 @@
-//! Shows the progress of a task that takes longer than a second, as one line on standard error if that is a terminal.
+//! Shows a task's progress as one line on standard error. The line appears after a second, and only if standard error is a terminal.
 //!
 //! The line is erased when the task finishes, so it leaves nothing in the output.
 
@@ -65,10 +65,10 @@ impl Drop for Progress {
 
 /// Redraws the progress line until the task finishes, and then erases it. Write errors are ignored.
 fn show(state: &State, what: &str, out: &mut impl io::Write) {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut shown = false;
     while !state.ended.load(Ordering::Relaxed) {
-        let elapsed = begun.elapsed();
+        let elapsed = started_at.elapsed();
         if elapsed >= INITIAL_DELAY {
             let _ = write!(out, "\r\u{1b}[K{}", text(state.done.load(Ordering::Relaxed), what, elapsed));
             let _ = out.flush();

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 pub fn on_signal() -> io::Result<CancellationToken> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let token = CancellationToken::new();
-    let cancelled = token.clone();
+    let task_token = token.clone();
     tokio::spawn(async move {
         let mut next = async || {
             tokio::select! {
@@ -19,7 +19,7 @@ pub fn on_signal() -> io::Result<CancellationToken> {
         };
         let first = next().await;
         tracing::info!(signal = first, "stopping");
-        cancelled.cancel();
+        task_token.cancel();
         let second = next().await;
         tracing::warn!(signal = second, "exiting immediately");
         std::process::exit(130);
@@ -27,17 +27,17 @@ pub fn on_signal() -> io::Result<CancellationToken> {
     Ok(token)
 }
 
-/// Like [`on_signal`], and also cancelled when the terminal is closed, for a command that has something to clean up.
+/// Like [`on_signal`], but the token is also cancelled when the terminal is closed. Use this for a command that has something to clean up.
 ///
 /// A closing terminal may send SIGHUP twice, so that signal never causes an immediate exit.
 pub(crate) fn on_signal_or_hangup() -> io::Result<CancellationToken> {
     let token = on_signal()?;
     if is_ended_by_hangup() {
-        let (mut hangup, cancelled) = (signal(SignalKind::hangup())?, token.clone());
+        let (mut hangup, task_token) = (signal(SignalKind::hangup())?, token.clone());
         tokio::spawn(async move {
             hangup.recv().await;
             tracing::info!(signal = "SIGHUP", "stopping");
-            cancelled.cancel();
+            task_token.cancel();
         });
     }
     Ok(token)
@@ -45,7 +45,8 @@ pub(crate) fn on_signal_or_hangup() -> io::Result<CancellationToken> {
 
 /// Whether SIGHUP would end this process, which means that the signal is not ignored. Returns false if that is unknown.
 ///
-/// Installing a handler for an ignored SIGHUP would defeat `nohup`. Only Linux shows which signals are ignored without unsafe code.
+/// `nohup` makes a process ignore SIGHUP, and installing a handler would undo that. The set of ignored signals is read from `/proc`, which
+/// works only on Linux. Other systems would need unsafe code.
 fn is_ended_by_hangup() -> bool {
     const HANGUP_BIT: u128 = 1;
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();

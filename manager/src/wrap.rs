@@ -1,9 +1,9 @@
 //! Breaks text into rows for a terminal.
 
-/// Breaks one line of text into rows of at most `width` characters, or `first_width` for the first row.
+/// Breaks one line of text into rows. The first row has at most `first_width` characters, and each later row has at most `width`.
 ///
-/// A row ends after its last `separator`, such as `"; "`, if that leaves it at least half full, and otherwise at its last space.
-/// Only a word that is longer than a row is split.
+/// A row preferably ends after the last `separator` that fits, such as `"; "`. If the row would then be at most half full, it ends at
+/// the last space instead. A word is split only if it is longer than a row.
 pub(crate) fn wrap<'a>(text: &'a str, separator: &str, first_width: usize, width: usize) -> Vec<&'a str> {
     let mut rows = Vec::new();
     let (mut rest, mut room) = (text, first_width.max(1));

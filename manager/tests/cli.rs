@@ -106,17 +106,20 @@ fn sigterm_stops_a_process_whose_credential_plugin_hangs() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let begun = poll_until_some(|| fifo.exists().then_some(()));
+    let plugin_started = poll_until_some(|| fifo.exists().then_some(()));
     kill_process(Pid::from_child(&run), Signal::TERM).unwrap();
-    let ended: Option<ExitStatus> = poll_until_some(|| run.try_wait().unwrap());
-    if ended.is_none() {
+    let exit_status: Option<ExitStatus> = poll_until_some(|| run.try_wait().unwrap());
+    if exit_status.is_none() {
         run.kill().unwrap();
         run.wait().unwrap();
     }
-    if begun.is_some() {
+    if plugin_started.is_some() {
         std::fs::write(&fifo, "").unwrap();
     }
-    assert!(begun.is_some() && ended.is_some_and(|status| status.success()), "{begun:?} {ended:?}");
+    assert!(
+        plugin_started.is_some() && exit_status.is_some_and(|status| status.success()),
+        "{plugin_started:?} {exit_status:?}"
+    );
 }
 
 #[test]
@@ -129,7 +132,7 @@ fn help_and_version_go_to_standard_output() {
 }
 
 #[test]
-fn the_version_is_the_last_word_and_follows_the_commit() {
+fn version_flag_prints_the_commit_before_the_version_number() {
     let version = env!("CARGO_PKG_VERSION");
     let commit = option_env!("SCM_COMMIT").or(service_commit::checked_out!()).map(str::trim);
     let commit = commit.filter(|commit| !commit.is_empty()).map(|commit| format!("(commit {commit}) "));

@@ -143,11 +143,11 @@ spec:
                     description: The band that automatic allocation uses last.
                     properties:
                       free:
-                        description: The number of free values, capped at 2^63 - 1.
+                        description: The number of free addresses or ports, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:
-                        description: The number of allocated values.
+                        description: The number of allocated addresses or ports.
                         format: int64
                         type: integer
                     required:
@@ -158,11 +158,11 @@ spec:
                     description: The band that automatic allocation uses first.
                     properties:
                       free:
-                        description: The number of free values, capped at 2^63 - 1.
+                        description: The number of free addresses or ports, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:
-                        description: The number of allocated values.
+                        description: The number of allocated addresses or ports.
                         format: int64
                         type: integer
                     required:

@@ -38,8 +38,8 @@ spec:
             properties:
               addresses:
                 description: >-
-                  CIDRs within the cluster's ServiceCIDRs. Their first and last addresses are
-                  allocated too, except those of a ServiceCIDR.
+                  CIDRs within the cluster's ServiceCIDRs. A CIDR's first and last address are
+                  allocated too, unless the ServiceCIDR reserves them.
                 items:
                   maxLength: 64
                   type: string
@@ -171,7 +171,9 @@ spec:
                 type: array
               priority:
                 default: 0
-                description: "Precedence among pools that select the same Service or overlap: the highest priority wins, then the first name."
+                description: >-
+                  If pools overlap or select the same Service, the highest priority wins. On a
+                  tie, the name that sorts first wins.
                 format: int32
                 maximum: 2147483647.0
                 minimum: -2147483648.0
@@ -324,8 +326,8 @@ spec:
                 x-kubernetes-list-type: map
               coolingDown:
                 description: >-
-                  The values that are cooling down, latest first. Components restore them from
-                  here when they start.
+                  The values that are cooling down, latest first. Components read this list when
+                  they start.
                 items:
                   description: A released value that is cooling down.
                   properties:
@@ -383,11 +385,11 @@ spec:
                     description: The band that automatic allocation uses last.
                     properties:
                       free:
-                        description: The number of free values, capped at 2^63 - 1.
+                        description: The number of free addresses or ports, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:
-                        description: The number of allocated values.
+                        description: The number of allocated addresses or ports.
                         format: int64
                         type: integer
                     required:
@@ -398,11 +400,11 @@ spec:
                     description: The band that automatic allocation uses first.
                     properties:
                       free:
-                        description: The number of free values, capped at 2^63 - 1.
+                        description: The number of free addresses or ports, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:
-                        description: The number of allocated values.
+                        description: The number of allocated addresses or ports.
                         format: int64
                         type: integer
                     required:
@@ -421,11 +423,11 @@ spec:
                     description: The band that automatic allocation uses last.
                     properties:
                       free:
-                        description: The number of free values, capped at 2^63 - 1.
+                        description: The number of free addresses or ports, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:
-                        description: The number of allocated values.
+                        description: The number of allocated addresses or ports.
                         format: int64
                         type: integer
                     required:
@@ -436,11 +438,11 @@ spec:
                     description: The band that automatic allocation uses first.
                     properties:
                       free:
-                        description: The number of free values, capped at 2^63 - 1.
+                        description: The number of free addresses or ports, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:
-                        description: The number of allocated values.
+                        description: The number of allocated addresses or ports.
                         format: int64
                         type: integer
                     required:
@@ -476,11 +478,11 @@ spec:
                     description: The band that automatic allocation uses last.
                     properties:
                       free:
-                        description: The number of free values, capped at 2^63 - 1.
+                        description: The number of free addresses or ports, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:
-                        description: The number of allocated values.
+                        description: The number of allocated addresses or ports.
                         format: int64
                         type: integer
                     required:
@@ -491,11 +493,11 @@ spec:
                     description: The band that automatic allocation uses first.
                     properties:
                       free:
-                        description: The number of free values, capped at 2^63 - 1.
+                        description: The number of free addresses or ports, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:
-                        description: The number of allocated values.
+                        description: The number of allocated addresses or ports.
                         format: int64
                         type: integer
                     required:

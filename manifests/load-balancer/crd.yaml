@@ -47,8 +47,8 @@ spec:
                 type: array
               autoAssign:
                 description: >-
-                  Whether Services that request neither this pool nor one of its addresses may
-                  get one. Defaults to true.
+                  Whether addresses are assigned automatically. If false, a Service must request
+                  this pool or an address in it. Defaults to true.
                 nullable: true
                 type: boolean
               coolDownSeconds:
@@ -62,8 +62,8 @@ spec:
                 type: integer
               interfaces:
                 description: >-
-                  The network interfaces that answer. Defaults to those whose subnet contains the
-                  address, or else that of the default route.
+                  The interfaces that answer ARP and NDP. Defaults to the interfaces in the
+                  address's subnet, or else the default route's interface.
                 items:
                   maxLength: 15
                   minLength: 1
@@ -160,7 +160,9 @@ spec:
                 type: object
               priority:
                 default: 0
-                description: "Precedence among pools that select the same Service or overlap: the highest priority wins, then the first name."
+                description: >-
+                  If pools overlap or select the same Service, the highest priority wins. On a
+                  tie, the name that sorts first wins.
                 format: int32
                 maximum: 2147483647.0
                 minimum: -2147483648.0
@@ -300,8 +302,8 @@ spec:
                 x-kubernetes-list-type: map
               coolingDown:
                 description: >-
-                  The addresses that are cooling down, latest first. The controller restores them
-                  from here when it starts.
+                  The released addresses that are still withheld from other Services, latest
+                  first. The controller reads this list when it starts.
                 items:
                   description: A released value that is cooling down.
                   properties:
@@ -326,11 +328,11 @@ spec:
                 nullable: true
                 properties:
                   free:
-                    description: The number of free values, capped at 2^63 - 1.
+                    description: The number of free addresses or ports, capped at 2^63 - 1.
                     format: int64
                     type: integer
                   used:
-                    description: The number of allocated values.
+                    description: The number of allocated addresses or ports.
                     format: int64
                     type: integer
                 required:
@@ -342,11 +344,11 @@ spec:
                 nullable: true
                 properties:
                   free:
-                    description: The number of free values, capped at 2^63 - 1.
+                    description: The number of free addresses or ports, capped at 2^63 - 1.
                     format: int64
                     type: integer
                   used:
-                    description: The number of allocated values.
+                    description: The number of allocated addresses or ports.
                     format: int64
                     type: integer
                 required:

@@ -20,7 +20,7 @@ pub enum Backend {
 }
 
 impl Backend {
-    /// The name in flags and on `/proxyMode`.
+    /// Returns the back end's name, as used in flags and in the response of `/proxyMode`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Nftables => "nftables",
@@ -91,8 +91,10 @@ impl RuleSettings {
             NodePortAddresses::All => Vec::new(),
             NodePortAddresses::In(nets) => nets.clone(),
         };
-        // A list without an IPv4 range selects every IPv4 address, so the loopback range must not decide whether the list has one. An IPv4
-        // range is therefore always added: 0.0.0.0/32 (no address) if the list had an IPv4 range, and otherwise 0.0.0.0/0 (every address).
+        // A list without an IPv4 range selects every IPv4 address, so adding or removing the loopback range could change which other
+        // addresses are selected. To prevent this, an explicit IPv4 range is always added:
+        // - 0.0.0.0/32 (no address) if the list had an IPv4 range;
+        // - 0.0.0.0/0 (every address) otherwise.
         let prefix = if nets.iter().any(|net| net.addr().is_ipv4()) { 32 } else { 0 };
         nets.retain(|net| !is_localhost(net));
         nets.push(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, prefix).into());
@@ -119,7 +121,8 @@ impl NodeView {
     pub fn node_port_ips(&self, settings: &RuleSettings, family: Family) -> Option<Vec<IpAddr>> {
         match &settings.node_port_addresses {
             NodePortAddresses::All => None,
-            // A Node that is still registering has no addresses. kube-proxy would then open node ports on all addresses.
+            // A Node that is still registering has no addresses. This proxy then opens no node ports, whereas kube-proxy would open them on
+            // all addresses.
             NodePortAddresses::Primary if self.info.addresses.is_empty() => Some(Vec::new()),
             NodePortAddresses::Primary => self.info.primary(family).map(|ip| vec![ip]),
             NodePortAddresses::In(nets) => {

@@ -1,4 +1,4 @@
-//! Prints the rules of a node from a cluster or from files. It changes nothing and needs no privileges.
+//! Prints the rules that a node would get, based on objects from a cluster or from files. This changes nothing and needs no privileges.
 
 use std::{collections::BTreeSet, fmt::Write as _, path::PathBuf};
 
@@ -198,7 +198,7 @@ pub fn rules_with(
         cluster.on_cidr(Seen::Object(cidr.clone()));
     }
     for service in &objects.services {
-        cluster.on_service(options.admit(Seen::Object(service.clone())));
+        cluster.on_service(options.drop_ignored_fields(Seen::Object(service.clone())));
     }
     for slice in &objects.slices {
         cluster.on_slice(Seen::Object(slice.clone()));

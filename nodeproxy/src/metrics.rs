@@ -227,7 +227,7 @@ impl Series {
         }
     }
 
-    pub(crate) fn queued(&self) {
+    pub(crate) fn record_queued(&self) {
         self.set_to_now(&self.last_queued);
     }
 
@@ -237,7 +237,7 @@ impl Series {
         self.endpoints.pending.set(0);
     }
 
-    pub(crate) fn synced(&self, duration: Duration, full: bool) {
+    pub(crate) fn record_sync(&self, duration: Duration, full: bool) {
         for histogram in [&self.syncs, if full { &self.full_syncs } else { &self.partial_syncs }] {
             for family in &self.families {
                 histogram.get_or_create(family).observe(duration.as_secs_f64());
@@ -255,7 +255,9 @@ impl Series {
         self.conntrack_scans.get_or_create(&[label(family)]).observe(duration.as_secs_f64());
     }
 
-    pub(crate) fn unserved(&self, ports: &[(IpFamily, &'static str)], change: i64) {
+    /// Adds `change` to the number of Service ports that have a `Local` traffic policy but no local endpoints. Each item of `ports` is the
+    /// IP family and the policy name of one such port.
+    pub(crate) fn count_unserved_ports(&self, ports: &[(IpFamily, &'static str)], change: i64) {
         for &(family, policy) in ports {
             self.unserved.get_or_create(&[label(family), ("traffic_policy", policy)]).inc_by(change);
         }

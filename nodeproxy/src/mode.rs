@@ -1,6 +1,7 @@
 //! The proxy's modes.
 
-/// The mode of kube-proxy whose behaviour the rules reproduce. Traffic that works with kube-proxy must work in the same mode here.
+/// The mode of kube-proxy whose behaviour the rules reproduce. Traffic that works in a mode of kube-proxy must also work
+/// in the same mode of this proxy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Mode {
@@ -9,7 +10,7 @@ pub enum Mode {
     Nftables,
     /// Blocks only ports that belong to a Service.
     Iptables,
-    /// Blocks what mode `iptables` blocks, and also the unused ports of cluster IPs. On a node without an endpoint, a `Local` traffic
-    /// policy uses the endpoints of other nodes.
+    /// Blocks what mode `iptables` blocks, and also the unused ports of cluster IPs. If a Service with a `Local` traffic policy has no
+    /// endpoint on this node, its traffic goes to the endpoints of other nodes.
     Ipvs,
 }

@@ -12,15 +12,16 @@ use crate::endpoint::{Place, Protocol, ServiceKey};
 /// The name of a chain or set, which is cheap to clone.
 pub type Name = Arc<str>;
 
-/// The comment of the table. It also identifies a table of this layout that another proxy wrote.
+/// The comment of the table. kube-proxy uses the same comment, so the comment also identifies a table that kube-proxy wrote.
 pub const TABLE_COMMENT: &str = "rules for kube-proxy";
 /// kube-proxy's mode `iptables` creates this chain when it starts. This proxy never creates it.
 pub(crate) const CANARY: &str = "KUBE-PROXY-CANARY";
-/// Mode `ipvs` has no canary, but each of its syncs creates this chain in the table `nat`. This proxy never creates it.
+/// kube-proxy's mode `ipvs` does not create [`CANARY`], but each of its syncs creates this chain in the table `nat`. This proxy never does.
 pub(crate) const IPVS_CANARY: &str = "KUBE-LOAD-BALANCER";
 /// The name of the table, in the families `ip` and `ip6`.
 pub const TABLE: &str = "kube-proxy";
-/// The maximum length of a name after its prefix. The kernel's limit of 256 bytes must also fit the longest prefix and the final NUL.
+/// The maximum length of a name after its prefix. This leaves room for the longest prefix and the final NUL within the kernel's limit of
+/// 256 bytes.
 const MAX_NAME_LENGTH: usize = 240;
 const HASH_LENGTH: usize = 8;
 const TRUNCATION_SUFFIX: &str = "...";
@@ -71,7 +72,7 @@ pub(crate) fn endpoint_address(name: &str) -> Option<IpAddr> {
     address.parse().or_else(|_| address.replace('.', ":").parse()).ok()
 }
 
-/// Whether a chain belongs to a Service, which is recognized by a slash in its name.
+/// Whether a chain belongs to a Service. Such a chain has a slash in its name.
 pub fn of_service(chain: &str) -> bool {
     chain.contains('/')
 }

@@ -72,12 +72,12 @@ macro_rules! kind {
 
 /// The condition that `load-balancer-controller` sets on a Service whose addresses it assigned.
 const ASSIGNED_CONDITION: &str = "service-control-plane.io/AddressAssigned";
-/// The condition that an announcer sets once it has found no other host with these addresses.
+/// A condition that is set by the node that announces a Service's addresses. The node first checks that no other host has these addresses.
 const ANNOUNCED_CONDITION: &str = "service-control-plane.io/Announced";
-/// The reason of a true [`ASSIGNED_CONDITION`] if the Service keeps an address that belongs to a Node or lies in a ServiceCIDR.
+/// A reason of [`ASSIGNED_CONDITION`]. The condition is true, but the Service's address belongs to a Node or lies in a ServiceCIDR.
 const EXCLUDED_REASON: &str = "AddressExcluded";
-/// An internal annotation of a [`ServiceWire`], which records that the conditions above show that the Service owns its addresses. A user
-/// cannot forge it, because the API server accepts no annotation with this key.
+/// An internal annotation, which the proxy adds to a [`ServiceWire`] if the conditions above show that the Service owns its addresses. A
+/// user cannot forge the annotation, because the API server rejects this key.
 const ASSIGNED_MARKER: &str = "status: AddressAssigned";
 
 /// A Service as it is decoded.
@@ -114,10 +114,12 @@ struct Condition {
 }
 
 impl DecodedStatus {
-    /// Whether the load balancer addresses are known to belong to no other host. Rejecting the unused ports of another host's
-    /// address would cut the cluster off from that host.
+    /// Whether the load balancer addresses certainly belong to this Service alone. Only then may the proxy reject their unused ports. If
+    /// another host had such an address, the rejections would cut the cluster off from that host.
     fn owns_addresses(&self) -> bool {
-        let true_condition = |kind| self.conditions.iter().find(|of| of.kind == kind && of.status == "True");
+        let true_condition = |kind| {
+            self.conditions.iter().find(|condition| condition.kind == kind && condition.status == "True")
+        };
         true_condition(ASSIGNED_CONDITION).is_some_and(|assigned| assigned.reason != EXCLUDED_REASON)
             && true_condition(ANNOUNCED_CONDITION).is_some()
     }
@@ -137,7 +139,7 @@ impl ServiceWire {
         self.metadata.annotations.as_ref()?.get(key).map(String::as_str)
     }
 
-    /// Whether `load-balancer-controller` assigned the addresses and a node announces them. The annotation that names the pool does not
+    /// Whether `load-balancer-controller` assigned the addresses and a node announces them. The Service's address pool annotation does not
     /// prove this, because the Service's author can write that annotation.
     pub(crate) fn has_assigned_addresses(&self) -> bool {
         self.annotation(ASSIGNED_MARKER).is_some()

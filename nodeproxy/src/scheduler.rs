@@ -15,10 +15,12 @@ use crate::{
 
 /// The Service annotation that selects a [`Scheduler`].
 pub const SCHEDULER_ANNOTATION: &str = "service-control-plane.io/scheduler";
-/// The number of values to which client addresses are hashed. Like [`POINTS_PER_ENDPOINT`] and the seed, it must be the same
+/// The number of possible hash values for a client address. Like [`POINTS_PER_ENDPOINT`] and the seed, it must be the same
 /// in every release, or nodes would disagree during an upgrade.
 const HASH_VALUES: u32 = 1 << 20;
-/// How many hash values each endpoint claims. More points spread clients more evenly, and cost more kernel memory.
+/// How many points each endpoint has in the range of hash values. A client goes to the endpoint with the nearest point.
+///
+/// More points spread clients more evenly, and cost more kernel memory.
 const POINTS_PER_ENDPOINT: u64 = 16;
 /// The seed of the kernel's hash. Without a fixed seed, the kernel would choose a random seed on each node.
 pub(crate) const SEED: u32 = 0x5ca1_ab1e;
@@ -77,7 +79,8 @@ impl Scheduler {
     }
 }
 
-/// The map from the number that the kernel generates for a connection to a target: ranges in ascending order, from zero and without gaps.
+/// A map from numbers to targets (endpoints or their chains). The kernel generates a number for each connection and looks it up here. Each
+/// slot is a range of numbers. The ranges are in ascending order, start at zero and have no gaps.
 #[derive(Debug)]
 pub(crate) struct Slots<'a, T>(pub Vec<(RangeInclusive<u32>, &'a T)>);
 
@@ -118,7 +121,7 @@ impl<'a, T> Slots<'a, T> {
     }
 }
 
-/// Returns the output with index `number` of the `SplitMix64` generator for `seed`, reduced to the range of hash values.
+/// Returns the `number`-th output of a `SplitMix64` generator that starts at `seed`. The output is reduced to the range of hash values.
 const fn position(seed: u64, number: u64) -> u32 {
     let mut bits = seed.wrapping_add(number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

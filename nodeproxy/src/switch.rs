@@ -2,11 +2,11 @@
 
 use std::{fs, os::unix::fs::FileExt as _};
 
-/// A boolean sysctl that the rules depend on, in the network namespace of the thread that opened it.
+/// A boolean sysctl that the rules depend on. Its value is read in the network namespace of the thread that opened the sysctl.
 #[derive(Debug)]
-pub(crate) struct Switch(Option<fs::File>);
+pub(crate) struct BooleanSysctl(Option<fs::File>);
 
-impl Switch {
+impl BooleanSysctl {
     pub(crate) fn route_localnet() -> Self {
         Self(fs::File::open("/proc/sys/net/ipv4/conf/all/route_localnet").ok())
     }

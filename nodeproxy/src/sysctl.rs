@@ -1,7 +1,7 @@
 //! The kernel settings that kube-proxy applies.
 //!
-//! Only `/proc/sys` is written. There the machine-wide conntrack limits are read-only outside the host's network namespace,
-//! so a proxy on a nested node cannot change them.
+//! Only `/proc/sys` is written. The files for the machine-wide conntrack limits are writable only in the host's network namespace. So if
+//! the node itself runs in a container, the proxy cannot change these limits.
 
 use std::{fs, io, path::Path, time::Duration};
 
@@ -34,7 +34,7 @@ pub struct Sysctls {
     pub strict_arp: bool,
 }
 
-/// Some settings were not applied; the others were.
+/// Lists the sysctls that could not be set. After a failure, the remaining sysctls are still tried.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot set {}: {source}", settings.join(" "))]
 pub struct SysctlError {
@@ -124,7 +124,7 @@ mod tests {
     #[case::minimum(32_768, 2, "1000", ["131072", "32768"])]
     #[case::never_lowered(32_768, 2, "999999", ["999999", "999999"])]
     #[case::disabled(0, 2, "1000", ["1000", "1000"])]
-    fn conntrack_limits(
+    fn apply_scales_the_conntrack_limits_with_the_cpus_and_never_lowers_them(
         #[case] per_core: u32,
         #[case] cpus: u64,
         #[case] before: &str,

@@ -60,7 +60,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Asset> {
 
 impl Asset {
     /// Returns the `ETag` header value, which changes whenever the content does.
-    pub(crate) fn tag(&self) -> String {
+    pub(crate) fn etag(&self) -> String {
         let mut hasher = DefaultHasher::new();
         self.text.hash(&mut hasher);
         format!("\"{:016x}\"", hasher.finish())
@@ -85,7 +85,7 @@ mod tests {
                     );
                 }
             }
-            assert!(!asset.text.contains("innerHTML"), "{}: text becomes text, not markup", asset.name);
+            assert!(!asset.text.contains("innerHTML"), "{} must not use innerHTML", asset.name);
         }
     }
 

@@ -1,4 +1,5 @@
-//! Shares the cluster-wide check between viewers and limits how often it runs, because the check lists every pod.
+//! Runs the check that looks for problems in all Services. The check lists every pod, so it is rate-limited and the viewers of the web UI
+//! share its result.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ struct CheckResult {
 pub(crate) struct Findings(Mutex<Option<CheckResult>>);
 
 impl Findings {
-    /// The result of a check that started no earlier than this call. Callers that wait together share one check.
+    /// Returns the result of a check that started during this call. Concurrent callers share one check.
     pub(crate) async fn fresh_report(
         &self,
         check: impl Future<Output = Result<Value, Refused>>,

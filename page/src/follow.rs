@@ -1,6 +1,6 @@
-//! The watches that fill the tables, one per kind.
+//! The watches that fill the web UI's tables. Each kind of object has one watch and one table.
 //!
-//! If the API server does not serve a kind, or its watch fails, the kind's table shows that. The other watches continue.
+//! If the API server does not serve a kind, or its watch fails, the kind's table shows the problem. The other watches continue.
 
 use std::{sync::Arc, time::Duration};
 
@@ -60,9 +60,10 @@ fn start<S: TableObject>(watches: &mut WatchSet, watch_state: &Arc<WatchState>) 
 
 fn apply<S: TableObject>(tables: &mut Tables, event: WatchEvent<Lenient<Object<S>>>) {
     match event {
-        WatchEvent::ListBegins => tables.list_begins(S::KIND),
-        WatchEvent::ListEnds => tables.list_ends(S::KIND),
+        WatchEvent::ListBegins => tables.begin_list(S::KIND),
+        WatchEvent::ListEnds => tables.end_list(S::KIND),
         WatchEvent::Restored => {}
+        // `Gone` is a deleted object, and `Seen` is a listed, added or modified object.
         WatchEvent::Gone(object) => tables.remove(S::KIND, &object.identity().key()),
         WatchEvent::Seen(object) => match object.read {
             Read::Whole(object) => tables.set(S::KIND, key_of(object.0.meta()), object.0.row()),
@@ -103,7 +104,7 @@ impl<S: TableObject> Watched for Object<S> {
     }
 }
 
-/// Shows the state of a watch in its table.
+/// Records in a kind's table whether the kind's watch is working or failing.
 struct TableObserver {
     watch_state: Arc<WatchState>,
     kind: Kind,
@@ -114,20 +115,21 @@ impl Observer for TableObserver {
 
     fn listed(&self, _: ObjectKind) {}
 
+    /// Clears a failure once the watch works again.
     fn works(&self, _: ObjectKind) {
         self.watch_state.change(|tables| tables.set_state(self.kind, State::Current));
     }
 
     fn failed(&self, _: ObjectKind, error: &WatchError, retry_delay: Duration) {
-        if let Some(state) = state_after(error, retry_delay) {
+        if let Some(state) = state_after_error(error, retry_delay) {
             self.watch_state.change(|tables| tables.set_state(self.kind, state));
         }
     }
 }
 
-fn state_after(error: &WatchError, backoff: Duration) -> Option<State> {
+fn state_after_error(error: &WatchError, backoff: Duration) -> Option<State> {
     match error {
-        WatchError::Refused(RequestError::NotFound(_)) => Some(State::Absent),
+        WatchError::Refused(RequestError::NotFound(_)) => Some(State::NotServed),
         WatchError::Refused(RequestError::Rejected { message, .. }) => Some(State::Failing(message.clone())),
         WatchError::Refused(_) => Some(State::Failing(error.to_string())),
         _ => (backoff >= MIN_BACKOFF_TO_REPORT).then(|| State::Failing(error.to_string())),
@@ -140,12 +142,15 @@ mod tests {
 
     #[test]
     fn only_lasting_failures_are_shown() {
-        let rejected = |error: RequestError| state_after(&error.into(), Duration::ZERO);
-        assert_eq!(rejected(RequestError::NotFound(String::new())), Some(State::Absent));
+        let rejected = |error: RequestError| state_after_error(&error.into(), Duration::ZERO);
+        assert_eq!(rejected(RequestError::NotFound(String::new())), Some(State::NotServed));
         let forbidden = RequestError::Rejected { code: 403, message: "why".to_owned() };
         assert_eq!(rejected(forbidden), Some(State::Failing("why".to_owned())));
         let broken = WatchError::Broken("reset".to_owned());
-        assert_eq!(state_after(&broken, Duration::ZERO), None);
-        assert_eq!(state_after(&broken, MIN_BACKOFF_TO_REPORT), Some(State::Failing(broken.to_string())));
+        assert_eq!(state_after_error(&broken, Duration::ZERO), None);
+        assert_eq!(
+            state_after_error(&broken, MIN_BACKOFF_TO_REPORT),
+            Some(State::Failing(broken.to_string()))
+        );
     }
 }

@@ -41,7 +41,7 @@ const BATCH_PERIOD: Duration = Duration::from_millis(100);
 /// The size limit of a batch.
 const MAX_BATCH_LINES: usize = 256;
 
-/// All rows.
+/// Serves the rows of all tables. Each table has one row per object of its kind.
 pub(crate) async fn data(State(shared): State<Shared>) -> Response {
     let rows = shared.live.record_request().all_rows_json(&shared.settings_json);
     ([(header::CONTENT_TYPE, JSON)], rows).into_response()
@@ -55,19 +55,19 @@ pub(crate) struct LineRange {
     through: Option<u64>,
 }
 
-/// The last lines of the log.
+/// Serves the requested range of this process's recent log lines.
 pub(crate) async fn reconciles(State(shared): State<Shared>, Query(range): Query<LineRange>) -> Response {
     let numbers = range.after.saturating_add(1)..=range.through.unwrap_or(u64::MAX);
     ([(header::CONTENT_TYPE, JSON)], shared.reconciles.lines_in_range(numbers)).into_response()
 }
 
-/// The timeline of one Service, from the lines in the buffer.
+/// Serves the timeline of one Service, which is built from this process's recent log lines.
 pub(crate) async fn timeline(
     State(shared): State<Shared>,
     Path((namespace, name)): Path<(String, String)>,
     Query(window): Query<Window>,
 ) -> Response {
-    if !is_name(&namespace) || !is_name(&name) {
+    if !is_valid_name(&namespace) || !is_valid_name(&name) {
         return reject(StatusCode::BAD_REQUEST, "invalid object name");
     }
     if window.start.zip(window.end).is_some_and(|(start, end)| start > end) {
@@ -78,8 +78,11 @@ pub(crate) async fn timeline(
     Json(history::of_service(&namespace, &name, &excerpt, window, now)).into_response()
 }
 
-/// Streams three types of server-sent event: `changes` has changed rows, `reconciles` has log lines, and `anew` makes the browser reload
-/// all rows.
+/// Streams three types of server-sent event:
+///
+/// * `changes` carries the rows that changed.
+/// * `reconciles` carries new log lines.
+/// * `anew` tells the browser to reload all rows.
 pub(crate) async fn events(State(shared): State<Shared>) -> Response {
     let Some(viewer) = shared.live.add_viewer() else {
         return reject(StatusCode::SERVICE_UNAVAILABLE, "too many viewers: close another tab");
@@ -90,14 +93,14 @@ pub(crate) async fn events(State(shared): State<Shared>) -> Response {
         _viewer: viewer,
         has_started: false,
     };
-    let end = shared.shutdown.clone();
+    let shutdown = shared.shutdown.clone();
     let stream = stream::unfold(Some(subscription), move |subscription| {
-        let end = end.clone();
+        let shutdown = shutdown.clone();
         async move {
             let mut subscription = subscription?;
             let event = tokio::select! {
                 event = subscription.next() => event?,
-                () = end.cancelled() => return None,
+                () = shutdown.cancelled() => return None,
             };
             Some((Ok::<_, Infallible>(event), Some(subscription)))
         }
@@ -111,6 +114,7 @@ fn sse(stream: impl Stream<Item = Result<Event, Infallible>> + Send + 'static) -
 
 /// The subscriptions of one viewer.
 struct Subscription {
+    /// Updates to the rows of the tables.
     pushes: Receiver<Push>,
     lines: Receiver<Line>,
     has_started: bool,
@@ -141,26 +145,26 @@ impl Subscription {
                 while lines.len() < MAX_BATCH_LINES && let Ok(line) = self.lines.try_recv() {
                     lines.push(line);
                 }
-                Some(Event::default().event("reconciles").data(reconciles::list(&lines)))
+                Some(Event::default().event("reconciles").data(reconciles::json_list(&lines)))
             }
         }
     }
 }
 
-/// One Service with its slices.
+/// Serves one Service with its EndpointSlices.
 pub(crate) async fn service(
     State(shared): State<Shared>,
     Path((namespace, name)): Path<(String, String)>,
 ) -> Response {
-    if !is_name(&namespace) || !is_name(&name) {
+    if !is_valid_name(&namespace) || !is_valid_name(&name) {
         return reject(StatusCode::BAD_REQUEST, "invalid object name");
     }
     let objects: Api<DynamicObject> =
         Api::namespaced_with(shared.client.clone(), &namespace, &Kind::Services.resource());
     let slices: Api<kinds::Slice> =
         Api::namespaced_with(shared.client.clone(), &namespace, &Kind::Slices.resource());
-    let of_service = ListParams::default().labels(&format!("{SERVICE_LABEL}={name}"));
-    let read = futures::try_join!(get_by_name(&objects, &name), slices.list(&of_service));
+    let by_service_label = ListParams::default().labels(&format!("{SERVICE_LABEL}={name}"));
+    let read = futures::try_join!(get_by_name(&objects, &name), slices.list(&by_service_label));
     match read {
         Ok((object, slices)) => {
             let object = object.and_then(|object| serde_json::to_value(object).ok());
@@ -170,7 +174,7 @@ pub(crate) async fn service(
     }
 }
 
-/// The visible fields of one object.
+/// Serves one object, with only the fields that the web UI may show.
 pub(crate) async fn object(
     State(shared): State<Shared>,
     Path((resource, name)): Path<(String, String)>,
@@ -179,7 +183,7 @@ pub(crate) async fn object(
         return reject(StatusCode::NOT_FOUND, "the web UI does not show this kind");
     };
     let (namespace, name) = name.split_once('/').unwrap_or(("", &name));
-    if !is_name(name) || !(namespace.is_empty() || is_name(namespace)) {
+    if !is_valid_name(name) || !(namespace.is_empty() || is_valid_name(namespace)) {
         return reject(StatusCode::BAD_REQUEST, "invalid object name");
     }
     let client = shared.client.clone();
@@ -198,7 +202,8 @@ pub(crate) async fn object(
     }
 }
 
-/// Reads one object. The controllers' role can list most kinds but not get them, so a 403 falls back to a list filtered by name.
+/// Reads one object. For most kinds, the controllers' RBAC role allows `list` but not `get`. After a 403, the function therefore
+/// sends a list request that is filtered by name.
 async fn get_by_name(objects: &Api<DynamicObject>, name: &str) -> Result<Option<DynamicObject>, kube::Error> {
     match objects.get_opt(name).await {
         Err(kube::Error::Api(status)) if status.code == StatusCode::FORBIDDEN.as_u16() => {
@@ -209,7 +214,7 @@ async fn get_by_name(objects: &Api<DynamicObject>, name: &str) -> Result<Option<
     }
 }
 
-/// The explanation of an object, if the UI has an explainer.
+/// Serves the explanation of an object, or a 404 if the web UI was started without an explainer.
 pub(crate) async fn explain(
     State(shared): State<Shared>,
     Path((kind, name)): Path<(String, String)>,
@@ -217,7 +222,9 @@ pub(crate) async fn explain(
     let Some(explainer) = &shared.explainer else {
         return reject(StatusCode::NOT_FOUND, "explanations are not available");
     };
-    if !kind.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-') || !name.split('/').all(is_name) {
+    if !kind.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-')
+        || !name.split('/').all(is_valid_name)
+    {
         return reject(StatusCode::BAD_REQUEST, "invalid object name");
     }
     let (namespace, name) = name.split_once('/').unwrap_or(("", &name));
@@ -227,7 +234,7 @@ pub(crate) async fn explain(
     }
 }
 
-/// The findings for all Services.
+/// Checks all Services for problems and serves the findings.
 pub(crate) async fn findings(State(shared): State<Shared>) -> Response {
     let Some(explainer) = shared.explainer.clone() else {
         return reject(StatusCode::NOT_FOUND, "findings are not available");
@@ -249,7 +256,7 @@ fn resource_of(name: &str) -> Option<ApiResource> {
 }
 
 /// Returns whether `text` can be the name of a displayed object. Such a name has no characters that are special in a URL path.
-fn is_name(text: &str) -> bool {
+fn is_valid_name(text: &str) -> bool {
     !text.is_empty()
         && text.len() <= 253
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b':'))
@@ -283,7 +290,7 @@ mod tests {
     #[case("a?b", false)]
     #[case("a%2fb", false)]
     fn names_with_special_path_characters_are_rejected(#[case] text: &str, #[case] expected: bool) {
-        assert_eq!(is_name(text), expected);
+        assert_eq!(is_valid_name(text), expected);
     }
 
     #[test]

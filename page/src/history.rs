@@ -1,5 +1,5 @@
 //! Builds the history of one Service for the browser, without I/O: its timeline, its last log lines, and the reasons why the history may be
-//! incomplete.
+//! incomplete. The source is the in-memory buffer of this process's recent log lines.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -8,9 +8,9 @@ use tracing::Level;
 use crate::reconciles::Excerpt;
 use crate::timeline::{Builder, LogLine, Millis, Timeline};
 
-/// A timeline with more endpoints than this merges the rows of its ordinary endpoints into groups.
+/// A timeline with more endpoints than this merges several endpoints into one row.
 const MAX_ROWS: usize = 16;
-/// The number of lines that are shown while no change is selected.
+/// The number of log lines that are shown until the viewer selects a change on the timeline.
 const RECENT_LINES: usize = 10;
 
 /// The part of a timeline that a viewer has zoomed to.
@@ -23,7 +23,8 @@ pub(crate) struct Window {
 /// A line of the buffer, decoded.
 #[derive(Debug, Serialize, Deserialize)]
 struct Line {
-    n: u64,
+    #[serde(rename = "n")]
+    number: u64,
     at: Millis,
     level: String,
     fields: Map<String, Value>,
@@ -36,7 +37,7 @@ pub(crate) struct History {
     timeline: Option<Timeline>,
     /// The Service's last lines, oldest first.
     recent: Vec<Line>,
-    /// The time before which lines were dropped from the buffer.
+    /// Lines that are older than this time have been dropped from the buffer.
     dropped_before: Option<Millis>,
     /// The replica that leads, if this process is on standby.
     leader: Option<String>,
@@ -62,7 +63,7 @@ pub(crate) fn of_service(
             message: line.fields.get("message").and_then(Value::as_str).unwrap_or_default(),
             fields: &fields,
             source: 0,
-            number: line.n,
+            number: line.number,
         });
     }
     let timeline = (!builder.is_empty())

@@ -1,12 +1,14 @@
 //! The web UI: maps of cluster IP and node port ranges, Services with their endpoints, and recent reconciles.
 //!
 //! ```text
-//!   kube client --- watches ---> follow -> tables (rows, pure) -> live -> routes ---> browser
-//!                                 kinds (objects to rows, pure)            ^  static/: page, style, scripts
-//!   log ----------------------------------------> reconciles --------------+  access: links, sessions, requests (pure)
+//! API server -> follow (watches) -> tables (one row per object) -> live (viewers) -> routes -> browser
+//! log lines  -> reconciles (buffer of recent lines) --------------------------------> routes
 //! ```
 //!
-//! This crate owns the routes under `/page/` and their access control. It writes no objects, and watches only while it has viewers.
+//! `kinds` converts objects to rows, `access` authenticates browsers, and `static/` has the HTML, styles and scripts.
+//!
+//! This crate owns the routes under `/page/` and their access control. It writes no objects, and it runs its watches only while a browser
+//! is viewing the UI.
 //!
 //! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 
@@ -76,7 +78,7 @@ pub trait Explainer: Send + Sync + 'static {
         name: &'a str,
     ) -> Later<'a, Result<Value, Refused>>;
 
-    /// The findings for all Services, as `check -A -o json` prints them. Not supported by default.
+    /// Returns the findings for all Services, as `check -A -o json` prints them. The default implementation returns a 404 error.
     fn check(&self) -> Later<'_, Result<Value, Refused>> {
         let rejection =
             Refused { status: StatusCode::NOT_FOUND, message: "findings are not available".to_owned() };
@@ -140,7 +142,7 @@ impl fmt::Debug for Page {
 
 impl Inner {
     fn link(&self, url: &str, token: &str) -> String {
-        let key = self.sessions.lock().link(token, Instant::now());
+        let key = self.sessions.lock().create_link(token, Instant::now());
         format!("{url}/page/#key={key}")
     }
 }
@@ -157,7 +159,7 @@ impl Page {
         Self::with_slice_limits(client, authority, explainer, reconciles, settings, SliceLimits::default())
     }
 
-    /// Like [`new`](Self::new), for controllers whose limits of endpoints per slice differ from the default.
+    /// Like [`new`](Self::new), but also takes the controllers' limits on the number of endpoints per slice.
     pub fn with_slice_limits(
         client: Client,
         authority: Arc<dyn Authority>,
@@ -186,7 +188,8 @@ impl Page {
         Self { shared: Shared(Arc::new(inner)) }
     }
 
-    /// Returns a single-use link below the server's `url` that signs in with `token`. The link does not contain the token.
+    /// Returns a single-use link that signs a browser in with `token`. The link starts with the server's `url` and does not contain the
+    /// token.
     pub fn link(&self, url: &str, token: &str) -> String {
         self.shared.link(url, token)
     }
@@ -198,12 +201,12 @@ impl Page {
 }
 
 /// Returns the UI's settings for the browser, as members of a JSON object.
-fn settings_json(settings: &Settings, explains: bool) -> String {
+fn settings_json(settings: &Settings, has_explainer: bool) -> String {
     let ports = settings.node_ports;
     let ports = json!({"first": ports.first(), "last": ports.last(), "band": port_band(ports.size())});
     let title = Value::from(settings.title.as_str());
     let started = jiff::Timestamp::now().as_millisecond();
-    format!("\"title\":{title},\"started\":{started},\"explains\":{explains},\"nodePorts\":{ports}")
+    format!("\"title\":{title},\"started\":{started},\"explains\":{has_explainer},\"nodePorts\":{ports}")
 }
 
 #[cfg(test)]

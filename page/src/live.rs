@@ -1,4 +1,4 @@
-//! Tracks the viewers, and runs the watches while there is at least one viewer.
+//! Tracks the viewers (the browser tabs that show the web UI), and runs the watches while there is at least one viewer.
 //!
 //! The first viewer starts the watches. Some time after the last viewer has left, the watches stop and their cache is dropped. All viewers
 //! read from one bounded queue, and a viewer that falls behind reloads all rows.
@@ -34,7 +34,7 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    /// The watches use `client`. They stop `linger` after the last viewer has left, or immediately on `shutdown`.
+    /// The watches use `client`. They stop when there has been no viewer for the duration `linger`, or immediately on `shutdown`.
     pub(crate) fn new(client: Client, linger: Duration, shutdown: CancellationToken) -> Arc<Self> {
         let viewers = Mutex::new(Viewers { count: 0, last_activity: Instant::now(), watch_state: None });
         Arc::new(Self { client, linger, shutdown, viewers })
@@ -64,7 +64,7 @@ impl Live {
         Some(Viewer { live: Arc::clone(self), watch_state })
     }
 
-    /// Returns when the watches will stop unless another request arrives, or `None` while there is a viewer.
+    /// Returns the time at which the watches will stop if no further request arrives. Returns `None` while there is a viewer.
     fn stop_time(&self) -> Option<Instant> {
         let viewers = self.viewers.lock();
         (viewers.count == 0).then(|| viewers.last_activity + self.linger)

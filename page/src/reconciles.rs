@@ -33,7 +33,7 @@ pub struct Reconciles(Arc<Buffer>);
 #[derive(Debug)]
 struct Buffer {
     entries: Mutex<VecDeque<Entry>>,
-    next: AtomicU64,
+    next_number: AtomicU64,
     sender: broadcast::Sender<Line>,
 }
 
@@ -57,7 +57,7 @@ pub(crate) struct Excerpt {
 impl Default for Reconciles {
     fn default() -> Self {
         let sender = broadcast::Sender::new(MAX_QUEUED_LINES);
-        Self(Arc::new(Buffer { entries: Mutex::default(), next: AtomicU64::new(1), sender }))
+        Self(Arc::new(Buffer { entries: Mutex::default(), next_number: AtomicU64::new(1), sender }))
     }
 }
 
@@ -69,7 +69,7 @@ impl Reconciles {
         let service =
             text("namespace").zip(text("service")).map(|(namespace, name)| format!("{namespace}/{name}"));
         let mut entries = self.0.entries.lock();
-        let number = self.0.next.fetch_add(1, Relaxed);
+        let number = self.0.next_number.fetch_add(1, Relaxed);
         let line = serde_json::json!({"n": number, "at": at, "level": level, "fields": fields});
         let line: Line = line.to_string().into();
         if entries.len() == MAX_LINES {
@@ -88,7 +88,7 @@ impl Reconciles {
     /// The lines with these numbers, as a JSON list.
     pub(crate) fn lines_in_range(&self, numbers: RangeInclusive<u64>) -> String {
         let lines = select(&self.0.entries.lock(), |entry| numbers.contains(&entry.number));
-        list(&lines)
+        json_list(&lines)
     }
 
     /// The lines from which a Service's timeline is built.
@@ -114,7 +114,7 @@ fn select(entries: &VecDeque<Entry>, is_wanted: impl Fn(&Entry) -> bool) -> Vec<
 }
 
 /// Lines as a JSON list.
-pub(crate) fn list(lines: &[Line]) -> String {
+pub(crate) fn json_list(lines: &[Line]) -> String {
     format!("[{}]", lines.iter().map(|line| &**line).collect::<Vec<_>>().join(","))
 }
 

@@ -1,7 +1,7 @@
 //! Selects the fields of an object that a viewer may see.
 //!
-//! The UI reads with the controllers' permissions, while a viewer may have no access to the API at all. Fields are therefore allowed by
-//! name, so that a new field that Kubernetes adds to pods or to metadata stays hidden.
+//! The UI reads with the controllers' permissions, while a viewer may have no access to the API at all. The module therefore uses an
+//! allowlist, so any field that Kubernetes later adds to pods or to metadata stays hidden.
 
 use serde_json::Value;
 
@@ -44,7 +44,7 @@ const POD_FIELDS: &[&str] = &[
     "status.podIPs",
 ];
 
-/// The visible fields of all kinds except pods. These fields are shown in full, because none of these kinds configures an application.
+/// The visible fields of all kinds except pods. These fields are shown in full, because only pods contain an application's configuration.
 const OTHER_FIELDS: &[&str] = &["addressType", "endpoints", "ports", "spec", "status"];
 
 /// Returns the visible fields of an object. The caller names the resource, because an item of a list has no `kind`.

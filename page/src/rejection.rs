@@ -8,6 +8,6 @@ use http::StatusCode;
 use serde_json::json;
 
 /// Returns a response with this status, and the reason as JSON.
-pub(crate) fn reject(status: StatusCode, why: &str) -> Response {
-    (status, Json(json!({"error": why}))).into_response()
+pub(crate) fn reject(status: StatusCode, message: &str) -> Response {
+    (status, Json(json!({"error": message}))).into_response()
 }

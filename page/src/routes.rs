@@ -43,17 +43,17 @@ pub(crate) fn router(shared: Shared) -> Router {
         .route("/page/object/{resource}/{*name}", get(handlers::object))
         .route("/page/explain/{kind}/{*name}", get(handlers::explain))
         .route("/page/findings", get(handlers::findings))
-        .route("/page/link", get(link))
-        .route_layer(middleware::from_fn_with_state(shared.clone(), guard));
+        .route("/page/link", get(create_link))
+        .route_layer(middleware::from_fn_with_state(shared.clone(), authorize));
     Router::new()
         .route("/page", get(|| async { Redirect::permanent("/page/") }))
-        .route("/page/", get(|headers: HeaderMap| async move { file("", &headers) }))
+        .route("/page/", get(|headers: HeaderMap| async move { serve_file("", &headers) }))
         .route(
             "/page/{file}",
-            get(|Path(name): Path<String>, headers: HeaderMap| async move { file(&name, &headers) }),
+            get(|Path(name): Path<String>, headers: HeaderMap| async move { serve_file(&name, &headers) }),
         )
-        .route("/page/session", get(session))
-        .route("/page/session/end", get(end))
+        .route("/page/session", get(begin_session))
+        .route("/page/session/end", get(end_session))
         .merge(protected)
         .fallback(|| async { reject(StatusCode::NOT_FOUND, "not found") })
         .layer(middleware::from_fn_with_state(shared.clone(), validate))
@@ -82,11 +82,12 @@ async fn validate(State(shared): State<Shared>, request: Request, next: Next) ->
 }
 
 /// Rejects cross-origin and unauthorized requests.
-async fn guard(State(shared): State<Shared>, request: Request, next: Next) -> Response {
+async fn authorize(State(shared): State<Shared>, request: Request, next: Next) -> Response {
     if let Err(invalid) = request::check_origin(request.headers()) {
         return reject(invalid.status(), &invalid.to_string());
     }
     let token = token(&shared, request.uri(), request.headers());
+    // `may_look` checks that the token's holder may view the web UI.
     match shared.authority.may_look(token.as_deref()).await {
         Ok(()) => next.run(request).await,
         Err(rejection) => reject(rejection.status, &rejection.message),
@@ -102,8 +103,8 @@ fn token(shared: &Shared, uri: &Uri, headers: &HeaderMap) -> Option<String> {
     shared.sessions.lock().token(session, Instant::now()).map(|token| token.to_string())
 }
 
-/// Starts a session for a request with a link's key or an authorized bearer token.
-async fn session(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
+/// Starts a session if the request carries the key from a single-use login link, or an authorized bearer token.
+async fn begin_session(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
     if let Err(invalid) = request::check_origin(&headers) {
         return reject(invalid.status(), &invalid.to_string());
     }
@@ -122,27 +123,27 @@ async fn session(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> 
             if let Err(rejection) = shared.authority.may_look(Some(token)).await {
                 return reject(rejection.status, &rejection.message);
             }
-            shared.sessions.lock().begin(token, Instant::now())
+            shared.sessions.lock().begin_session(token, Instant::now())
         }
         (None, None) => {
             return reject(StatusCode::UNAUTHORIZED, "a link key or a bearer token is required");
         }
     };
-    cookie(&uri, &headers, Some(&session))
+    cookie_response(&uri, &headers, Some(&session))
 }
 
 /// Ends the caller's session.
-async fn end(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
+async fn end_session(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
     if let Err(invalid) = request::check_origin(&headers) {
         return reject(invalid.status(), &invalid.to_string());
     }
     if let Some(session) = request::host(&uri, &headers).and_then(|host| request::session(host, &headers)) {
-        shared.sessions.lock().end(session);
+        shared.sessions.lock().end_session(session);
     }
-    cookie(&uri, &headers, None)
+    cookie_response(&uri, &headers, None)
 }
 
-fn cookie(uri: &Uri, headers: &HeaderMap, session: Option<&str>) -> Response {
+fn cookie_response(uri: &Uri, headers: &HeaderMap, session: Option<&str>) -> Response {
     let host = request::host(uri, headers).unwrap_or_default();
     match HeaderValue::from_str(&request::set_cookie(host, session)) {
         Ok(cookie) => (StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response(),
@@ -151,18 +152,18 @@ fn cookie(uri: &Uri, headers: &HeaderMap, session: Option<&str>) -> Response {
 }
 
 /// Creates a link with which an authorized caller can open the web UI in a browser that has no session.
-async fn link(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
+async fn create_link(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
     let (Some(token), Some(host)) = (token(&shared, &uri, &headers), request::host(&uri, &headers)) else {
         return reject(StatusCode::BAD_REQUEST, "a bearer token is required to create a link");
     };
     format!("{}\n", shared.link(&format!("https://{host}"), &token)).into_response()
 }
 
-fn file(name: &str, headers: &HeaderMap) -> Response {
+fn serve_file(name: &str, headers: &HeaderMap) -> Response {
     let Some(asset) = assets::find(name).filter(|asset| asset.name == name) else {
         return reject(StatusCode::NOT_FOUND, "not found");
     };
-    let tag = asset.tag();
+    let tag = asset.etag();
     let is_cached =
         headers.get(header::IF_NONE_MATCH).is_some_and(|client_tag| client_tag.as_bytes() == tag.as_bytes());
     let cache_headers = [(header::ETAG, tag), (header::CACHE_CONTROL, "no-cache".to_owned())];

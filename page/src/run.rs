@@ -69,7 +69,7 @@ impl WatchState {
         response
     }
 
-    /// Sends the viewers the changes since the last call.
+    /// Sends all changes since the last call to the viewers.
     pub(crate) fn publish(&self) {
         loop {
             let push = match self.tables.lock().take_update() {

@@ -1,6 +1,6 @@
 //! The cached rows of each kind, and the changes that have not been sent to the browsers yet.
 //!
-//! The module is pure. Rows are stored as JSON strings, so responses are built by concatenation and no row is serialized twice.
+//! The module does no I/O. Rows are stored as JSON strings, so responses are built by concatenation and no row is serialized twice.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
@@ -18,11 +18,11 @@ const MAX_CHANGES: usize = 2000;
 pub(crate) enum State {
     /// The first list is not complete.
     #[default]
-    Reading,
+    Loading,
     /// The rows match the latest data from the API server.
     Current,
     /// The API server does not serve the kind.
-    Absent,
+    NotServed,
     /// The kind cannot be read, for this reason. Existing rows may be stale.
     Failing(String),
 }
@@ -32,7 +32,7 @@ struct Table {
     rows: BTreeMap<Arc<str>, Arc<str>>,
     state: State,
     /// The keys seen so far in a list that is in progress.
-    listed: Option<HashSet<Arc<str>>>,
+    listed_keys: Option<HashSet<Arc<str>>>,
     /// The keys that changed since the last update to the browsers.
     changed: BTreeSet<Arc<str>>,
 }
@@ -47,7 +47,7 @@ pub(crate) struct Tables {
     change_count: u64,
     /// Whether the state of any kind has changed.
     state_changed: bool,
-    /// Whether the browsers must reload all rows, because a kind has left the state `Reading`.
+    /// Whether the browsers must reload all rows, because a kind has left the state `Loading`.
     needs_reload: bool,
 }
 
@@ -74,18 +74,18 @@ impl Tables {
     }
 
     /// Records the start of a list.
-    pub(crate) fn list_begins(&mut self, kind: Kind) {
-        self.table(kind).listed = Some(HashSet::new());
+    pub(crate) fn begin_list(&mut self, kind: Kind) {
+        self.table(kind).listed_keys = Some(HashSet::new());
     }
 
     /// Stores the row of an object from a list or a watch event.
     pub(crate) fn set(&mut self, kind: Kind, key: String, row: String) {
         let table = self.table(kind);
         let key: Arc<str> = key.into();
-        if let Some(listed) = &mut table.listed {
+        if let Some(listed) = &mut table.listed_keys {
             listed.insert(Arc::clone(&key));
         }
-        if table.rows.get(&key).is_some_and(|known| **known == *row) {
+        if table.rows.get(&key).is_some_and(|stored| **stored == *row) {
             return;
         }
         table.rows.insert(Arc::clone(&key), row.into());
@@ -100,11 +100,12 @@ impl Tables {
     }
 
     /// Records the end of a list, and removes the rows of the objects that it did not contain.
-    pub(crate) fn list_ends(&mut self, kind: Kind) {
+    pub(crate) fn end_list(&mut self, kind: Kind) {
         let table = self.table(kind);
-        let Some(listed) = table.listed.take() else { return };
-        let gone: Vec<Arc<str>> = table.rows.keys().filter(|key| !listed.contains(*key)).cloned().collect();
-        for key in gone {
+        let Some(listed) = table.listed_keys.take() else { return };
+        let deleted: Vec<Arc<str>> =
+            table.rows.keys().filter(|key| !listed.contains(*key)).cloned().collect();
+        for key in deleted {
             self.remove(kind, &key);
         }
         self.set_state(kind, State::Current);
@@ -117,8 +118,8 @@ impl Tables {
         if table.state == state {
             return;
         }
-        let is_first_change = table.state == State::Reading;
-        if state == State::Absent {
+        let is_first_change = table.state == State::Loading;
+        if state == State::NotServed {
             table.rows.clear();
         }
         table.state = state;
@@ -131,7 +132,7 @@ impl Tables {
         self.change_count += 1;
         let table = self.table(kind);
         // Changes are not tracked during the first list, because the browsers reload all rows after it.
-        if table.state != State::Reading && table.changed.len() <= MAX_CHANGES {
+        if table.state != State::Loading && table.changed.len() <= MAX_CHANGES {
             table.changed.insert(key);
         }
     }
@@ -144,8 +145,8 @@ impl Tables {
     /// Returns the update since the last call, if anything changed.
     pub(crate) fn take_update(&mut self) -> Option<Update> {
         let changes: usize = self.kinds.iter().map(|table| table.changed.len()).sum();
-        let states = std::mem::take(&mut self.state_changed);
-        if changes == 0 && !states {
+        let state_changed = std::mem::take(&mut self.state_changed);
+        if changes == 0 && !state_changed {
             return None;
         }
         self.version += 1;
@@ -158,11 +159,11 @@ impl Tables {
         if std::mem::take(&mut self.needs_reload) {
             return Some(Update::Reload);
         }
-        Some(Update::Changes(self.changes(states)))
+        Some(Update::Changes(self.take_changes_json(state_changed)))
     }
 
-    fn changes(&mut self, states: bool) -> String {
-        let (mut set, mut gone) = (Vec::new(), Vec::new());
+    fn take_changes_json(&mut self, include_states: bool) -> String {
+        let (mut set, mut removed) = (Vec::new(), Vec::new());
         for kind in Kind::ALL {
             let table = self.table(kind);
             let changed = std::mem::take(&mut table.changed);
@@ -175,10 +176,10 @@ impl Tables {
             }
             if !missing.is_empty() {
                 let keys: Vec<String> = missing.iter().map(|key| quoted(key)).collect();
-                gone.push(format!("{:?}:[{}]", kind.name(), keys.join(",")));
+                removed.push(format!("{:?}:[{}]", kind.name(), keys.join(",")));
             }
         }
-        let states = if states {
+        let states = if include_states {
             format!(
                 ",\"kinds\":{}",
                 states_json(Kind::ALL.iter().zip(self.kinds.iter().map(|table| &table.state)))
@@ -190,7 +191,7 @@ impl Tables {
             "{{\"version\":{},\"set\":{{{}}},\"gone\":{{{}}}{states}}}",
             self.version,
             set.join(","),
-            gone.join(",")
+            removed.join(",")
         )
     }
 
@@ -209,7 +210,7 @@ impl Rows {
         self.change_count
     }
 
-    /// All rows, with `settings_json` (the members of a JSON object) in front.
+    /// Returns a JSON object with all rows. `settings_json` has additional `"key":value` pairs, which are copied into the object.
     pub(crate) fn json(&self, settings_json: &str) -> String {
         let size: usize = self.tables.iter().flat_map(|(_, _, rows)| rows).map(|row| row.len() + 1).sum();
         let mut text = String::with_capacity(size + 1024);
@@ -235,14 +236,14 @@ impl Rows {
 /// The states of kinds, as a JSON object.
 fn states_json<'a>(states: impl Iterator<Item = (&'a Kind, &'a State)>) -> String {
     let states = states.map(|(kind, state)| {
-        let (word, why) = match state {
-            State::Reading => ("reading", None),
+        let (state_name, reason) = match state {
+            State::Loading => ("reading", None),
             State::Current => ("current", None),
-            State::Absent => ("absent", None),
-            State::Failing(why) => ("failing", Some(why)),
+            State::NotServed => ("absent", None),
+            State::Failing(reason) => ("failing", Some(reason)),
         };
-        let why = why.map_or_else(String::new, |why| format!(",\"why\":{}", quoted(why)));
-        format!("{:?}:{{\"state\":\"{word}\"{why}}}", kind.name())
+        let reason = reason.map_or_else(String::new, |reason| format!(",\"why\":{}", quoted(reason)));
+        format!("{:?}:{{\"state\":\"{state_name}\"{reason}}}", kind.name())
     });
     format!("{{{}}}", states.collect::<Vec<_>>().join(","))
 }
@@ -262,17 +263,17 @@ mod tests {
         tables.set(Kind::Services, key.to_owned(), json!({"name": key, "n": n}).to_string());
     }
 
-    fn listed(keys: &[&str]) -> Tables {
+    fn tables_after_list(keys: &[&str]) -> Tables {
         let mut tables = Tables::default();
-        tables.list_begins(Kind::Services);
+        tables.begin_list(Kind::Services);
         for key in keys {
             set(&mut tables, key, 0);
         }
-        tables.list_ends(Kind::Services);
+        tables.end_list(Kind::Services);
         tables
     }
 
-    fn changes(tables: &mut Tables) -> Option<Value> {
+    fn take_update_json(tables: &mut Tables) -> Option<Value> {
         match tables.take_update() {
             Some(Update::Changes(text)) => Some(serde_json::from_str(&text).unwrap()),
             Some(Update::Reload) => Some(json!("reload")),
@@ -282,19 +283,19 @@ mod tests {
 
     #[test]
     fn the_first_list_triggers_a_full_reload() {
-        let mut tables = listed(&["a", "b"]);
-        assert_eq!(changes(&mut tables), Some(json!("reload")));
+        let mut tables = tables_after_list(&["a", "b"]);
+        assert_eq!(take_update_json(&mut tables), Some(json!("reload")));
         let all: Value = serde_json::from_str(&tables.rows().json("\"about\":1")).unwrap();
         assert_eq!(all["rows"]["services"], json!([{"name": "a", "n": 0}, {"name": "b", "n": 0}]));
         assert_eq!(all["kinds"]["services"], json!({"state": "current"}));
         assert_eq!(all["kinds"]["endpointslices"], json!({"state": "reading"}));
         assert_eq!((&all["version"], &all["about"]), (&json!(1), &json!(1)));
-        assert_eq!(changes(&mut tables), None);
+        assert_eq!(take_update_json(&mut tables), None);
     }
 
     #[test]
     fn changes_are_batched_and_sent_once() {
-        let mut tables = listed(&["a", "b", "c"]);
+        let mut tables = tables_after_list(&["a", "b", "c"]);
         tables.take_update();
         set(&mut tables, "a", 1);
         set(&mut tables, "a", 2);
@@ -303,54 +304,57 @@ mod tests {
         tables.remove(Kind::Services, "unknown");
         let update =
             json!({"version": 2, "set": {"services": [{"name": "a", "n": 2}]}, "gone": {"services": ["b"]}});
-        assert_eq!(changes(&mut tables), Some(update));
-        assert_eq!(changes(&mut tables), None);
+        assert_eq!(take_update_json(&mut tables), Some(update));
+        assert_eq!(take_update_json(&mut tables), None);
     }
 
     #[test]
     fn a_relist_removes_the_rows_that_it_does_not_contain() {
-        let mut tables = listed(&["a", "b"]);
+        let mut tables = tables_after_list(&["a", "b"]);
         tables.take_update();
-        tables.list_begins(Kind::Services);
+        tables.begin_list(Kind::Services);
         set(&mut tables, "b", 0);
         set(&mut tables, "c", 0);
-        tables.list_ends(Kind::Services);
-        let update = changes(&mut tables).unwrap();
+        tables.end_list(Kind::Services);
+        let update = take_update_json(&mut tables).unwrap();
         assert_eq!(update["set"]["services"], json!([{"name": "c", "n": 0}]));
         assert_eq!(update["gone"]["services"], json!(["a"]));
     }
 
     #[test]
     fn a_change_after_the_first_list_is_sent_after_the_reload() {
-        let mut tables = listed(&["a"]);
+        let mut tables = tables_after_list(&["a"]);
         set(&mut tables, "b", 1);
-        assert_eq!(changes(&mut tables), Some(json!("reload")));
-        assert_eq!(changes(&mut tables).unwrap()["set"]["services"], json!([{"name": "b", "n": 1}]));
-        assert_eq!(changes(&mut tables), None);
+        assert_eq!(take_update_json(&mut tables), Some(json!("reload")));
+        assert_eq!(take_update_json(&mut tables).unwrap()["set"]["services"], json!([{"name": "b", "n": 1}]));
+        assert_eq!(take_update_json(&mut tables), None);
     }
 
     #[test]
     fn too_many_changes_trigger_a_full_reload() {
-        let mut tables = listed(&[]);
+        let mut tables = tables_after_list(&[]);
         tables.take_update();
         for n in 0..5000 {
             set(&mut tables, &n.to_string(), n);
         }
-        assert_eq!(changes(&mut tables), Some(json!("reload")));
+        assert_eq!(take_update_json(&mut tables), Some(json!("reload")));
         set(&mut tables, "one", 1);
-        assert_eq!(changes(&mut tables).unwrap()["set"]["services"], json!([{"name": "one", "n": 1}]));
+        assert_eq!(
+            take_update_json(&mut tables).unwrap()["set"]["services"],
+            json!([{"name": "one", "n": 1}])
+        );
     }
 
     #[test]
     fn a_failing_kind_reports_the_reason_and_keeps_its_rows() {
-        let mut tables = listed(&["a"]);
+        let mut tables = tables_after_list(&["a"]);
         tables.take_update();
         tables.set_state(Kind::Services, State::Failing("a \"reason\"".to_owned()));
-        let update = changes(&mut tables).unwrap();
+        let update = take_update_json(&mut tables).unwrap();
         assert_eq!(update["kinds"]["services"], json!({"state": "failing", "why": "a \"reason\""}));
         let all: Value = serde_json::from_str(&tables.rows().json("\"about\":1")).unwrap();
         assert_eq!(all["rows"]["services"].as_array().unwrap().len(), 1);
-        tables.set_state(Kind::Services, State::Absent);
+        tables.set_state(Kind::Services, State::NotServed);
         let all: Value = serde_json::from_str(&tables.rows().json("\"about\":1")).unwrap();
         assert_eq!(all["rows"]["services"], json!([]));
     }

@@ -23,7 +23,7 @@ struct OneToken;
 
 impl Authority for OneToken {
     fn may_look<'a>(&'a self, token: Option<&'a str>) -> Later<'a, Result<(), Refused>> {
-        let rejection = Refused { status: StatusCode::UNAUTHORIZED, message: "another token".to_owned() };
+        let rejection = Refused { status: StatusCode::UNAUTHORIZED, message: "invalid token".to_owned() };
         Box::pin(future::ready(if token == Some("good") { Ok(()) } else { Err(rejection) }))
     }
 }
@@ -50,12 +50,13 @@ fn respond(request: &Request<ClientBody>, requests: &Arc<Requests>) -> Response<
         _ if query.contains("watch=true") => {
             requests.watches.fetch_add(1, Relaxed);
             let open = OpenWatch(Arc::clone(requests));
-            let silent = stream::pending::<Result<http_body::Frame<Bytes>, Infallible>>();
-            let silent = silent.map(move |frame| {
+            let idle_stream = stream::pending::<Result<http_body::Frame<Bytes>, Infallible>>();
+            let idle_stream = idle_stream.map(move |frame| {
+                // The closure owns `open`, so the watch counts as open until the stream is dropped.
                 let _ = &open;
                 frame
             });
-            return Response::new(Body::new(StreamBody::new(silent)));
+            return Response::new(Body::new(StreamBody::new(idle_stream)));
         }
         "/api/v1/services" => {
             requests.lists.fetch_add(1, Relaxed);
@@ -195,12 +196,13 @@ async fn a_link_creates_one_session_and_does_not_reveal_the_token() {
     assert!(code == 200 && key.len() == 64 && !link.contains("good"), "{link}");
     let started = send(&page, Method::GET, "/page/session", &[("page-key", key)]).await;
     assert_eq!(started.status(), StatusCode::NO_CONTENT);
-    let set = started.headers()[header::SET_COOKIE].to_str().unwrap();
+    let set_cookie = started.headers()[header::SET_COOKIE].to_str().unwrap();
     assert!(
-        set.ends_with("; Path=/page/; Secure; HttpOnly; SameSite=Strict") && !set.contains("good"),
-        "{set}"
+        set_cookie.ends_with("; Path=/page/; Secure; HttpOnly; SameSite=Strict")
+            && !set_cookie.contains("good"),
+        "{set_cookie}"
     );
-    let cookie = ("cookie", set.split(';').next().unwrap());
+    let cookie = ("cookie", set_cookie.split(';').next().unwrap());
     assert_eq!(get(&page, "/page/data", &[cookie]).await.0, 200);
     assert_eq!(get(&page, "/page/session", &[("page-key", key)]).await.0, 401, "the link was used");
     let ended = send(&page, Method::GET, "/page/session/end", &[cookie]).await;
@@ -221,7 +223,7 @@ async fn a_service_and_an_object_are_shown_without_managed_fields() {
 }
 
 /// Reads an event stream until the text `until` appears.
-async fn events(body: &mut Body, until: &str) -> String {
+async fn read_events_until(body: &mut Body, until: &str) -> String {
     let mut text = String::new();
     while !text.contains(until) {
         let frame = body.frame().await.unwrap().unwrap();
@@ -235,8 +237,8 @@ async fn watches_start_with_the_first_viewer_and_stop_after_the_last() {
     let (page, requests) = page();
     assert_eq!(requests.lists.load(Relaxed), 0, "there is no viewer");
     let mut viewer = send(&page, Method::GET, "/page/events", &[VALID_TOKEN]).await.into_body();
-    assert!(events(&mut viewer, "begin").await.starts_with("event: anew"));
-    events(&mut viewer, "too many changes").await;
+    assert!(read_events_until(&mut viewer, "begin").await.starts_with("event: anew"));
+    read_events_until(&mut viewer, "too many changes").await;
     let (_, all) = get(&page, "/page/data", &[VALID_TOKEN]).await;
     assert_eq!(all["rows"]["services"][0]["name"], "hello");
     assert_eq!(all["kinds"]["services"]["state"], "current");
@@ -264,11 +266,11 @@ async fn watches_start_with_the_first_viewer_and_stop_after_the_last() {
 async fn log_lines_are_pushed_to_viewers() {
     let (page, _) = page();
     let mut viewer = send(&page, Method::GET, "/page/events", &[VALID_TOKEN]).await.into_body();
-    events(&mut viewer, "begin").await;
+    read_events_until(&mut viewer, "begin").await;
     let fields = |writes: u64| serde_json::Map::from_iter([("writes".to_owned(), Value::from(writes))]);
     page.shared.reconciles.record(1, "INFO", fields(1));
     page.shared.reconciles.record(2, "INFO", fields(2));
-    let pushed = events(&mut viewer, "\"writes\":2").await;
+    let pushed = read_events_until(&mut viewer, "\"writes\":2").await;
     assert!(pushed.contains("event: reconciles") && pushed.contains("\"writes\":1"), "{pushed}");
     let (_, lines) = get(&page, "/page/reconciles?after=1", &[VALID_TOKEN]).await;
     assert_eq!(lines, json!([{"n": 2, "at": 2, "level": "INFO", "fields": {"writes": 2}}]));

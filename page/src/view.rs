@@ -10,23 +10,23 @@ use crate::redact;
 /// The most endpoints that the API accepts in one slice.
 const API_LIMIT: usize = 1000;
 
-/// The most endpoints that the controllers put into one EndpointSlice. The web UI draws slices to this scale.
+/// The most endpoints that the controllers put into one EndpointSlice. The web UI draws each slice relative to this limit.
 #[derive(Debug, Clone, Copy)]
 pub struct SliceLimits {
-    selected: usize,
+    with_selector: usize,
     mirrored: usize,
 }
 
 impl SliceLimits {
     /// The limits for the slices of Services with a selector, and for slices that mirror Endpoints.
     #[must_use]
-    pub const fn new(selected: usize, mirrored: usize) -> Self {
-        Self { selected, mirrored }
+    pub const fn new(with_selector: usize, mirrored: usize) -> Self {
+        Self { with_selector, mirrored }
     }
 
     fn for_manager(self, manager: Option<&str>) -> usize {
         match manager {
-            Some(SLICE_MANAGER) => self.selected,
+            Some(SLICE_MANAGER) => self.with_selector,
             Some(MIRROR_MANAGER) => self.mirrored,
             _ => API_LIMIT,
         }
@@ -75,31 +75,33 @@ struct EndpointView {
     #[serde(skip_serializing_if = "Option::is_none")]
     hostname: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    zones: Vec<String>,
+    #[serde(rename = "zones")]
+    hinted_zones: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    nodes: Vec<String>,
+    #[serde(rename = "nodes")]
+    hinted_nodes: Vec<String>,
 }
 
 /// Builds the view. The slices are sorted by name.
 pub(crate) fn service(object: Option<Value>, mut slices: Vec<Slice>, limits: SliceLimits) -> ServiceView {
     slices.sort_by_cached_key(|slice| key_of(&slice.metadata));
     let object = object.map(|object| redact::visible(Kind::Services.name(), object));
-    ServiceView { object, slices: slices.into_iter().map(|one| slice(one, limits)).collect() }
+    ServiceView { object, slices: slices.into_iter().map(|slice| slice_view(slice, limits)).collect() }
 }
 
-fn slice(slice: Slice, limits: SliceLimits) -> SliceView {
+fn slice_view(slice: Slice, limits: SliceLimits) -> SliceView {
     SliceView {
         manager: slice.manager().map(str::to_owned),
         limit: limits.for_manager(slice.manager()),
         ports: serde_json::to_value(&slice.ports).unwrap_or_default(),
-        endpoints: slice.endpoints.into_iter().map(endpoint).collect(),
+        endpoints: slice.endpoints.into_iter().map(endpoint_view).collect(),
         name: slice.metadata.name.unwrap_or_default(),
         version: slice.metadata.resource_version.unwrap_or_default(),
         family: slice.address_type,
     }
 }
 
-fn endpoint(endpoint: Endpoint) -> EndpointView {
+fn endpoint_view(endpoint: Endpoint) -> EndpointView {
     let hints = endpoint.hints.unwrap_or_default();
     EndpointView {
         address: endpoint.addresses.into_iter().next().unwrap_or_default(),
@@ -112,8 +114,8 @@ fn endpoint(endpoint: Endpoint) -> EndpointView {
             parts.into_iter().flatten().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/")
         }),
         hostname: endpoint.hostname,
-        zones: hints.zones().map(str::to_owned).collect(),
-        nodes: hints.nodes().map(str::to_owned).collect(),
+        hinted_zones: hints.zones().map(str::to_owned).collect(),
+        hinted_nodes: hints.nodes().map(str::to_owned).collect(),
     }
 }
 
@@ -150,6 +152,9 @@ mod tests {
         });
         assert_eq!(view["slices"][0], expected);
         assert_eq!(view["slices"][1]["name"], "b");
-        assert_eq!(view["slices"][1]["limit"], API_LIMIT, "only the API limits a custom slice");
+        assert_eq!(
+            view["slices"][1]["limit"], API_LIMIT,
+            "a slice of another manager should have the API's limit"
+        );
     }
 }

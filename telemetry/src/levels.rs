@@ -1,4 +1,7 @@
 //! The log level of the process, and the levels of individual controllers. The module does no I/O.
+//!
+//! [`Level`] and `AllLevels` work for every controller ([`ControllerId`]). [`ControllerLevel`] and [`Levels`] are their older public
+//! counterparts, which cover only the controllers of the first release ([`Controller`]).
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -31,27 +34,27 @@ pub fn controller(name: &str) -> Result<Controller, UnknownController> {
     find(ControllerId::all().filter_map(ControllerId::original), name)
 }
 
-/// The controller of this name among `known`.
+/// Returns the controller with this name among `candidates`.
 pub(crate) fn find<C: Into<ControllerId> + Copy>(
-    known: impl Iterator<Item = C> + Clone,
+    candidates: impl Iterator<Item = C> + Clone,
     name: &str,
 ) -> Result<C, UnknownController> {
     let name_of = |controller: C| controller.into().name();
-    known.clone().find(|controller| name_of(*controller) == name).ok_or_else(|| {
-        let names: Vec<&str> = known.map(name_of).collect();
-        UnknownController { name: name.to_owned(), known: names.join(", ") }
+    candidates.clone().find(|controller| name_of(*controller) == name).ok_or_else(|| {
+        let names: Vec<&str> = candidates.map(name_of).collect();
+        UnknownController { name: name.to_owned(), valid_names: names.join(", ") }
     })
 }
 
 /// A name that no controller has.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("unknown controller {name:?}; expected one of {known}")]
+#[error("unknown controller {name:?}; expected one of {valid_names}")]
 pub struct UnknownController {
     name: String,
-    known: String,
+    valid_names: String,
 }
 
-/// The level of any controller, written as `endpoints-controller=4`.
+/// The log level of one controller, written as `endpoints-controller=4`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Level {
     pub(crate) controller: ControllerId,
@@ -59,13 +62,14 @@ pub struct Level {
 }
 
 impl Level {
-    /// `level` has the meaning of `--v`.
+    /// Creates the level of a controller. `level` uses the same scale as `--v`.
     #[must_use]
     pub const fn new(controller: ControllerId, level: u8) -> Self {
         Self { controller, level }
     }
 
-    pub(crate) fn original(self) -> Option<ControllerLevel> {
+    /// Converts to the older type. Returns `None` if the controller was added after the first release.
+    pub(crate) fn to_first_release(self) -> Option<ControllerLevel> {
         Some(ControllerLevel { controller: self.controller.original()?, level: self.level })
     }
 }
@@ -75,7 +79,7 @@ impl Level {
 pub struct ControllerLevel {
     /// The controller.
     pub controller: Controller,
-    /// Its level, with the meaning of `--v`.
+    /// Its level, on the same scale as `--v`.
     pub level: u8,
 }
 
@@ -116,9 +120,9 @@ impl FromStr for ControllerLevel {
 /// The level of the process, and the levels of the controllers that existed in the first release.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Levels {
-    /// The value of `--v`.
+    /// The global level, as set by `--v`.
     pub all: u8,
-    /// The controllers that have their own level.
+    /// The level of each controller that overrides the global level.
     pub of: BTreeMap<Controller, u8>,
 }
 
@@ -126,26 +130,28 @@ impl Levels {
     /// The filter for `tracing-subscriber`. With `quiet`, level 0 logs only problems.
     #[must_use]
     pub fn filter(&self, quiet: bool) -> String {
-        let of = self.of.iter().map(|(controller, level)| ((*controller).into(), *level)).collect();
-        AllLevels { all: self.all, of }.filter(quiet)
+        let by_controller =
+            self.of.iter().map(|(controller, level)| ((*controller).into(), *level)).collect();
+        AllLevels { global: self.all, by_controller }.filter(quiet)
     }
 }
 
 /// Like [`Levels`], but also covers the controllers that were added after the first release.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AllLevels {
-    pub(crate) all: u8,
-    pub(crate) of: BTreeMap<ControllerId, u8>,
+    pub(crate) global: u8,
+    pub(crate) by_controller: BTreeMap<ControllerId, u8>,
 }
 
 impl AllLevels {
     pub(crate) fn filter(&self, quiet: bool) -> String {
-        let mut filter = global_filter(self.all, quiet);
-        if !self.of.is_empty() {
-            // One target can be a prefix of another, so the filter sets a level for every controller's target.
+        let mut filter = global_filter(self.global, quiet);
+        if !self.by_controller.is_empty() {
+            // Directives match by prefix, so the level of `endpoints` would also apply to `endpointslice`. To prevent that, every
+            // controller gets its own directive.
             for controller in ControllerId::all() {
-                let level = self.of.get(&controller).map_or_else(
-                    || own_target_level(self.all, quiet),
+                let level = self.by_controller.get(&controller).map_or_else(
+                    || own_target_level(self.global, quiet),
                     |controller_level| own_target_level(*controller_level, false),
                 );
                 filter.extend([",", controller.names().target, "=", level]);

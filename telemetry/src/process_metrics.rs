@@ -1,5 +1,5 @@
-//! The metrics that every component exports: its resource usage, under the names that all Prometheus client libraries use, and the
-//! expiry of its credentials.
+//! The metrics that every component exports: its resource usage and the expiry of its credentials. The usage metrics have the names that
+//! all Prometheus client libraries use.
 
 use std::fmt;
 

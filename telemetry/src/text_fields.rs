@@ -1,8 +1,8 @@
 //! The fields of a text log line.
 //!
-//! The output is the same as with the default formatter of `tracing-subscriber`, which styles each key and inspects each character even
-//! without colours. The controllers log every API write, so speed matters. This formatter therefore has a fast path for plain keys and
-//! values, and delegates the rest to the default formatter.
+//! The default formatter of `tracing-subscriber` is slow, because it styles each key and inspects each character even when colours are
+//! off. Speed matters, because the controllers log every API write. This formatter produces the same output, but has a fast path for plain
+//! keys and values. It delegates all other fields to the default formatter.
 
 use std::{error::Error, fmt};
 

@@ -21,7 +21,7 @@ use crate::lines;
 use crate::logfmt::Logfmt;
 use crate::text_fields::TextFields;
 
-/// Overrides the levels, for instance `service_lab=debug`.
+/// The environment variable that overrides the log levels with a filter such as `service_lab=debug`.
 const FILTER_VARIABLE: &str = "SCM_LOG";
 
 /// Why logging cannot be set up.
@@ -35,7 +35,7 @@ pub enum TraceError {
     Twice,
 }
 
-/// How much is logged, which can be changed while the process runs.
+/// A handle for reading and changing the log levels while the process runs.
 #[derive(Debug, Clone, Default)]
 pub struct Verbosity(Option<Arc<Inner>>);
 
@@ -59,7 +59,7 @@ pub enum VerbosityError {
 impl Verbosity {
     /// Sets the level of the process, as `--v` does. Controllers with a level of their own keep it.
     pub fn set(&self, verbosity: u8) -> Result<(), VerbosityError> {
-        self.change(|levels| levels.all = verbosity)
+        self.change(|levels| levels.global = verbosity)
     }
 
     /// Gives a controller a level of its own, or removes that level if `level` is `None`.
@@ -74,20 +74,21 @@ impl Verbosity {
     ) -> Result<(), VerbosityError> {
         self.change(|levels| match level {
             Some(level) => {
-                levels.of.insert(controller, level);
+                levels.by_controller.insert(controller, level);
             }
             None => {
-                levels.of.remove(&controller);
+                levels.by_controller.remove(&controller);
             }
         })
     }
 
-    /// The current levels.
+    /// The current levels. Controllers that were added after the first release are omitted.
     #[must_use]
     pub fn levels(&self) -> Levels {
-        let AllLevels { all, of } = self.all_levels();
-        let of = of.into_iter().filter_map(|(controller, level)| Some((controller.original()?, level)));
-        Levels { all, of: of.collect() }
+        let AllLevels { global, by_controller } = self.all_levels();
+        let first_release_levels =
+            by_controller.into_iter().filter_map(|(controller, level)| Some((controller.original()?, level)));
+        Levels { all: global, of: first_release_levels.collect() }
     }
 
     pub(crate) fn all_levels(&self) -> AllLevels {
@@ -105,22 +106,25 @@ impl Verbosity {
     }
 }
 
-/// Sends the log to standard error; with `quiet`, level 0 logs only problems. The web UI gets the lines
-/// about reconciles at any level.
+/// Starts logging to standard error. With `quiet`, level 0 logs only problems. `page` is the web UI's buffer, which receives the lines
+/// about reconciles regardless of the log level.
 pub fn start(logging: &LoggingArgs, quiet: bool, page: Option<&Reconciles>) -> Result<Verbosity, TraceError> {
     start_with(logging, &[], quiet, page)
 }
 
-/// Like [`start`], but `more` adds the levels of controllers that `logging` cannot hold because they were added after the first release.
+/// Like [`start`], but also applies `extra_levels`. This is needed for controllers that were added after the first release, because
+/// `logging` cannot hold their levels.
 pub fn start_with(
     logging: &LoggingArgs,
-    more: &[Level],
+    extra_levels: &[Level],
     quiet: bool,
     page: Option<&Reconciles>,
 ) -> Result<Verbosity, TraceError> {
-    let original = logging.vmodule.iter().map(|entry| (entry.controller.into(), entry.level));
-    let of = original.chain(more.iter().map(|entry| (entry.controller, entry.level))).collect();
-    let levels = AllLevels { all: logging.verbosity, of };
+    let first_release_levels = logging.vmodule.iter().map(|entry| (entry.controller.into(), entry.level));
+    let by_controller = first_release_levels
+        .chain(extra_levels.iter().map(|entry| (entry.controller, entry.level)))
+        .collect();
+    let levels = AllLevels { global: logging.verbosity, by_controller };
     let filter = match std::env::var(FILTER_VARIABLE) {
         Ok(text) => EnvFilter::try_new(text)?,
         Err(_) => EnvFilter::try_new(levels.filter(quiet))?,

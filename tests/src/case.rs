@@ -1,5 +1,6 @@
-//! The file format of a recorded case. Parsing is strict: an unknown field is an error, so that no expectation is skipped. This module only
-//! defines and loads the data.
+//! The file format of a recorded conformance test (a *case*). This module only defines and loads the data.
+//!
+//! Parsing is strict: an unknown field is an error, so that no expectation is skipped.
 
 use std::{
     collections::BTreeMap,
@@ -23,10 +24,10 @@ pub struct Case {
     pub server: ServerOptions,
     /// The controllers that run against the server, by their kube-controller-manager names.
     pub controllers: Vec<String>,
-    /// Settings of the controllers by flag name.
+    /// The flags of the controllers, as a map from each flag's name to its value.
     #[serde(default)]
     pub controller_args: BTreeMap<String, Value>,
-    /// Requests, settle steps, and stops and starts of the controllers.
+    /// The steps, in the order in which they run.
     pub steps: Vec<Step>,
 }
 
@@ -36,7 +37,7 @@ pub struct Case {
 pub struct ServerOptions {
     /// One or two CIDRs.
     pub service_cidrs: Vec<String>,
-    /// `first-last`.
+    /// The first and the last node port, such as `30000-32767`.
     pub node_port_range: String,
 }
 
@@ -45,14 +46,15 @@ pub struct ServerOptions {
 pub enum Step {
     /// Stops or starts the controllers.
     Controllers(ControllersStep),
-    /// Waits until the controllers are quiet, then compares listed objects.
+    /// Waits until the controllers stop writing, then compares the server's objects with the expected objects.
     Settle(SettleStep),
     /// Sends a request.
     Request(Box<RequestStep>),
 }
 
 impl<'de> Deserialize<'de> for Step {
-    /// Selects the variant by key, so that an error names the invalid field instead of only reporting that no variant matched.
+    /// Selects the variant by the keys of the JSON object. An error can then name the invalid field, whereas an untagged enum would only
+    /// report that no variant matched.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let value = Value::deserialize(deserializer)?;
         let step = if value.get("settle").is_some() {
@@ -74,7 +76,7 @@ pub struct ControllersStep {
     pub controllers: StopOrStart,
 }
 
-/// What a controllers step does.
+/// What a [`ControllersStep`] does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum StopOrStart {
@@ -91,7 +93,7 @@ pub type Writes = BTreeMap<String, BTreeMap<String, u64>>;
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SettleStep {
-    /// Always true; marks the step.
+    /// Always true. The presence of this field identifies a settle step.
     pub settle: bool,
     /// The wait ends when the controllers have not written for this many seconds.
     #[serde(default = "default_quiet")]
@@ -111,37 +113,37 @@ const fn default_quiet() -> f64 {
     2.5
 }
 
-/// The expected listing of one path.
+/// The objects that a list request for one path must return.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(untagged)]
 pub enum ExpectObjects {
     /// Whole objects.
     Items(ExpectItems),
-    /// Groups of slices, for cases in which it does not matter which endpoint is in which slice.
+    /// Groups of EndpointSlices. A case uses this form if the endpoints may be distributed over the slices in any way.
     Groups(ExpectGroups),
 }
 
-/// A listing as whole objects.
+/// The expected result of a list request, given as whole objects.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExpectItems {
-    /// What to list.
+    /// The path of the list request.
     pub path: String,
-    /// The objects, normalised.
+    /// The objects, in the form that the module `replay::normalise` produces.
     pub items: Vec<Value>,
 }
 
-/// A listing as groups of slices.
+/// The expected result of a list request, given as groups of slices.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExpectGroups {
-    /// What to list.
+    /// The path of the list request.
     pub path: String,
     /// The groups.
     pub groups: Vec<Group>,
 }
 
-/// Slices that agree in everything but name, uid, times and endpoints.
+/// EndpointSlices that differ only in their names, UIDs, timestamps and endpoints.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Group {
@@ -149,13 +151,13 @@ pub struct Group {
     pub object: Value,
     /// The number of endpoints in each slice, largest first.
     pub counts: Option<Vec<usize>>,
-    /// The minimum and maximum number of slices, for cases in which the number of endpoints in each slice is arbitrary too.
+    /// The minimum and maximum number of slices, for cases that do not specify `counts`.
     pub slices: Option<(usize, usize)>,
     /// The maximum number of endpoints in a slice.
     pub max_per_slice: Option<usize>,
     /// All endpoints of the group.
     pub endpoints: Vec<Value>,
-    /// The number of endpoints, by their own zone and then by the zone in their hint. If this is set, `endpoints` omits the hints.
+    /// The number of endpoints, keyed by the endpoint's zone and then by its hinted zone. If this is set, `endpoints` omits the hints.
     pub hints: Option<BTreeMap<String, BTreeMap<String, u64>>>,
 }
 
@@ -200,14 +202,14 @@ pub struct RequestStep {
 pub struct Expect {
     /// Status code.
     pub code: u16,
-    /// The body, normalised, with placeholders.
+    /// The body, in the form that the module `replay::normalise` produces. Placeholders stand for the values that differ between runs.
     pub body: Option<Value>,
     /// Events of a watch.
     pub events: Option<Vec<Value>>,
     /// The texts of the `Warning` headers, in order. If this field is missing, no warning is expected.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// References whose values must all differ.
+    /// References to the variables that `bind` defines. The values of these variables must all differ.
     #[serde(default)]
     pub distinct: Vec<String>,
 }
@@ -250,7 +252,7 @@ impl Case {
         !self.controllers.is_empty()
     }
 
-    /// Whether the controllers start before the first step.
+    /// Whether the controllers start before the first step. They do, unless the case's first [`ControllersStep`] starts them explicitly.
     pub fn controllers_start_first(&self) -> bool {
         let first = self.steps.iter().find_map(|step| match step {
             Step::Controllers(step) => Some(step.controllers),

@@ -1,4 +1,4 @@
-//! Prerequisites of ignored tests. A missing prerequisite fails the test; nothing is skipped.
+//! Checks the prerequisites of `#[ignore]` tests. If a prerequisite is missing, the test fails instead of being skipped.
 
 use std::process::Command;
 
@@ -25,12 +25,12 @@ pub fn variable(name: &str) -> String {
 }
 
 /// Moves the calling thread, and every thread and process that it starts later, into new network and mount namespaces.
-/// Links, routes, mounts and named namespaces then disappear with the test, even if it is killed.
+/// The links, routes, mounts and `ip netns` namespaces that the test creates then disappear when it ends, even if it is killed.
 ///
 /// Call this function at the start of a test, and give the test a single-threaded runtime.
 ///
 /// # Panics
-/// Unless the test runs as root on Linux.
+/// If the test does not run as root on Linux.
 pub fn private_namespaces() {
     programs(&["ip", "mount"]);
     let entered = unshare();

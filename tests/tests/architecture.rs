@@ -1,4 +1,5 @@
-//! Checks the dependencies in the source code: the modules of a crate have no cycles, and the decision logic uses nothing impure.
+//! Checks the dependencies in the source code: the modules of a crate have no cycles, and the decision logic is *pure*, which means that it
+//! uses no I/O, clock or global random number generator.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -38,9 +39,9 @@ const CRATES: &[&str] = &[
     "tests",
     "tls",
 ];
-/// The crates that must be entirely pure. In the other crates, only the modules named `plan` must be.
+/// The crates that must be entirely pure. In the other crates, this rule applies only to modules named `plan`.
 const PURE: &[&str] = &["allocators", "api", "lab/machinery"];
-/// The crates and modules that pure code must not use, as path prefixes. `IMPURE_CALLS` lists the forbidden functions, as path suffixes.
+/// The crates and modules that pure code must not use, as path prefixes.
 const IMPURE_ROOTS: &[&str] = &[
     "tokio",
     "kube",
@@ -55,6 +56,7 @@ const IMPURE_ROOTS: &[&str] = &[
     "std::time::Instant",
     "std::time::SystemTime",
 ];
+/// The functions that pure code must not call, as path suffixes.
 const IMPURE_CALLS: &[&str] =
     &["Timestamp::now", "Zoned::now", "Instant::now", "SystemTime::now", "rand::rng", "rand::random"];
 
@@ -62,7 +64,7 @@ const IMPURE_CALLS: &[&str] =
 static REFERENCES: LazyLock<BTreeMap<&str, Vec<Reference>>> =
     LazyLock::new(|| CRATES.iter().map(|name| (*name, Reader::read(&root(name)))).collect());
 
-/// A path in the source code and the module in which it appears, both relative to the crate root.
+/// One use of a Rust path: the module `from` refers to the path `to`. Both are relative to the crate root.
 #[derive(Clone)]
 struct Reference {
     from: Vec<String>,
@@ -101,17 +103,17 @@ impl Reader {
         self.found.push(Reference { from: self.module.clone(), to });
     }
 
-    fn record_use_tree(&mut self, before: &mut Vec<String>, tree: &UseTree) {
+    fn record_use_tree(&mut self, prefix: &mut Vec<String>, tree: &UseTree) {
         match tree {
             UseTree::Path(path) => {
-                before.push(path.ident.to_string());
-                self.record_use_tree(before, &path.tree);
-                before.pop();
+                prefix.push(path.ident.to_string());
+                self.record_use_tree(prefix, &path.tree);
+                prefix.pop();
             }
-            UseTree::Group(group) => group.items.iter().for_each(|tree| self.record_use_tree(before, tree)),
-            UseTree::Name(name) => self.record_path(&[&before[..], &[name.ident.to_string()]].concat()),
-            UseTree::Rename(name) => self.record_path(&[&before[..], &[name.ident.to_string()]].concat()),
-            UseTree::Glob(_) => self.record_path(&before.clone()),
+            UseTree::Group(group) => group.items.iter().for_each(|tree| self.record_use_tree(prefix, tree)),
+            UseTree::Name(name) => self.record_path(&[&prefix[..], &[name.ident.to_string()]].concat()),
+            UseTree::Rename(name) => self.record_path(&[&prefix[..], &[name.ident.to_string()]].concat()),
+            UseTree::Glob(_) => self.record_path(&prefix.clone()),
         }
     }
 }
@@ -137,7 +139,7 @@ impl<'ast> Visit<'ast> for Reader {
         let name = item.ident.to_string();
         let folder = self.folder.join(&name);
         let file = [self.folder.join(format!("{name}.rs")), folder.join("mod.rs")];
-        let before = std::mem::replace(&mut self.folder, folder);
+        let parent_folder = std::mem::replace(&mut self.folder, folder);
         self.module.push(name);
         if item.content.is_some() {
             visit::visit_item_mod(self, item);
@@ -146,7 +148,7 @@ impl<'ast> Visit<'ast> for Reader {
             self.visit_file(&parse(file));
         }
         self.module.pop();
-        self.folder = before;
+        self.folder = parent_folder;
     }
 
     fn visit_item_use(&mut self, item: &'ast syn::ItemUse) {
@@ -178,7 +180,7 @@ fn root(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name)
 }
 
-/// Returns the dependencies between sibling modules: for each parent module, the siblings that each of its children uses.
+/// Returns the dependencies between sibling modules, grouped by parent module. Each child module is mapped to the siblings that it uses.
 fn dependencies(references: &[Reference]) -> BTreeMap<&[String], BTreeMap<&str, BTreeSet<&str>>> {
     let modules: BTreeSet<&[String]> =
         references.iter().flat_map(|Reference { from, .. }| (1..=from.len()).map(|n| &from[..n])).collect();
@@ -193,28 +195,28 @@ fn dependencies(references: &[Reference]) -> BTreeMap<&[String], BTreeMap<&str, 
     dependencies
 }
 
-/// Returns the modules that form cycles. It first repeatedly removes the modules that use no remaining module, which leaves the cycles and
-/// the modules that use them.
+/// Returns the modules that form cycles. Each is mapped to the modules that it uses.
 fn cycles<'a>(dependencies: &BTreeMap<&'a str, BTreeSet<&'a str>>) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
-    let mut left = dependencies.clone();
+    let mut remaining = dependencies.clone();
+    // First repeatedly remove the modules that use no remaining module. That leaves the cycles and the modules that depend on a cycle.
     loop {
-        let using: BTreeSet<&str> = left.keys().copied().collect();
-        for used in left.values_mut() {
-            used.retain(|module| using.contains(module));
+        let remaining_modules: BTreeSet<&str> = remaining.keys().copied().collect();
+        for used in remaining.values_mut() {
+            used.retain(|module| remaining_modules.contains(module));
         }
-        let before = left.len();
-        left.retain(|_, used| !used.is_empty());
-        if left.len() == before {
+        let previous_len = remaining.len();
+        remaining.retain(|_, used| !used.is_empty());
+        if remaining.len() == previous_len {
             break;
         }
     }
     // Then repeatedly remove the modules that no remaining module uses. Such modules only depend on a cycle, and are not part of it.
     loop {
-        let used: BTreeSet<&str> = left.values().flatten().copied().collect();
-        let before = left.len();
-        left.retain(|module, _| used.contains(module));
-        if left.len() == before {
-            return left;
+        let used: BTreeSet<&str> = remaining.values().flatten().copied().collect();
+        let previous_len = remaining.len();
+        remaining.retain(|module, _| used.contains(module));
+        if remaining.len() == previous_len {
+            return remaining;
         }
     }
 }
@@ -340,10 +342,10 @@ fn every_watch_is_supervised() {
         }
     }
     // The proxy is the exception: its event loop polls its watches itself, so they have no tasks to supervise.
-    assert_eq!(found, BTreeSet::from(["nodeproxy"]), "start a watch in a `WatchSet`");
+    assert_eq!(found, BTreeSet::from(["nodeproxy"]), "only the proxy may start a watch outside a `WatchSet`");
 }
 
-/// Collects the modules in a folder and its subfolders that their parent module does not declare.
+/// Searches a folder recursively, and collects each module that has no `mod` declaration in its parent.
 fn undeclared_modules(folder: &Path, found: &mut Vec<PathBuf>) {
     const PARENTS: [&str; 3] = ["lib.rs", "main.rs", "mod.rs"];
     let parents: String =
@@ -370,10 +372,10 @@ fn every_source_file_is_a_module() {
     for name in CRATES {
         undeclared_modules(&root(name).join("src"), &mut found);
     }
-    assert!(found.is_empty(), "no `mod` declares these, so they are not compiled: {found:#?}");
+    assert!(found.is_empty(), "no `mod` item declares these files, so they are not compiled: {found:#?}");
 }
 
-/// The files that the Rust sources under a folder embed, or load with `#[path]`.
+/// Reads the Rust sources under `folder`, and collects the files that they include with a macro or with `#[path]`.
 fn included_files(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();

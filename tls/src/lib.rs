@@ -1,8 +1,8 @@
 //! TLS for the whole product: a local CA, certificate reloading ([`reload`]), warnings before a certificate expires ([`expiry`]) and the
 //! HTTPS accept loop ([`server`]).
 //!
-//! The lab stores its CA in the data directory, so that a kubeconfig outlives a restart. Serving certificates are generated
-//! at each start and never leave memory.
+//! The lab (the local test cluster) stores its CA in the data directory, so that a kubeconfig still works after a restart. Serving
+//! certificates are generated at each start and never leave memory.
 //!
 //! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 
@@ -53,7 +53,7 @@ pub enum TlsError {
     },
     /// One of the two files of the CA is missing or damaged.
     #[error(
-        "certificate authority in {path} is damaged ({why}); remove ca.crt and ca.key there to get a new one"
+        "certificate authority in {path} is damaged ({why}); remove ca.crt and ca.key from that directory to generate a new CA"
     )]
     Damaged {
         /// The directory.
@@ -95,12 +95,12 @@ impl Authority {
                 Ok(Self { issuer: Issuer::new(authority_params(), key), pem })
             }
             (None, None) => {
-                let new = Self::generate()?;
-                let file = |path: &Path, source| TlsError::File { path: path.to_owned(), source };
-                write_private(&key_path, &new.issuer.key().serialize_pem())
-                    .map_err(|e| file(&key_path, e))?;
-                write_private(&cert_path, &new.pem).map_err(|e| file(&cert_path, e))?;
-                Ok(new)
+                let authority = Self::generate()?;
+                let file_error = |path: &Path, source| TlsError::File { path: path.to_owned(), source };
+                write_private(&key_path, &authority.issuer.key().serialize_pem())
+                    .map_err(|e| file_error(&key_path, e))?;
+                write_private(&cert_path, &authority.pem).map_err(|e| file_error(&cert_path, e))?;
+                Ok(authority)
             }
             (cert, _) => Err(TlsError::Damaged {
                 path: dir.to_owned(),
@@ -148,11 +148,11 @@ impl Authority {
 
 /// Checks that clients could trust this certificate, and that it belongs to `key`.
 fn check_certificate(pem: &str, key: &KeyPair) -> Result<(), String> {
-    let invalid = |why: &dyn std::fmt::Display| format!("ca.crt is not a valid certificate: {why}");
+    let invalid = |cause: &dyn std::fmt::Display| format!("ca.crt is not a valid certificate: {cause}");
     let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| invalid(&error))?;
     RootCertStore::empty().add(certificate.clone()).map_err(|error| invalid(&error))?;
-    let public = key.public_key_raw();
-    if certificate.windows(public.len()).any(|part| part == public) {
+    let public_key = key.public_key_raw();
+    if certificate.windows(public_key.len()).any(|part| part == public_key) {
         return Ok(());
     }
     Err("ca.crt is not the certificate of ca.key".to_owned())
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn generated_certificates_are_valid_whatever_the_clock_shows() {
+    fn generated_certificates_are_valid_at_any_date() {
         let authority = Authority::generate().unwrap();
         let (mut chain, _) = authority.certificate(&[]).unwrap();
         chain.push(CertificateDer::from_pem_slice(authority.pem().as_bytes()).unwrap());
@@ -220,14 +220,14 @@ mod tests {
         let other = Authority::generate().unwrap().pem().to_owned();
         let mut zeroed = intact.clone().into_bytes();
         zeroed[200..264].fill(0);
-        for (damaged, why) in [
+        for (damaged, expected) in [
             (&intact.as_bytes()[..40], "ca.crt is not a valid certificate"),
             (zeroed.as_slice(), "ca.crt is not a valid certificate"),
             (other.as_bytes(), "ca.crt is not the certificate of ca.key"),
         ] {
             fs::write(dir.path().join("ca.crt"), damaged).unwrap();
             let error = Authority::load_or_generate(dir.path()).err().unwrap();
-            assert!(error.to_string().contains(why), "{error}");
+            assert!(error.to_string().contains(expected), "{error}");
         }
     }
 }

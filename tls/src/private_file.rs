@@ -1,4 +1,4 @@
-//! Writes files with secrets, which only their owner can read.
+//! Writes a secret to a file that only the file's owner can read.
 
 use std::fs;
 use std::io::{self, Write as _};

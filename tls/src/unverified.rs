@@ -1,4 +1,5 @@
-//! TLS for probes and for connections to pods. As in the kubelet, the server is not authenticated, so send no credentials.
+//! TLS for probes and for connections to pods. As in the kubelet, the server's certificate is not verified, so callers must not
+//! send credentials on these connections.
 
 use std::{
     io,

@@ -27,8 +27,8 @@ impl Validity {
         Self { not_before: time(not_before), not_after: time(not_after) }
     }
 
-    /// Reads the validity period of a certificate in DER. rustls does not expose the period, and cannot parse X.509 version 1 certificates,
-    /// which API servers accept.
+    /// Reads the validity period of a certificate in DER. rustls is not used for this, because it does not expose the period. It also
+    /// cannot parse X.509 version 1 certificates, which API servers accept.
     #[must_use]
     pub fn of_certificate(der: &[u8]) -> Option<Self> {
         let signed_part = fields(fields(der)?.first()?)?;
@@ -47,7 +47,7 @@ impl Validity {
             .min_by_key(|period| period.not_after)
     }
 
-    /// The period of the CA that expires last, because a bundle keeps an old CA next to its successor.
+    /// The period of the CA that expires last, because a bundle can contain both an old CA and its replacement.
     #[must_use]
     pub fn of_bundle(bundle: &[impl AsRef<[u8]>]) -> Option<Self> {
         bundle
@@ -63,7 +63,7 @@ impl Validity {
     }
 }
 
-/// Makes a generated certificate valid whatever the clock shows, now or later, so that it never needs a renewal.
+/// Makes a generated certificate valid from 1970 to 3000, so that it works with a wrong clock and never needs a renewal.
 /// See `docs/decisions/0052-expiry.md`.
 pub fn set_unlimited_validity(params: &mut CertificateParams) {
     params.not_before = date_time_ymd(1970, 1, 1);

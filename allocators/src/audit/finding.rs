@@ -58,7 +58,7 @@ pub enum Finding {
         /// The name of the NodePort object.
         entry: String,
     },
-    /// Two Services hold a port in conflict: they use the same protocol, or the cluster does not let Services share a port at all.
+    /// Two Services have the same node port, and either they use the same protocol or the cluster forbids all port sharing.
     PortOfAnother {
         /// The Service that came later.
         service: ServiceKey,
@@ -93,7 +93,7 @@ impl Finding {
         }
     }
 
-    /// The repair, in upstream's words, or `None` if only an administrator can decide how to resolve the finding.
+    /// The phrase for the repair in upstream's Events, or `None` if only an administrator can decide how to resolve the finding.
     pub fn remedy(&self) -> Option<&'static str> {
         match self {
             Self::AddressNotAllocated { .. } | Self::PortNotAllocated { .. } => Some("repairing"),
@@ -132,7 +132,7 @@ impl Finding {
 
 /// The message of the Event. The Event is attached to the Service, so the message does not name that Service.
 ///
-/// If the finding is being repaired, [`Finding::remedy`] is appended to the message.
+/// [`Finding::repair_message`] returns this message followed by [`Finding::remedy`].
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -173,7 +173,7 @@ impl fmt::Display for Finding {
             Self::PortOutOfRange { port, ranges, .. } => write!(
                 f,
                 "Port {port} is not within the port range (valid ports: {ranges}); if the API server's --service-node-port-range \
-                 contains it, pass the same flag to the ledger and the webhook; otherwise please recreate service"
+                 contains the port, pass the same flag to the ledger and the webhook; otherwise please recreate service"
             ),
         }
     }

@@ -1,7 +1,8 @@
 //! Compares Services with the allocations and the configured ranges.
 //!
-//! The inputs are small structs, so that tens of thousands of whole objects need not be in memory together. The audit only
-//! reports; repairs are up to the caller.
+//! The inputs are small structs, so that tens of thousands of whole objects need not be in memory together: a [`Claim`] for each Service,
+//! and an [`AddressRecord`] for each IPAddress. An address is *leaked* if it is allocated to a Service that does not exist or does not use
+//! the address. The audit only reports; repairs are up to the caller.
 
 mod finding;
 
@@ -33,7 +34,7 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// The values of a stored Service. The claim is empty if the Service has no cluster IP and no node port.
+    /// The claim of a stored Service. The claim is empty if the Service has no cluster IP and no node port.
     pub fn of(service: &Service) -> Self {
         Self::with_key(spec::key(service), service)
     }
@@ -72,7 +73,7 @@ pub struct AddressRecord {
     pub managed: bool,
 }
 
-/// The ranges and the port sharing setting that the values of Services must comply with.
+/// The configuration that Services are checked against: the address ranges, the port ranges and the setting for port sharing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
     /// The ranges of all ServiceCIDRs, whether or not they are ready.
@@ -84,7 +85,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The limits of these allocations.
+    /// The ranges and the port sharing setting that `allocations` is configured with.
     pub fn of(allocations: &Allocations) -> Self {
         Self {
             ranges: allocations.addresses.usage().map(|range| range.prefix).collect(),
@@ -164,7 +165,7 @@ fn check_addresses(claims: &[Claim], records: &[AddressRecord], limits: &Limits)
     findings
 }
 
-/// Finds the addresses that an allocator recorded for a Service that does not use them.
+/// Finds the leaked addresses. Only records that were created by an allocator are considered.
 fn find_leaks(records: &[AddressRecord], used_by_parent: &HashSet<IpAddr>) -> impl Iterator<Item = Finding> {
     let mut leaks: Vec<(IpAddr, &ServiceKey)> = records
         .iter()

@@ -88,9 +88,9 @@ fn audit_reports_an_inconsistent_address(
 
 #[test]
 fn audit_reports_leaks_last_and_skips_unmanaged_addresses() {
-    let unmanaged = AddressRecord { managed: false, ..record("10.96.0.8", Some("gone")) };
+    let unmanaged = AddressRecord { managed: false, ..record("10.96.0.8", Some("deleted")) };
     let records = [
-        record("10.96.0.9", Some("gone")),
+        record("10.96.0.9", Some("deleted")),
         record("10.96.0.5", Some("a")),
         unmanaged,
         record("10.96.0.7", Some("a")),
@@ -101,12 +101,12 @@ fn audit_reports_leaks_last_and_skips_unmanaged_addresses() {
         [
             Finding::AddressNotAllocated { service: key("b"), address: ip("10.96.0.6") },
             Finding::AddressLeaked { address: ip("10.96.0.7"), parent: key("a") },
-            Finding::AddressLeaked { address: ip("10.96.0.9"), parent: key("gone") },
+            Finding::AddressLeaked { address: ip("10.96.0.9"), parent: key("deleted") },
         ]
     );
 }
 
-/// One Service may always use the same node port for two protocols.
+/// Whether two Services conflict depends on the sharing setting. A single Service may always use one node port for two protocols.
 #[rstest]
 #[case(PortSharing::WithinService, "TCP", "UDP", true)]
 #[case(PortSharing::PerProtocol, "TCP", "UDP", false)]

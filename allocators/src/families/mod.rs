@@ -1,7 +1,7 @@
 //! Fills in a Service's `ipFamilies` and `ipFamilyPolicy`, and checks them against the cluster's IP families.
 //!
-//! These are the rules of KEP-563 that depend on the cluster's configuration. A Service that these rules reject may be partly filled in,
-//! and must be discarded.
+//! These are the rules of KEP-563 that depend on the cluster's configuration. If a Service is rejected, its fields may already be partly
+//! filled in, so the caller must discard it.
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use service_api::address::parse_lenient;
@@ -52,8 +52,8 @@ impl ClusterFamilies {
     }
 }
 
-/// Fills in `ipFamilyPolicy` and `ipFamilies` of a Service that is about to be created, or to replace `old`. A downgrade to
-/// single-stack also removes its second cluster IP.
+/// Fills in `ipFamilyPolicy` and `ipFamilies` before a Service is created or updated. For an update, `old` is the stored spec.
+/// A downgrade to single-stack also removes the Service's second cluster IP.
 ///
 /// The checks run in three groups, and as in upstream, only the errors of the first group that fails are returned.
 pub(crate) fn fill_in(
@@ -97,12 +97,12 @@ fn reject_if_any(errors: FieldErrors) -> Result<(), FieldErrors> {
     if errors.is_empty() { Ok(()) } else { Err(errors) }
 }
 
-/// Whether an update leaves the families of a `PreferDualStack` Service alone. Such a Service is not converted when the cluster
-/// gains or loses a family, until an update changes its type, policy, families or addresses.
+/// Whether an update keeps the type, policy, families and addresses of a `PreferDualStack` Service. Such an update does not convert the
+/// Service between single-stack and dual-stack, even if the cluster has gained or lost a family.
 pub(crate) fn is_unchanged_prefer_dual_stack(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    let prefers = |policy: Option<&str>| policy.is_none_or(|p| p == PREFER_DUAL_STACK);
+    let is_unset_or_prefer_dual_stack = |policy: Option<&str>| policy.is_none_or(|p| p == PREFER_DUAL_STACK);
     new.ip_family_policy.as_deref() == Some(PREFER_DUAL_STACK)
-        && prefers(old.ip_family_policy.as_deref())
+        && is_unset_or_prefer_dual_stack(old.ip_family_policy.as_deref())
         && type_of(old) == type_of(new)
         && needs_cluster_ip(new)
         && cluster_ips(old) == cluster_ips(new)
@@ -180,15 +180,15 @@ fn infer_families(new: &mut ServiceSpec, cluster: ClusterFamilies) -> FieldError
     errors
 }
 
-/// Keeps the primary family of a Service that is still waiting for its cluster IP, if the update omits `ipFamilies`. For any other Service,
-/// the primary family is inferred from the address.
+/// Keeps the old primary family if an update omits `ipFamilies` while the Service is still waiting for its cluster IP. Such a Service has
+/// no address from which the family could be inferred.
 fn keep_pending_family(new: &mut ServiceSpec, old: &ServiceSpec) {
     if cluster_ips(old).is_empty() && cluster_ips(new).is_empty() && families(new).is_empty() {
         new.ip_families = families(old).first().map(|primary| vec![primary.clone()]);
     }
 }
 
-/// The errors of a Service that requests families that the cluster lacks.
+/// Checks that the cluster has every family that the Service requests.
 fn validate_against_cluster(new: &ServiceSpec, cluster: ClusterFamilies) -> FieldErrors {
     let mut errors = FieldErrors::new();
     if policy(new) == REQUIRE_DUAL_STACK && !cluster.is_dual() {
@@ -213,12 +213,13 @@ fn validate_against_cluster(new: &ServiceSpec, cluster: ClusterFamilies) -> Fiel
 /// A headless Service without a selector can get both families even in a single-stack cluster, because another client manages its
 /// endpoints.
 fn add_default_families(new: &mut ServiceSpec, cluster: ClusterFamilies) {
-    let wants_two = policy(new) != SINGLE_STACK && (cluster.is_dual() || is_headless_without_selector(new));
+    let needs_both_families =
+        policy(new) != SINGLE_STACK && (cluster.is_dual() || is_headless_without_selector(new));
     let list = new.ip_families.get_or_insert_default();
     if list.is_empty() {
         list.push(cluster.primary().as_str().to_owned());
     }
-    if wants_two
+    if needs_both_families
         && let [only] = list.as_slice()
         && let Some(family) = Family::parse(only)
     {

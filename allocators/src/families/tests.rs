@@ -7,8 +7,8 @@ use service_api::errors::aggregate;
 
 use super::*;
 
-const V4: ClusterFamilies = ClusterFamilies { primary: Family::V4, dual: false };
-const V6: ClusterFamilies = ClusterFamilies { primary: Family::V6, dual: false };
+const IPV4_ONLY: ClusterFamilies = ClusterFamilies { primary: Family::V4, dual: false };
+const IPV6_ONLY: ClusterFamilies = ClusterFamilies { primary: Family::V6, dual: false };
 const DUAL_IPV4_FIRST: ClusterFamilies = ClusterFamilies { primary: Family::V4, dual: true };
 const DUAL_IPV6_FIRST: ClusterFamilies = ClusterFamilies { primary: Family::V6, dual: true };
 
@@ -111,18 +111,18 @@ fn create_on_a_dual_stack_cluster(#[case] new: Value, #[case] expected: &str) {
 )]
 #[case(json!({"clusterIP": "None", "selector": {"a": "b"}, "ipFamilyPolicy": "RequireDualStack"}), NOT_DUAL_STACK_ERROR)]
 fn create_on_a_single_stack_cluster(#[case] new: Value, #[case] expected: &str) {
-    assert_eq!(outcome(new, None, V4), expected);
+    assert_eq!(outcome(new, None, IPV4_ONLY), expected);
 }
 
 #[rstest]
 #[case(
     json!({"ipFamilyPolicy": "RequireDualStack", "ipFamilies": ["IPv4"]}),
-    V6,
+    IPV6_ONLY,
     format!("[{NOT_DUAL_STACK_ERROR}, spec.ipFamilies[0]: Invalid value: \"IPv4\": not configured on this cluster]")
 )]
 #[case(
     json!({"clusterIPs": ["fd00::1", "10.0.0.1"]}),
-    V4,
+    IPV4_ONLY,
     format!("[{TWO_IPS_ERROR}, spec.clusterIPs[0]: Invalid value: [\"fd00::1\",\"10.0.0.1\"]: IPv6 is not configured on this cluster]")
 )]
 #[case(
@@ -167,8 +167,8 @@ fn with_fields(mut base: Value, change: Value) -> Value {
 
 #[rstest]
 #[case(json!({"ipFamilyPolicy": "PreferDualStack"}), DUAL_IPV4_FIRST, "PreferDualStack IPv4,IPv6 10.0.0.1")]
-#[case(json!({"ipFamilyPolicy": "PreferDualStack"}), V4, "PreferDualStack IPv4 10.0.0.1")]
-#[case(json!({"ipFamilyPolicy": "RequireDualStack"}), V4, NOT_DUAL_STACK_ERROR)]
+#[case(json!({"ipFamilyPolicy": "PreferDualStack"}), IPV4_ONLY, "PreferDualStack IPv4 10.0.0.1")]
+#[case(json!({"ipFamilyPolicy": "RequireDualStack"}), IPV4_ONLY, NOT_DUAL_STACK_ERROR)]
 #[case(json!({"ipFamilyPolicy": null, "ipFamilies": null}), DUAL_IPV4_FIRST, "SingleStack IPv4 10.0.0.1")]
 #[case(json!({"ipFamilies": ["IPv4", "IPv6"]}), DUAL_IPV4_FIRST, TWO_FAMILIES_ERROR)]
 #[case(json!({"clusterIPs": ["10.0.0.1", "fd00::9"]}), DUAL_IPV4_FIRST, TWO_IPS_ERROR)]
@@ -226,7 +226,7 @@ fn update_does_not_convert_an_unchanged_prefer_dual_stack_service() {
     let old = with_fields(single_stack_spec(), json!({"ipFamilyPolicy": "PreferDualStack"}));
     assert_eq!(outcome(old.clone(), Some(old.clone()), DUAL_IPV4_FIRST), "PreferDualStack IPv4 10.0.0.1");
     let dual = dual_stack_spec("PreferDualStack");
-    assert_eq!(outcome(dual.clone(), Some(dual), V4), "PreferDualStack IPv4,IPv6 10.0.0.1,fd00::1");
+    assert_eq!(outcome(dual.clone(), Some(dual), IPV4_ONLY), "PreferDualStack IPv4,IPv6 10.0.0.1,fd00::1");
     let other_type = with_fields(old.clone(), json!({"type": "NodePort"}));
     assert_eq!(outcome(other_type, Some(old), DUAL_IPV4_FIRST), "PreferDualStack IPv4,IPv6 10.0.0.1");
 }

@@ -1,7 +1,7 @@
 //! A bitmap of 65,536 numbers, in which a set bit is a taken number.
 //!
-//! It counts the taken numbers at three levels: 16 blocks, each of 16 groups, each of 4 words. To find the `k`-th free number, it
-//! reads at most 36 counts and one word, where a scan would read up to 1,024 words.
+//! The bitmap has 16 blocks, a block has 16 groups, and a group has 4 words. Each block, group and word has a count of its taken numbers.
+//! Finding the `k`-th free number reads at most 36 counts and one word, whereas a scan would read up to 1,024 words.
 
 const WORDS: usize = 1024;
 const WORD_BITS: u32 = 64;
@@ -65,7 +65,7 @@ impl Bitmap {
         true
     }
 
-    /// The number of taken numbers below `n`.
+    /// How many numbers below `n` are taken.
     pub(crate) fn taken_rank(&self, n: u16) -> u32 {
         let (word, group, block) = (usize::from(n >> 6), usize::from(n >> 8), usize::from(n >> 12));
         let sum = |counts: &[u16]| counts.iter().map(|&c| u32::from(c)).sum::<u32>();

@@ -1,4 +1,4 @@
-//! One chunk of a dense set: up to 65,536 numbers, counted from the start of the chunk.
+//! A chunk of up to 65,536 consecutive numbers, each taken or free. The numbers are counted from the start of the chunk.
 //!
 //! A nearly empty chunk lists its taken numbers, and a nearly full chunk lists its free numbers. Any other chunk is a bitmap. So the lists
 //! stay short, and empty and full parts of a range need almost no memory.
@@ -8,8 +8,8 @@ use super::search::partition_point;
 
 /// A list with more entries than this becomes a bitmap.
 const LIST_MAX: usize = 128;
-/// A bitmap becomes a list if the list would have fewer entries than this. The gap to [`LIST_MAX`] keeps a chunk from being converted over
-/// and over when one number is taken and freed.
+/// A bitmap becomes a list if the list would have fewer entries than this. This limit is well below [`LIST_MAX`], so that
+/// repeatedly taking and freeing one number does not convert the chunk each time.
 const LIST_MIN: u32 = 64;
 
 /// The numbers `0..size`, each taken or free.
@@ -78,7 +78,7 @@ impl Chunk {
         changed
     }
 
-    /// The number of free numbers below `n`.
+    /// How many numbers below `n` are free.
     pub(crate) fn free_rank(&self, n: u16) -> u32 {
         match &self.representation {
             Representation::Taken(list) => u32::from(n) - count_below(list, n),
@@ -144,7 +144,7 @@ impl Chunk {
     }
 }
 
-/// Converts a number of a chunk, which is always below 65,536.
+/// Converts `n` to `u16`. This loses nothing, because every number in a chunk is below 65,536.
 fn to_u16(n: u32) -> u16 {
     (n & 0xffff) as u16
 }
@@ -187,8 +187,8 @@ fn remove_sorted(list: &mut Vec<u16>, n: u16) -> bool {
 mod tests {
     use super::*;
 
-    /// Fills a chunk in a scattered order and empties it again. Checks the result of every step, and periodically checks the ranks of all
-    /// numbers.
+    /// Fills a chunk in a scattered order and empties it again. Checks the result of every step, and periodically compares the whole chunk
+    /// with a `BTreeSet`.
     #[test]
     fn insert_and_remove_work_in_every_representation() {
         for size in [1_u32, 17, 300, 700, 5000, 65_536] {
@@ -214,7 +214,11 @@ mod tests {
                 }
             }
             check(&chunk, size, &taken);
-            assert!(chunk.heap_bytes() <= 256, "an empty chunk of {size} costs {}", chunk.heap_bytes());
+            assert!(
+                chunk.heap_bytes() <= 256,
+                "an empty chunk of size {size} uses {} bytes",
+                chunk.heap_bytes()
+            );
         }
     }
 

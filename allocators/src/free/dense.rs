@@ -1,6 +1,7 @@
 //! A set of taken numbers for a range of up to 2^24 numbers, which is divided into chunks.
 //!
-//! A tree of the chunks' free counts finds the chunk that has the `k`-th free number, and that chunk finds the number.
+//! A Fenwick tree stores how many free numbers each chunk has. A search for the `k`-th free number uses the tree to find the right chunk,
+//! and then searches inside that chunk.
 
 use super::chunk::Chunk;
 use super::fenwick::Fenwick;
@@ -47,6 +48,7 @@ impl Dense {
         changed
     }
 
+    /// How many numbers below `n` are free.
     pub(crate) fn free_rank(&self, n: u64) -> u64 {
         let (chunk, offset) = locate(n);
         let in_chunk = self.chunks.get(chunk).map_or(0, |c| u64::from(c.free_rank(offset)));

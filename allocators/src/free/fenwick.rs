@@ -7,7 +7,7 @@ use std::hint;
 /// An array of counts with prefix sums.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Fenwick {
-    /// `tree[i]` is the sum of the last `lowest_bit(i)` of the first `i` counts. `tree[0]` is unused.
+    /// `tree[i]` is the sum of `counts[i - lowest_bit(i)..i]`. `tree[0]` is unused.
     tree: Vec<u64>,
 }
 
@@ -34,7 +34,7 @@ impl Fenwick {
         }
     }
 
-    /// Subtracts 1 from the count at `index`, and requires that count to be positive.
+    /// Subtracts 1 from the count at `index`. That count must be positive before the call.
     pub(crate) fn decrement(&mut self, index: usize) {
         let mut i = index + 1;
         while i < self.tree.len() {
@@ -54,7 +54,8 @@ impl Fenwick {
         sum
     }
 
-    /// The largest `n` for which `accepts(n, sum of the first n counts)` holds, and that sum.
+    /// Finds the longest prefix of the counts for which `accepts(n, sum)` is true, and returns `(n, sum)`. Here, `n` is the length of the
+    /// prefix, and `sum` is the sum of its counts.
     ///
     /// Once `accepts` is false for some `n`, it must be false for every larger `n`. It is never called with `n == 0`.
     pub(crate) fn longest_prefix(&self, accepts: impl Fn(usize, u64) -> bool) -> (usize, u64) {

@@ -1,9 +1,8 @@
 //! A set of taken numbers that can also find the `k`-th free number.
 //!
 //! A number is the offset of an address or a port in its range. To choose uniformly among the free numbers, draw a random `k` below
-//! [`FreeSet::free`] and call [`FreeSet::select_free`]. That method never tests numbers one by one. The set keeps counts for groups of
-//! numbers, so the method skips whole groups until it reaches the group with the `k`-th free number, and then searches that group in the
-//! same way.
+//! [`FreeSet::free`] and call [`FreeSet::select_free`]. The search never tests numbers one by one, because the set keeps counts for groups
+//! of numbers. It skips whole groups until it reaches the group with the `k`-th free number, and then searches that group in the same way.
 //!
 //! The size of the range, which is called the *universe*, decides how the numbers are stored:
 //!
@@ -97,7 +96,7 @@ impl FreeSet {
         changed
     }
 
-    /// The number of free numbers below `n`.
+    /// How many numbers below `n` are free.
     pub fn free_rank(&self, n: u64) -> u64 {
         if n >= self.universe {
             return self.free();
@@ -108,7 +107,7 @@ impl FreeSet {
         }
     }
 
-    /// The number of taken numbers below `n`.
+    /// How many numbers below `n` are taken.
     pub fn taken_rank(&self, n: u64) -> u64 {
         n.min(self.universe) - self.free_rank(n)
     }

@@ -5,7 +5,7 @@ use std::hint;
 /// The first index in `0..length` for which `predicate` is false, or `length` if there is no such index. The predicate must also be false
 /// for every later index.
 ///
-/// The outcome of each step is random when a random value is chosen, so the search avoids a branch, which would often be mispredicted.
+/// Callers search for a random position, so a branch on the predicate would often be mispredicted. The loop therefore has no such branch.
 pub(crate) fn partition_point(length: usize, predicate: impl Fn(usize) -> bool) -> usize {
     let (mut base, mut size) = (0, length);
     while size > 1 {

@@ -1,4 +1,4 @@
-//! The taken numbers of a universe that is too large for bitmaps, such as an IPv6 /64.
+//! The taken numbers of a range that is too large for bitmaps, such as an IPv6 /64.
 //!
 //! The numbers are kept sorted, in short blocks, so that an insertion moves only a few of them. If `t` taken numbers are below `n`, then
 //! `n - t` free numbers are below `n`. A binary search over the blocks, and another within one block, can therefore find the `k`-th free
@@ -67,7 +67,7 @@ impl Sparse {
         true
     }
 
-    /// The number of taken numbers below `n`.
+    /// How many numbers below `n` are taken.
     pub(crate) fn taken_rank(&self, n: u64) -> u64 {
         self.block_of(n).map_or(0, |block| {
             self.lengths.sum(block) + self.blocks[block].partition_point(|&x| x < n) as u64

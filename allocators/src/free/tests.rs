@@ -1,4 +1,6 @@
 //! Compares the dense and the sparse representation with a `BTreeSet`, and checks their memory use.
+//!
+//! The *universe* of a set is the range of numbers that the set can contain.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +13,10 @@ enum Step {
     Take(u64),
     Free(u64),
     /// Takes consecutive numbers.
-    Fill(u64, u16),
+    TakeRun(u64, u16),
     /// Frees consecutive numbers.
-    Clear(u64, u16),
-    /// Takes the free number whose rank is the fraction `argument / 2^32` of the count of free numbers.
+    FreeRun(u64, u16),
+    /// Takes one of the free numbers. The argument gives its position among them, as a fraction of 2^32.
     TakeNth(u32),
 }
 
@@ -22,8 +24,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         any::<u64>().prop_map(Step::Take),
         any::<u64>().prop_map(Step::Free),
-        (any::<u64>(), 0_u16..3000).prop_map(|(n, len)| Step::Fill(n, len)),
-        (any::<u64>(), 0_u16..3000).prop_map(|(n, len)| Step::Clear(n, len)),
+        (any::<u64>(), 0_u16..3000).prop_map(|(n, len)| Step::TakeRun(n, len)),
+        (any::<u64>(), 0_u16..3000).prop_map(|(n, len)| Step::FreeRun(n, len)),
         any::<u32>().prop_map(Step::TakeNth),
     ];
     prop::collection::vec(step, 0..30)
@@ -82,12 +84,12 @@ proptest! {
                 _ if universe == 0 => prop_assert!(!set.insert(0)),
                 Step::Take(n) => prop_assert_eq!(set.insert(n % universe), model.insert(n % universe)),
                 Step::Free(n) => prop_assert_eq!(set.remove(n % universe), model.remove(&(n % universe))),
-                Step::Fill(n, len) => {
+                Step::TakeRun(n, len) => {
                     for n in (n % universe..universe).take(usize::from(len)) {
                         prop_assert_eq!(set.insert(n), model.insert(n));
                     }
                 }
-                Step::Clear(n, len) => {
+                Step::FreeRun(n, len) => {
                     for n in (n % universe..universe).take(usize::from(len)) {
                         prop_assert_eq!(set.remove(n), model.remove(&n));
                     }

@@ -26,15 +26,18 @@ impl AddressLedger {
         format!(": {ready}{others}; create a ServiceCIDR to add addresses")
     }
 
-    /// The details for "does not match the current range": if a range covers `address` but is not ready, they name that range. Otherwise
-    /// they list the ready ranges.
+    /// The details for "does not match the current range". If a range covers `address` but is not ready, the text names that range.
+    /// Otherwise the text lists the ready ranges.
     pub(crate) fn describe_mismatch(&self, address: IpAddr) -> String {
         let space = self.space(Family::of(address));
         let not_ready =
             space.ranges().iter().filter(|range| !range.is_ready() && range.prefix.covers(address));
         if let Some(range) = not_ready.max_by_key(|range| range.prefix.net().prefix_len()) {
             let state = if range.state == RangeState::Deleting { "terminating" } else { "not ready" };
-            return format!(": it is in {}, but ServiceCIDR {} is {state}", range.prefix, range.name);
+            return format!(
+                ": the address is in {}, but ServiceCIDR {} is {state}",
+                range.prefix, range.name
+            );
         }
         // With at most one ready range, nothing is added to upstream's message.
         if space.ready_prefixes().count() < 2 {
@@ -128,7 +131,10 @@ mod tests {
             ("extra", "10.200.0.0/24", RangeState::Deleting),
         ]);
         let describe = |address: &str| ledger.describe_mismatch(address.parse().unwrap());
-        assert_eq!(describe("10.200.0.5"), ": it is in 10.200.0.0/24, but ServiceCIDR extra is terminating");
+        assert_eq!(
+            describe("10.200.0.5"),
+            ": the address is in 10.200.0.0/24, but ServiceCIDR extra is terminating"
+        );
         assert_eq!(describe("10.97.0.5"), "");
         let mut ledger = ledger.clone();
         ledger.set_range("more", &["10.98.0.0/24".parse().unwrap()], RangeState::Ready).unwrap();

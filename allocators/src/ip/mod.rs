@@ -1,7 +1,10 @@
 //! The ranges of all ServiceCIDRs, the allocated cluster IPs, and the choice of a free address.
 //!
 //! The set of addresses mirrors the names of the IPAddress objects, including addresses outside every range. The set does not record which
-//! Service holds an address.
+//! Service has an address.
+//!
+//! Each range has two *bands* (KEP-3070). The lower band is the first part of the range, and the upper band is the rest. Automatic
+//! allocation uses the lower band last, to leave it for Services that request a specific address.
 
 mod messages;
 pub(crate) mod references;
@@ -113,8 +116,8 @@ impl AddressLedger {
         !self.space(family).ranges().is_empty()
     }
 
-    /// Chooses a free address of `family`, without allocating it. The choice is uniform among the upper bands of all ready ranges, or among
-    /// their lower bands if the upper bands are full.
+    /// Chooses a free address of `family`, without allocating it. Every free address in the upper band of a ready range is equally likely.
+    /// If the upper bands are full, the address is chosen from the lower bands in the same way.
     ///
     /// An address that is in the lower band of any ready range counts as a lower-band address.
     pub fn choose(&self, family: Family, rng: &mut impl Rng) -> Result<IpAddr, AddressError> {
@@ -158,8 +161,8 @@ impl AddressLedger {
         self.v4.iter().chain(self.v6.iter())
     }
 
-    /// The range and the band to report for `address`, or `None` if no range has it as a usable address. The band is `None` if that range
-    /// has no lower band.
+    /// The range and the band to report for `address`, or `None` if `address` is not usable in any range. The band is `None` if the range
+    /// has only an upper band.
     ///
     /// Among overlapping ranges, this prefers a ready range, then a range whose lower band contains the address, and then the smallest
     /// range.
@@ -167,8 +170,8 @@ impl AddressLedger {
         self.space(Family::of(address)).range_of(address)
     }
 
-    /// The disjoint segments that make up `band` in all ready ranges. Each item has the segment's first key, its exclusive end, and the
-    /// offsets of its allocated addresses.
+    /// The disjoint segments that make up `band` in all ready ranges. Each item has the segment's first address and exclusive end, both
+    /// as numbers, and the offsets of its allocated addresses.
     pub(crate) fn segments(&self, family: Family, band: Band) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
         self.space(family).segments().in_band(band)
     }
@@ -183,7 +186,7 @@ impl AddressLedger {
         self.space_mut(Family::of(address)).remove(address)
     }
 
-    /// The usage of each distinct CIDR, with IPv4 before IPv6 and otherwise in the order in which they were added. The cost does
+    /// The usage of each distinct CIDR, with IPv4 before IPv6 and otherwise in the order in which the CIDRs were added. The cost does
     /// not depend on the number of addresses.
     pub fn usage(&self) -> impl Iterator<Item = RangeUsage> + '_ {
         self.v4.usage().chain(self.v6.usage())

@@ -13,7 +13,7 @@ use crate::service_key::ServiceKey;
 pub(crate) struct AddressReferences {
     /// An entry for each address that has a reference.
     entries: HashMap<IpAddr, Entry>,
-    /// For each address that several Services have, all of those Services. Older API servers stored such duplicates.
+    /// If several Services have the same address, this map lists all of them. Older API servers stored such duplicates.
     duplicates: BTreeMap<IpAddr, Vec<ServiceKey>>,
 }
 

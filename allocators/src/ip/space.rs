@@ -1,7 +1,8 @@
 //! The ServiceCIDR ranges and the allocated addresses of one IP family.
 //!
 //! This module decides which band an address is in, and whether it may be allocated. [`Segments`] stores the addresses and
-//! chooses among them.
+//! chooses among them. The lower *band* is the first part of a range, which automatic allocation uses last, and the upper band is the rest.
+//! A *key* is an address as a number. [`Mode::Dynamic`] marks the addresses that may be chosen automatically.
 
 use std::net::IpAddr;
 
@@ -94,7 +95,7 @@ impl AddressSpace {
         // The address may be the network or broadcast address of a range. The error names that range only if the family has several
         // distinct CIDRs.
         if self.has_several_cidrs()
-            && let Some(prefix) = self.longest_ready_prefix(address)
+            && let Some(prefix) = self.smallest_ready_range(address)
             && let (Some(first), Some(last)) = (prefix.first(), prefix.last())
         {
             return Err(AddressError::NotUsable { prefix, first, last });
@@ -107,7 +108,7 @@ impl AddressSpace {
     }
 
     /// The smallest ready range whose CIDR covers `address`.
-    fn longest_ready_prefix(&self, address: IpAddr) -> Option<ServicePrefix> {
+    fn smallest_ready_range(&self, address: IpAddr) -> Option<ServicePrefix> {
         self.ready_prefixes()
             .filter(|prefix| prefix.covers(address))
             .max_by_key(|prefix| prefix.net().prefix_len())
@@ -160,7 +161,7 @@ impl AddressSpace {
         self.segments.count(range.bands.all())
     }
 
-    /// The numbers of allocated and free addresses in the lower and the upper band of the range with this CIDR.
+    /// The `(allocated, free)` address counts of the range `prefix`: first for its lower band, and then for its upper band.
     pub(super) fn count_by_band(&self, prefix: ServicePrefix) -> Option<[(u64, u64); 2]> {
         let range = self.ranges.iter().find(|range| range.prefix == prefix)?;
         Some(self.segments.count_by_band(range.bands))
@@ -187,8 +188,8 @@ impl AddressSpace {
 
 /// How the address with this key may be allocated, or `None` if no range has it as a usable address.
 ///
-/// An address in the lower band of any ready range counts as a lower-band address, so that it is not chosen early through the upper band of
-/// an overlapping range.
+/// If ready ranges overlap, an address can be in the lower band of one range and in the upper band of another. It then counts as a
+/// lower-band address, so that automatic allocation still uses it last.
 fn mode_at(ranges: &[ServiceRange], key: Key) -> Option<Mode> {
     let mut mode = None;
     for range in ranges {

@@ -1,4 +1,6 @@
 //! Tests tiny, overlapping, full and huge ranges, and compares random operations with a simple model.
+//!
+//! The lower *band* is the first part of a range, which automatic allocation uses last. The upper band is the rest.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +33,7 @@ fn ledger(ranges: &[(&str, &[&str])]) -> AddressLedger {
     ledger
 }
 
-/// (CIDR, allocated, available) of every range.
+/// The CIDR of every range, with its counts of allocated and available addresses.
 fn usage(ledger: &AddressLedger) -> Vec<(String, u64, u64)> {
     ledger.usage().map(|u| (u.prefix.to_string(), u.allocated, u.available)).collect()
 }
@@ -114,10 +116,10 @@ fn choose_is_uniform(#[case] cidrs: &[&str]) {
     let chi_square: f64 = counts.values().map(|&n| (f64::from(n) - expected).powi(2) / expected).sum();
     let degrees_of_freedom = f64::from(u32::try_from(counts.len() - 1).unwrap());
     assert!(counts.len() > 100, "only {} addresses were ever chosen", counts.len());
-    // The statistic has the mean `degrees_of_freedom`, and its variance is twice that. This allows four standard deviations.
+    // The mean of the statistic is `degrees_of_freedom`, and its variance is twice the mean. The limit allows four standard deviations.
     assert!(
         chi_square < degrees_of_freedom + 4.0 * (2.0 * degrees_of_freedom).sqrt(),
-        "chi-square {chi_square} for {degrees_of_freedom}"
+        "chi-square is {chi_square} for {degrees_of_freedom} degrees of freedom"
     );
 }
 
@@ -189,13 +191,13 @@ fn set_range_counts_addresses_that_are_already_allocated() {
         assert!(!ledger.insert(ip(address)));
     }
     ledger.set_range("late", &[net("10.1.0.0/28"), net("fd00::/125")], RangeState::Ready).unwrap();
-    let usage_of_late = [("10.1.0.0/28".to_owned(), 1, 13), ("fd00::/125".to_owned(), 1, 6)];
-    assert_eq!(usage(&ledger), usage_of_late);
+    let expected_usage = [("10.1.0.0/28".to_owned(), 1, 13), ("fd00::/125".to_owned(), 1, 6)];
+    assert_eq!(usage(&ledger), expected_usage);
     ledger.remove_range("late");
     assert_eq!(usage(&ledger), []);
     assert!(ledger.contains(ip("10.1.0.3")));
     ledger.set_range("again", &[net("10.1.0.0/28"), net("fd00::/125")], RangeState::Ready).unwrap();
-    assert_eq!(usage(&ledger), usage_of_late);
+    assert_eq!(usage(&ledger), expected_usage);
     assert!(ledger.remove(ip("0.0.0.0")) && !ledger.remove(ip("0.0.0.0")));
 }
 
@@ -241,7 +243,7 @@ fn choose_and_check_skip_a_range_that_is_not_ready(#[case] state: RangeState) {
     assert_eq!(ledger.choose(Family::V4, &mut rng()), Err(AddressError::Full));
     assert_eq!(ledger.check(ip("10.0.0.4")), Err(AddressError::MismatchedNetwork));
     assert_eq!(ledger.usage().next().map(|u| (u.ready, u.allocated)), Some((false, 1)));
-    assert!(ledger.remove(ip("10.0.0.3")), "its addresses can still be released");
+    assert!(ledger.remove(ip("10.0.0.3")), "an address of a range that is not ready can still be released");
     // A second ServiceCIDR with the same CIDR makes the range usable again, and the CIDR is still reported once.
     ledger.set_range("s", &[net("10.0.0.0/28")], RangeState::Ready).unwrap();
     assert_eq!(ledger.check(ip("10.0.0.4")), Ok(()));
@@ -266,7 +268,7 @@ fn set_range_reports_an_oversized_cidr_and_uses_the_other() {
 }
 
 #[test]
-fn dry_run_ignores_allocated_addresses() {
+fn dry_run_accepts_an_allocated_address() {
     let mut ledger = ledger(&[("r", &["10.96.0.0/12"]), ("s", &["10.200.0.0/24"])]);
     ledger.insert(ip("10.96.0.10"));
     assert_eq!(ledger.check_dry_run(ip("10.96.0.10")), Ok(()));
@@ -308,37 +310,40 @@ fn service_cidr(ready: Option<&str>, deleting: bool) -> ServiceCIDR {
 }
 
 /// A random number generator that counts its draws.
-struct CountingRng(StdRng, u32);
+struct CountingRng {
+    inner: StdRng,
+    draws: u32,
+}
 
 impl rand::rand_core::TryRng for CountingRng {
     type Error = std::convert::Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Self::Error> {
-        self.1 += 1;
-        self.0.try_next_u32()
+        self.draws += 1;
+        self.inner.try_next_u32()
     }
 
     fn try_next_u64(&mut self) -> Result<u64, Self::Error> {
-        self.1 += 1;
-        self.0.try_next_u64()
+        self.draws += 1;
+        self.inner.try_next_u64()
     }
 
     fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Self::Error> {
-        self.1 += 1;
-        self.0.try_fill_bytes(bytes)
+        self.draws += 1;
+        self.inner.try_fill_bytes(bytes)
     }
 }
 
 #[test]
-fn choose_draws_once_however_full_the_range_is() {
+fn choose_draws_one_random_number_even_in_a_nearly_full_range() {
     let mut ledger = ledger(&[("r", &["10.0.0.0/20"])]);
-    let mut rng = CountingRng(rng(), 0);
+    let mut rng = CountingRng { inner: rng(), draws: 0 };
     let mut choices = 0;
     while let Ok(address) = ledger.choose(Family::V4, &mut rng) {
         ledger.insert(address);
         choices += 1;
         // To avoid a bias, `rand` may draw a second time, but only in about one of 2^40 choices.
-        assert_eq!(rng.1, choices, "draws after {choices} choices");
+        assert_eq!(rng.draws, choices, "draws after {choices} choices");
     }
     assert_eq!(choices, 4094);
 }
@@ -349,7 +354,7 @@ fn choose_draws_once_however_full_the_range_is() {
 #[case(&["fd00::/64", "ffff:ffff:ffff:ffff::/64"], 2)]
 fn choose_is_uniform_in_the_largest_ipv6_ranges(#[case] cidrs: &[&str], #[case] draws_per_choice: u32) {
     let mut ledger = ledger(&[("r", cidrs)]);
-    let mut rng = CountingRng(rng(), 0);
+    let mut rng = CountingRng { inner: rng(), draws: 0 };
     let choices = 4000 * u32::try_from(cidrs.len()).unwrap();
     // Counts the choices in each /66, which is a quarter of a range.
     let mut counts = std::collections::BTreeMap::<u128, u32>::new();
@@ -361,7 +366,7 @@ fn choose_is_uniform_in_the_largest_ipv6_ranges(#[case] cidrs: &[&str], #[case] 
     assert_eq!(counts.len(), 4 * cidrs.len());
     assert!(counts.values().all(|count| (850..1150).contains(count)), "{counts:?}");
     // To avoid a bias in a range of nearly 2^64, `rand` may draw each number twice.
-    assert!(rng.1 <= 2 * draws_per_choice * choices, "{} draws", rng.1);
+    assert!(rng.draws <= 2 * draws_per_choice * choices, "{} draws", rng.draws);
 }
 
 #[test]
@@ -381,7 +386,7 @@ fn heap_bytes_stays_small_in_a_large_range() {
     assert!(ledger.heap_bytes() < 256 << 10, "{} bytes when full", ledger.heap_bytes());
 }
 
-/// CIDRs of both families that are nested or adjacent. Two ServiceCIDRs may also have the same CIDR.
+/// Nested and adjacent CIDRs, of both IP families. The test may also give the same CIDR to two ServiceCIDRs.
 const CIDRS: [&str; 9] = [
     "10.0.0.0/26",
     "10.0.0.0/27",
@@ -429,13 +434,14 @@ fn step() -> impl Strategy<Value = Step> {
 /// A slow but obvious implementation of the ledger.
 #[derive(Default)]
 struct Model {
+    /// Each CIDR, with the name (a number) and the state of its ServiceCIDR.
     ranges: Vec<(u8, ServicePrefix, RangeState)>,
     allocated: BTreeSet<IpAddr>,
 }
 
 impl Model {
     fn ready(&self) -> impl Iterator<Item = ServicePrefix> + '_ {
-        self.ranges.iter().filter(|r| r.2 == RangeState::Ready).map(|r| r.1)
+        self.ranges.iter().filter(|(_, _, state)| *state == RangeState::Ready).map(|(_, prefix, _)| *prefix)
     }
 
     /// The free addresses that may be chosen now: the free addresses of the upper bands or, if those bands are full, of the lower bands.
@@ -471,12 +477,12 @@ proptest! {
                     let cidrs: BTreeSet<&str> = indices.iter().map(|&i| CIDRS[i]).collect();
                     let nets: Vec<IpNet> = cidrs.iter().map(|c| net(c)).collect();
                     ledger.set_range(&name.to_string(), &nets, state).unwrap();
-                    model.ranges.retain(|r| r.0 != name);
+                    model.ranges.retain(|(other_name, ..)| *other_name != name);
                     model.ranges.extend(cidrs.iter().map(|c| (name, c.parse().unwrap(), state)));
                 }
                 Step::RemoveRange(name) => {
                     ledger.remove_range(&name.to_string());
-                    model.ranges.retain(|r| r.0 != name);
+                    model.ranges.retain(|(other_name, ..)| *other_name != name);
                 }
                 Step::Insert(a) => prop_assert_eq!(ledger.insert(a), model.allocated.insert(a)),
                 Step::Remove(a) => prop_assert_eq!(ledger.remove(a), model.allocated.remove(&a)),

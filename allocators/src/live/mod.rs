@@ -2,6 +2,9 @@
 //!
 //! An address is allocated while an IPAddress object exists for it or a Service has the address. A port is allocated while a NodePort
 //! object exists for it or a Service has the port. The caller watches the objects, and passes in each change and the time.
+//!
+//! A *value* is an address or a port. After a value is released, its ServicePool may keep it for a while for the Service that last had it.
+//! This period is called the *cool-down*.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -59,7 +62,7 @@ pub use self::AllocationTracker as LiveLedger;
 pub struct AllocationTracker {
     /// The ranges and the allocated values.
     pub ledger: Allocations,
-    /// The ServicePools, and the values that they withhold.
+    /// The ServicePools, and their values that are reserved or cooling down.
     pub pools: Pools,
     /// The objects from which `pools` is built, by name.
     pool_objects: BTreeMap<String, crds::ServicePool>,
@@ -92,11 +95,12 @@ impl AllocationTracker {
         }
     }
 
-    /// Records that the IPAddress of this name was deleted. If that frees the address and `owner` returns a Service, the address starts its
-    /// cool-down, during which its pool keeps it for that Service.
+    /// Records that the IPAddress of this name was deleted. If that frees the address, a cool-down starts for the Service that `owner`
+    /// returns.
     ///
-    /// Pass `|| None` if you also call [`Self::move_addresses`], which starts the cool-down itself. Starting it there is more accurate,
-    /// because kube-apiserver also deletes the IPAddresses of rejected creates, whose addresses should not cool down.
+    /// Pass `|| None` if you also call [`Self::move_addresses`], which starts the cool-down itself. Relying on that method is more
+    /// accurate, because kube-apiserver also deletes an IPAddress when it rejects a new Service. No Service ever used such an address, so
+    /// it should not cool down.
     pub fn remove_address(&mut self, name: &str, owner: impl FnOnce() -> Option<ServiceKey>, now: Seconds) {
         if let Ok(address) = name.parse() {
             self.address_references.set_object(address, false);
@@ -181,8 +185,8 @@ impl AllocationTracker {
         self.change_port_object(name, now, |references, ledger| references.remove_object(ledger, name));
     }
 
-    /// Removes the NodePort of this name, and leaves it to [`Self::set_service`] to start a cool-down. As a result, a port that no Service
-    /// ever had does not cool down.
+    /// Removes the NodePort of this name, and leaves it to [`Self::set_service`] to start a cool-down. As a result, a port cools down
+    /// only if a Service actually had it.
     pub fn remove_port_without_cool_down(&mut self, name: &str) {
         let Some(port) = port_of(name) else { return };
         self.port_references.remove_object(&mut self.ledger.ports, name);
@@ -234,7 +238,7 @@ impl AllocationTracker {
         self.ledger.ports.remove_range(name);
     }
 
-    /// Adds or updates a ServicePool. Returns the faults of all pools, or an empty slice if this pool's spec is unchanged.
+    /// Adds or updates a ServicePool. Returns the configuration errors of all pools, or an empty slice if this pool's spec is unchanged.
     pub fn set_pool(&mut self, pool: &crds::ServicePool) -> &[PoolFault] {
         let name = pool.metadata.name.clone().unwrap_or_default();
         let spec_changed = self.pool_objects.get(&name).is_none_or(|cached| cached.spec != pool.spec);
@@ -246,7 +250,7 @@ impl AllocationTracker {
         if spec_changed { self.pools.faults() } else { &[] }
     }
 
-    /// Removes the ServicePool of this name. Returns the faults of the remaining pools.
+    /// Removes the ServicePool of this name. Returns the configuration errors of the remaining pools.
     pub fn remove_pool(&mut self, name: &str) -> &[PoolFault] {
         self.pool_objects.remove(name);
         self.rebuild_pools();
@@ -265,7 +269,7 @@ impl AllocationTracker {
         self.pools.sync_availability(value, &self.ledger);
     }
 
-    /// Starts the cool-down when an IPAddress or NodePort is deleted, unless the deletion of its Service has already started the cool-down.
+    /// Starts the cool-down when an IPAddress or NodePort is deleted. Does nothing if the cool-down began when the Service was deleted.
     fn ensure_cool_down(&mut self, value: Value, owner: Option<ServiceKey>, now: Seconds) {
         if let Some(owner) = owner
             && self.pools.last_owner(value).is_none()

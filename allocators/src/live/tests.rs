@@ -1,4 +1,6 @@
 //! Tests the tracker with objects that arrive in different orders.
+//!
+//! A *value* is a cluster IP or a node port. After a value is released, it *cools down*: for a while, only its last owner can get it.
 
 use serde_json::json;
 
@@ -42,7 +44,10 @@ fn pool_usage_counts_values_allocated_before_and_after_the_pool_was_created() {
     let address = ["10.96.0.21".parse().unwrap()];
     tracker.move_addresses(&web, &[], &address, 0);
     tracker.remove_address("10.96.0.21", || None, 0);
-    assert!(tracker.ledger.addresses.contains(address[0]), "its Service still has it");
+    assert!(
+        tracker.ledger.addresses.contains(address[0]),
+        "the address stays allocated while a Service has it"
+    );
     assert_eq!(tracker.services_with(address[0]).first(), Some(&web));
     tracker.move_addresses(&web, &address, &[], 0);
     assert_eq!(used(&tracker, Kind::V4), 0);
@@ -56,12 +61,13 @@ fn set_pool_restores_cool_downs_from_the_status_of_the_pool() {
         "addresses": ["10.96.0.16/28"], "nodePorts": [{"firstPort": 30000, "lastPort": 30004}],
         "coolDownSeconds": 60}}))
     .unwrap();
+    // `before` is the tracker before a restart, and `after` is the tracker after it.
     let mut before = tracker();
     before.set_pool(&pool);
     let (web, api) = (ServiceKey::new("shop", "web"), ServiceKey::new("shop", "api"));
-    let [one, two]: [IpAddr; 2] = ["10.96.0.20".parse().unwrap(), "10.96.0.21".parse().unwrap()];
-    before.move_addresses(&web, &[], &[one, two], 100);
-    before.move_addresses(&web, &[one, two], &[], 100);
+    let [first, second]: [IpAddr; 2] = ["10.96.0.20".parse().unwrap(), "10.96.0.21".parse().unwrap()];
+    before.move_addresses(&web, &[], &[first, second], 100);
+    before.move_addresses(&web, &[first, second], &[], 100);
     let port: crds::NodePort = serde_json::from_value(json!({"metadata": {"name": "30002"}, "spec": {
         "protocols": ["TCP"], "parentRef": {"resource": "services", "namespace": "shop", "name": "api"}}}))
     .unwrap();
@@ -69,7 +75,7 @@ fn set_pool_restores_cool_downs_from_the_status_of_the_pool() {
     before.remove_port("30002", 130);
     let cooling = before.pools.cooling_down("p", 130, 10);
     let values: Vec<&str> = cooling.iter().map(|cooling| cooling.value.as_str()).collect();
-    assert_eq!(values, ["30002", "10.96.0.21", "10.96.0.20"], "the latest first");
+    assert_eq!(values, ["30002", "10.96.0.21", "10.96.0.20"], "the most recently released value comes first");
     assert_eq!((cooling[0].service.as_str(), cooling[0].since), ("shop/api", 130));
     assert_eq!(before.pools.cooling_down("p", 160, 10).len(), 1, "the addresses have cooled down");
     assert_eq!(before.pools.cooling_down("p", 130, 2).len(), 2);
@@ -90,9 +96,12 @@ fn set_pool_restores_cool_downs_from_the_status_of_the_pool() {
             Value::Port(port) => Source::admit_port(&chooser, port).is_err(),
         }
     };
-    assert!(is_withheld(&after, Value::Address(one), &api, 140));
-    assert!(!is_withheld(&after, Value::Address(one), &web, 140), "its last owner may have it");
-    assert!(!is_withheld(&after, Value::Address(one), &api, 160));
+    assert!(is_withheld(&after, Value::Address(first), &api, 140));
+    assert!(
+        !is_withheld(&after, Value::Address(first), &web, 140),
+        "the last owner of the address may have it again"
+    );
+    assert!(!is_withheld(&after, Value::Address(first), &api, 160));
     assert!(is_withheld(&after, Value::Port(30002), &web, 140));
     assert_eq!(after.pools.cooling_down("p", 140, 10).len(), 2, "an allocated value does not cool down");
     // A stale status does not override a later release.
@@ -102,7 +111,7 @@ fn set_pool_restores_cool_downs_from_the_status_of_the_pool() {
 }
 
 #[test]
-fn move_addresses_keeps_a_duplicate_allocated_until_its_last_service_is_gone() {
+fn move_addresses_frees_a_shared_address_only_after_its_last_service() {
     let mut tracker = tracker();
     let address = ["10.96.0.21".parse().unwrap()];
     let keys = ["a", "b", "c"].map(|name| ServiceKey::new("shop", name));

@@ -1,4 +1,4 @@
-//! An index of Services by a key that several Services can share, such as an address.
+//! An index that finds Services by a key, such as an address. Several Services can have the same key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

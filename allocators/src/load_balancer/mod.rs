@@ -1,7 +1,8 @@
 //! Addresses for Services of type LoadBalancer.
 //!
 //! [`LoadBalancers`] tracks the pools and the Services that hold the pools' addresses, and [plans](LoadBalancers::plan) the addresses of
-//! one Service. Ranges, reservations and cool-downs are kept by [`Pools`], as for ServicePools.
+//! one Service. Ranges, reservations and cool-downs are kept by [`Pools`], as for ServicePools. A Service *holds* the addresses that are
+//! assigned to it. After an address is released, its pool may keep it for the last holder. This period is called the *cool-down*.
 //!
 //! ```
 //! use service_allocators::load_balancer::{LoadBalancers, Pool};
@@ -59,11 +60,11 @@ use request::{Request, Sharing};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exclusion {
     range: AddressRange,
-    /// The `reason` of the fault that is reported for a pool that overlaps these addresses.
+    /// A pool that overlaps these addresses is reported as faulty, with this `reason`.
     reason: &'static str,
     /// The kind and name of the object that uses the addresses.
     owner: String,
-    /// Text to append to the advice in an error message. It is empty unless a Service has another way to use these addresses.
+    /// Advice to append to error messages: another way for a Service to use these addresses. Empty if there is no other way.
     alternative: &'static str,
 }
 
@@ -111,8 +112,8 @@ pub struct LoadBalancers {
     holders: Index<IpAddr>,
     requesters: Index<IpAddr>,
     by_sharing_key: Index<String>,
-    /// Addresses that a host outside the cluster uses, each with an expiry time. Until that time, the address is chosen only as a last
-    /// resort.
+    /// Addresses in use by a host outside the cluster, each with an expiry time. Until then, such an address is chosen only if no
+    /// other address is free.
     avoided: BTreeMap<IpAddr, Seconds>,
 }
 
@@ -167,7 +168,7 @@ impl LoadBalancers {
     /// Records a Service and the addresses that it holds. Returns whether that freed an address.
     pub fn set_service(&mut self, service: &Service, addresses: &[IpAddr], now: Seconds) -> bool {
         let mut requested = Request::of(service).map(|request| request.addresses).unwrap_or_default();
-        // Two Services with the same address and port would take each other's traffic.
+        // External IPs count as requested, because two Services with the same address and port would take each other's traffic.
         let external = spec_of(service).external_ips.iter().flatten();
         requested.extend(external.filter_map(|text| text.parse::<IpAddr>().ok()));
         let claim = Claim { addresses: addresses.to_vec(), requested, sharing: Sharing::of(service) };
@@ -179,7 +180,7 @@ impl LoadBalancers {
         self.avoided.insert(address, until);
     }
 
-    /// Whether [`Self::avoid`] applies to an address.
+    /// Whether an address is still the last choice because of an earlier call to [`Self::avoid`].
     pub fn is_avoided(&self, address: IpAddr, now: Seconds) -> bool {
         self.avoided.get(&address).is_some_and(|until| now < *until)
     }
@@ -228,8 +229,8 @@ impl LoadBalancers {
         self.holders.get(&address)
     }
 
-    /// The other Services whose plan depends on the Service `key`: they hold or request one of its addresses, or have the same sharing key
-    /// (the value of the `allow-shared-ip` annotation).
+    /// The other Services whose plans depend on the given Service. They hold or request one of its addresses, or have the same value
+    /// in the `allow-shared-ip` annotation.
     pub fn neighbours(&self, key: &ServiceKey) -> BTreeSet<ServiceKey> {
         let Some(claim) = self.claims.get(key) else { return BTreeSet::new() };
         let by_address = claim

@@ -32,7 +32,7 @@ pub enum PoolKind {
 struct AnyOf(Option<Vec<Selector>>);
 
 impl AnyOf {
-    /// An invalid selector matches nothing, and adds a fault.
+    /// Parses the selectors of `field`. An invalid selector matches nothing, and its error message is added to `faults`.
     fn new(field: &str, selectors: &[LabelSelector], faults: &mut Vec<String>) -> Self {
         let valid = selectors.iter().filter_map(|selector| {
             let parsed = Selector::from_label_selector(selector);
@@ -59,6 +59,7 @@ impl AnyOf {
 pub struct Advertisement {
     nodes: AnyOf,
     services: AnyOf,
+    /// The weight and the selector of each entry of `preferredNodeSelectors`.
     preferences: Vec<(i32, Selector)>,
     interfaces: Vec<String>,
 }
@@ -116,10 +117,10 @@ pub struct Pool {
     pub name: String,
     /// The valid entries of its `addresses`.
     pub ranges: Vec<AddressRange>,
-    /// The advertisements of the pool. An address may be announced wherever an advertisement that selects its Service allows. If no
-    /// advertisement selects the Service, the address is not announced.
+    /// The advertisements of the pool. Each advertisement selects Services, and specifies where their addresses may be announced. If no
+    /// advertisement selects a Service, its address is not announced.
     pub advertisements: Vec<Advertisement>,
-    /// Describes each invalid entry or selector. The rest of the object still applies.
+    /// An error message for each invalid entry or selector. The rest of the object still applies.
     pub(super) faults: Vec<String>,
     /// Among pools of one kind, the pool with the lowest rank takes precedence.
     rank: i64,
@@ -131,7 +132,8 @@ pub struct Pool {
     pub(super) avoids_subnet_edges: bool,
     pub(super) cool_down: Seconds,
     pub(super) reservations: Vec<Reservation>,
-    /// The object's `status.coolingDown`. The allocator empties this list when it restores the cool-downs from it.
+    /// The object's `status.coolingDown`: released addresses that are still kept for their last Service. The allocator takes the entries
+    /// out of this list when it adds the pool.
     pub(super) saved_cooling: Vec<CoolingValue>,
 }
 
@@ -229,7 +231,7 @@ impl Pool {
         }
     }
 
-    /// Whether one of its ranges has the address. Where pools overlap, the address belongs to the first pool in order of precedence.
+    /// Whether one of its ranges has the address. If several pools have it, it belongs to the first pool in order of precedence.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.ranges.iter().any(|range| range.contains(address))
     }
@@ -245,10 +247,11 @@ impl Pool {
     }
 }
 
-/// Parses the `addresses` of a pool. An invalid entry is left out, and adds a fault.
-fn parse_ranges(entries: &[String], is_strict: bool, faults: &mut Vec<String>) -> Vec<AddressRange> {
+/// Parses the `addresses` of a pool. An invalid entry is left out, and its error message is added to `faults`.
+/// If `rejects_host_bits` is set, a CIDR with host bits is invalid.
+fn parse_ranges(entries: &[String], rejects_host_bits: bool, faults: &mut Vec<String>) -> Vec<AddressRange> {
     let valid = entries.iter().filter_map(|entry| {
-        let parsed = AddressRange::parse(entry, is_strict);
+        let parsed = AddressRange::parse(entry, rejects_host_bits);
         parsed.map_err(|error| faults.push(format!("{entry:?} is ignored: {error}"))).ok()
     });
     valid.collect()

@@ -1,14 +1,14 @@
-//! Why a Service lacks a load balancer address, or should not have the address that it has.
+//! Why a Service has no load balancer address, or why its current address breaks a rule.
 
 use super::pool::Pool;
 
-/// Why a Service lacks an address, or should not have the address that it has.
+/// Why a Service has no address, or why its current address breaks a rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reason {
     /// The requested addresses are invalid.
     InvalidRequest,
-    /// No pool that the Service may use has addresses of its IP family.
+    /// The Service may not use any pool, or the pools that it may use have no addresses of its IP family.
     NoPool,
     /// The pools that the Service may use have no free address.
     PoolFull,
@@ -18,7 +18,7 @@ pub enum Reason {
     NotSelected,
     /// The address belongs to a node or a ServiceCIDR, or `avoidBuggyIPs` of its pool excludes it.
     AddressExcluded,
-    /// The address is reserved or cooling down for another Service.
+    /// The address is reserved for another Service, or is kept for a while for the Service that released it.
     AddressReserved,
     /// Another Service has the address, and the two Services do not have the same sharing key (the `allow-shared-ip` annotation).
     AddressInUse,
@@ -43,7 +43,7 @@ impl Reason {
     }
 }
 
-/// A reason, and a message that changes only when the cause changes.
+/// A problem with a Service's address. Its message stays the same for as long as the cause stays the same.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Problem {

@@ -24,22 +24,26 @@ pub struct AddressRange {
 pub(super) enum RangeError {
     #[error("it is not a CIDR, an address, or a range written as first-last")]
     Syntax,
-    #[error("its first address must not be above its last, and both must be of one IP family")]
+    #[error(
+        "the first address must not be above the last address, and both addresses must be of one IP family"
+    )]
     Order,
-    #[error("it has bits beyond its prefix length; write {0}, or a range as first-last")]
+    #[error("the CIDR has bits set beyond its prefix length; write {0}, or write a range as first-last")]
     HostBits(IpNet),
     #[error("it overlaps {0}, which cannot be announced")]
     Unusable(&'static str),
 }
 
 impl AddressRange {
-    /// Parses an entry of a pool. If `is_strict`, a CIDR with host bits is an error, because its author usually meant a smaller range than
-    /// the whole subnet.
-    pub(super) fn parse(text: &str, is_strict: bool) -> Result<Self, RangeError> {
+    /// Parses an entry of a pool. If `rejects_host_bits` is set, a CIDR such as `10.0.0.240/24` is an error, because its author usually
+    /// meant a smaller range than the whole subnet.
+    pub(super) fn parse(text: &str, rejects_host_bits: bool) -> Result<Self, RangeError> {
         let address = |text: &str| text.trim().parse::<IpAddr>().map_err(|_| RangeError::Syntax);
         let range = match (text.split_once('-'), text.trim().parse::<IpNet>()) {
             (Some((first, last)), _) => Self { first: address(first)?, last: address(last)? },
-            (_, Ok(net)) if is_strict && net != net.trunc() => return Err(RangeError::HostBits(net.trunc())),
+            (_, Ok(net)) if rejects_host_bits && net != net.trunc() => {
+                return Err(RangeError::HostBits(net.trunc()));
+            }
             (_, Ok(net)) => net.into(),
             (None, Err(_)) => IpNet::from(address(text)?).into(),
         };

@@ -18,11 +18,10 @@ use crate::spec::held_addresses;
 pub const ASSIGNED_CONDITION: &str = "service-control-plane.io/AddressAssigned";
 /// The Service condition that says which node announces the addresses, or why no node announces them.
 pub const ANNOUNCED_CONDITION: &str = "service-control-plane.io/Announced";
-/// The annotation in which the announcers list the addresses that they have announced. They do not check those addresses for conflicts
+/// This annotation lists the addresses that have already been announced on the network. A listed address is not checked for conflicts
 /// again.
 pub const ANNOUNCED_RECORD: &str = "service-control-plane.io/announced-ips";
-/// The annotations that record the pools from which the addresses were assigned: this project's annotation, and then MetalLB's two
-/// annotations.
+/// These annotations record which pools the addresses came from. The first is this project's annotation, and the other two are MetalLB's.
 pub const POOL_RECORDS: [&str; 3] = [
     "service-control-plane.io/ip-allocated-from-pool",
     "metallb.io/ip-allocated-from-pool",
@@ -42,7 +41,7 @@ const SHARING_KEY_ANNOTATIONS: [&str; 3] = [
     "metallb.universe.tf/allow-shared-ip",
 ];
 
-/// Whether a Service is of type LoadBalancer and has exactly this class, where `None` means no class.
+/// Whether a controller for `class` serves the Service: its type is LoadBalancer, and its `loadBalancerClass` equals `class`.
 pub fn is_served(service: &Service, class: Option<&str>) -> bool {
     is_load_balancer(service) && spec_of(service).load_balancer_class.as_deref() == class
 }
@@ -58,8 +57,8 @@ pub fn ingress(service: &Service) -> &[LoadBalancerIngress] {
     status.and_then(|status| status.ingress.as_deref()).unwrap_or_default()
 }
 
-/// The addresses in a Service's status that are still the destination of packets when those arrive at the nodes. This excludes entries with
-/// `ipMode: Proxy`.
+/// The load balancer addresses in a Service's status, without the entries that have `ipMode: Proxy`. A proxying load balancer rewrites
+/// the destination of packets, so nodes never receive packets for its address.
 pub fn virtual_addresses(service: &Service) -> Vec<IpAddr> {
     let entries = ingress(service).iter().filter(|entry| entry.ip_mode.as_deref() != Some("Proxy"));
     entries.filter_map(|entry| entry.ip.as_ref()?.parse().ok()).collect()
@@ -90,7 +89,7 @@ pub(super) fn listed_families(service: &Service) -> Vec<Family> {
     spec.ip_families.iter().flatten().filter_map(|name| Family::parse(name)).collect()
 }
 
-/// The value of the first of these annotations that is not empty.
+/// Looks up the annotations `keys` in order, and returns the first non-empty value.
 fn annotation<'a>(service: &'a Service, keys: [&str; 3]) -> Option<&'a str> {
     let annotations = service.metadata.annotations.as_ref()?;
     keys.iter()
@@ -192,10 +191,11 @@ impl Sharing {
         match (&self.local_selector, &other.local_selector) {
             (own_selector, other_selector) if own_selector == other_selector => None,
             (Some(_), Some(_)) => Some(
-                "with externalTrafficPolicy: Local their selectors must be identical, because one node answers for both"
+                "both Services have externalTrafficPolicy: Local, so their selectors must be identical, \
+                 because a single node announces the address"
                     .to_owned(),
             ),
-            _ => Some("only one of them has externalTrafficPolicy: Local".to_owned()),
+            _ => Some("only one of the two Services has externalTrafficPolicy: Local".to_owned()),
         }
     }
 }

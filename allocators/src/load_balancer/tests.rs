@@ -1,3 +1,5 @@
+//! Tests the assignment of load balancer addresses from LoadBalancerPools and from MetalLB's pools.
+
 use proptest::prelude::*;
 use rstest::rstest;
 use serde::de::DeserializeOwned;
@@ -6,6 +8,7 @@ use service_api::crds::{Fill, LoadBalancerPool};
 
 use super::*;
 
+/// Builds one object for each entry of `specs`, which maps names to specs.
 fn objects<T: DeserializeOwned>(specs: &Json) -> Vec<T> {
     let object = |(name, spec)| json!({"metadata": {"name": name, "labels": {"name": name}}, "spec": spec});
     specs.as_object().unwrap().iter().map(|entry| serde_json::from_value(object(entry)).unwrap()).collect()
@@ -21,7 +24,7 @@ fn allocator_with(pools: Vec<Pool>) -> LoadBalancers {
     allocator
 }
 
-/// Keys of `fields` that contain a slash are annotations, and the others belong to the spec.
+/// A LoadBalancer Service. A key of `fields` becomes an annotation if it contains a slash, and a field of the spec otherwise.
 fn service(name: &str, fields: &Json) -> Service {
     let mut object = json!({"metadata": {"namespace": "shop", "name": name, "labels": {"app": name}},
         "spec": {"type": "LoadBalancer", "ipFamilies": ["IPv4"], "ports": [{"port": 80}]}});
@@ -108,7 +111,7 @@ fn plan_skips_excluded_addresses_and_chooses_subnet_edges_and_requested_addresse
         exclusions,
         0,
     );
-    allocator.set_service(&service("later", &json!({"loadBalancerIP": "10.0.0.252"})), &[], 0);
+    allocator.set_service(&service("requester", &json!({"loadBalancerIP": "10.0.0.252"})), &[], 0);
     let assigned = ["a", "b", "c", "d"].map(|name| assign(&mut allocator, name, &json!({})));
     assert_eq!(assigned, ["10.0.0.253", "10.0.0.252", "10.0.0.255", "PoolFull"]);
     assert_eq!(assign(&mut allocator, "e", &json!({"loadBalancerIP": "10.0.0.254"})), "AddressExcluded");
@@ -149,7 +152,7 @@ fn plan_explains_an_unusable_pool(
 }
 
 #[test]
-fn plan_changes_an_address_only_when_the_service_requests_it() {
+fn plan_changes_an_address_only_when_the_service_requests_a_change() {
     let pools =
         |first| load_balancer_pools(&json!({"a": {"addresses": [first]}, "b": {"addresses": ["10.0.1.1"]}}));
     let mut allocator = allocator_with(pools("10.0.0.1"));
@@ -194,14 +197,14 @@ fn plan_withholds_addresses_until_their_reservation_or_cool_down_ends() {
     let pools = || {
         load_balancer_pools(
             &json!({"lan": {"addresses": ["10.0.0.1-10.0.0.3"], "coolDownSeconds": 60, "reservations": [
-            {"address": "10.0.0.1", "namespace": "shop", "name": "till"},
-            {"address": "10.0.0.2", "namespace": "shop", "name": "never", "until": "1970-01-01T00:10:00Z"}]}}),
+            {"address": "10.0.0.1", "namespace": "shop", "name": "checkout"},
+            {"address": "10.0.0.2", "namespace": "shop", "name": "not-created", "until": "1970-01-01T00:10:00Z"}]}}),
         )
     };
     let (mut allocator, no_fields) = (allocator_with(pools()), json!({}));
     assert_eq!(assign(&mut allocator, "web", &no_fields), "10.0.0.3");
     assert_eq!(assign(&mut allocator, "api", &json!({"loadBalancerIP": "10.0.0.1"})), "AddressReserved");
-    assert_eq!(assign(&mut allocator, "till", &no_fields), "10.0.0.1");
+    assert_eq!(assign(&mut allocator, "checkout", &no_fields), "10.0.0.1");
     let web = ServiceKey::new("shop", "web");
     assert!(allocator.remove_service(&web, 10));
     allocator.set_pools(pools(), Vec::new(), 15);
@@ -233,7 +236,7 @@ fn problem_message(allocator: &LoadBalancers, name: &str, fields: &Json, now: Se
 
 #[test]
 fn plan_counts_the_reserved_and_cooling_addresses_of_a_full_pool() {
-    let reservations = json!([{"address": "10.0.0.1", "namespace": "shop", "name": "till"}]);
+    let reservations = json!([{"address": "10.0.0.1", "namespace": "shop", "name": "checkout"}]);
     let mut allocator = allocator_with(load_balancer_pools(
         &json!({"lan": {"addresses": ["10.0.0.1-10.0.0.3"], "coolDownSeconds": 600, "reservations": reservations}}),
     ));
@@ -243,8 +246,8 @@ fn plan_counts_the_reserved_and_cooling_addresses_of_a_full_pool() {
     allocator.remove_service(&ServiceKey::new("shop", "a"), 60);
     assert_eq!(
         problem_message(&allocator, "c", &json!({}), 61),
-        "no IPv4 address is free in LoadBalancerPool lan (1 reserved and 1 cooling down, of which the first is available \
-         at 1970-01-01T00:11:00Z); add addresses to it"
+        "no IPv4 address is free in LoadBalancerPool lan (1 reserved and 1 cooling down, the first of which becomes available \
+         at 1970-01-01T00:11:00Z); add addresses to the pool"
     );
     let withheld = |now| allocator.usage(PoolKind::LoadBalancerPool, "lan", now).unwrap().withheld_v4.count();
     assert_eq!([withheld(659), withheld(660)], [2, 1]);
@@ -313,8 +316,10 @@ fn metallb_pools_follow_the_precedence_and_advertisement_rules_of_metallb() {
 }
 
 proptest! {
-    /// While Services and pools keep changing, no address has two holders, no Service's address changes, and no address stays free while a
-    /// Service waits.
+    /// Changes Services and pools at random. Each address must have at most one Service, each Service must keep its address, and a Service
+    /// may wait only if the pools are full.
+    ///
+    /// Each step is `(action, number)`: action 0 resizes a pool, 1 deletes a Service, and 2 plans a Service.
     #[test]
     fn churn_keeps_addresses_unique_and_stable(steps in prop::collection::vec((0..3_u8, 1..9_u8), 1..60)) {
         let pools = |last: u8| load_balancer_pools(&json!({"a": {"addresses": [format!("10.0.0.1-10.0.0.{last}")]}, "b": {"addresses": ["10.0.0.3"]}}));
@@ -347,7 +352,7 @@ fn plan_chooses_the_external_ip_of_another_service_last() {
     let mut allocator =
         allocator_with(load_balancer_pools(&json!({"lan": {"addresses": ["10.0.0.1-10.0.0.2"]}})));
     allocator.set_service(
-        &service("old", &json!({"type": "ClusterIP", "externalIPs": ["10.0.0.1"]})),
+        &service("external", &json!({"type": "ClusterIP", "externalIPs": ["10.0.0.1"]})),
         &[],
         0,
     );
@@ -355,7 +360,7 @@ fn plan_chooses_the_external_ip_of_another_service_last() {
 }
 
 #[test]
-fn plan_keeps_only_addresses_of_listed_families_for_an_invalid_request() {
+fn plan_drops_the_address_of_a_removed_family_even_if_the_request_is_invalid() {
     let mut allocator =
         allocator_with(load_balancer_pools(&json!({"lan": {"addresses": ["10.0.0.1", "fd00::1"]}})));
     assert_eq!(assign(&mut allocator, "web", &json!({"ipFamilies": ["IPv4", "IPv6"]})), "10.0.0.1 fd00::1");

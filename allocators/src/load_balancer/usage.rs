@@ -1,4 +1,4 @@
-//! The usage and the faults of a pool.
+//! The usage and the faults (configuration errors) of a pool of load balancer addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -29,15 +29,15 @@ pub struct Usage {
     pub v4: Option<Fill>,
     /// The numbers of used and free IPv6 addresses, if the pool lists IPv6 addresses.
     pub v6: Option<Fill>,
-    /// The part of the free IPv4 addresses that a new Service cannot get.
+    /// The unused IPv4 addresses that a new Service cannot get, because they are reserved or still kept for their last Service.
     pub withheld_v4: Withheld,
-    /// The part of the free IPv6 addresses that a new Service cannot get.
+    /// The unused IPv6 addresses that a new Service cannot get, because they are reserved or still kept for their last Service.
     pub withheld_v6: Withheld,
     /// How many addresses the Services of each namespace hold.
     pub namespaces: BTreeMap<String, i64>,
-    /// The addresses that are cooling down, latest first.
+    /// The addresses that are cooling down, which means that they are still kept for their last Service. The latest release comes first.
     pub cooling_down: Vec<CoolingValue>,
-    /// Its faults.
+    /// The configuration errors of the pool.
     pub faults: Vec<Fault>,
 }
 
@@ -70,7 +70,7 @@ impl LoadBalancers {
             let end = reservation.until.as_ref().map(|until| until.0.as_second());
             Some((parse_unallocated(reservation.address.as_deref()?)?, end))
         });
-        // Each address with the time at which it becomes available.
+        // Each address with the time at which it becomes available, or `None` if its reservation never ends.
         let mut ends: BTreeMap<IpAddr, Option<Seconds>> = reservations.collect();
         let reserved = ends.len();
         for released in self.state.cooling_down(&pool.to_string(), now, usize::MAX) {
@@ -100,7 +100,7 @@ impl LoadBalancers {
         Some(Fill::of(used, size.saturating_sub(used)))
     }
 
-    /// The number of a pool's addresses that each namespace holds. A shared address counts only for the namespace of its first holder.
+    /// Counts the addresses of a pool that are in use, by namespace. A shared address counts only for the namespace of its first holder.
     fn count_by_namespace(&self, id: PoolId) -> BTreeMap<String, i64> {
         let mut counts = BTreeMap::new();
         for (first, last) in self.state.ranges(id, Kind::V4).chain(self.state.ranges(id, Kind::V6)) {
@@ -123,7 +123,9 @@ impl LoadBalancers {
                 let (owner, addresses) = (&excluded.owner, excluded.range);
                 add(
                     excluded.reason,
-                    format!("{range} overlaps {owner} ({addresses}), whose addresses are not assigned"),
+                    format!(
+                        "{range} overlaps {owner} ({addresses}); the common addresses are never assigned"
+                    ),
                 );
             }
             for (position, other) in self.pools().enumerate().filter(|(position, _)| *position != index) {

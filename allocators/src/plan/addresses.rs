@@ -63,8 +63,8 @@ impl<S: Source> AddressPlanner<'_, S> {
             return self.add_addresses(new, stored);
         }
         match (families(old).len(), families(new).len()) {
-            // A headless Service may have two families in a single-stack cluster, which has no address for the second family. Validation
-            // rejects this update, because a Service cannot become headless.
+            // The update tries to make the Service headless, which validation rejects afterwards. A headless Service may list two
+            // families even in a single-stack cluster, where the second family has no address to allocate.
             (1, 2) if is_headless(new) && !self.allocations.families.is_dual() => {
                 Ok(AddressChanges::default())
             }
@@ -74,7 +74,8 @@ impl<S: Source> AddressPlanner<'_, S> {
         }
     }
 
-    /// Gives the Service an address for each family except the first `kept` families, unless the Service is headless or an ExternalName.
+    /// Gives the Service an address for each of its families, skipping the first `kept` families. Does nothing for a headless Service or
+    /// an ExternalName.
     pub(super) fn add_addresses(
         &mut self,
         spec: &mut ServiceSpec,
@@ -108,7 +109,7 @@ impl<S: Source> AddressPlanner<'_, S> {
         Ok(changes)
     }
 
-    /// Checks that a requested address is in a ready ServiceCIDR, is free, and is not withheld by a pool.
+    /// Checks that a requested address is in a ready ServiceCIDR, is free, and is allowed for this Service by the pools.
     fn check_request(&self, requested: &str) -> Result<(), AddressError> {
         let address = spec::address(requested).ok_or(AddressError::MismatchedNetwork)?;
         if !self.source.checks_requests() {
@@ -145,7 +146,7 @@ impl<S: Source> AddressPlanner<'_, S> {
         PlanError::Invalid(vec![invalid("spec.clusterIPs", ips, detail)].into())
     }
 
-    /// The error for a failed choice, with the usage of the ranges.
+    /// The error to return when no address could be chosen. It says how full the ranges are.
     fn exhaustion_error(&self, family: Family, error: &AddressError) -> PlanError {
         let cause = self.source.failure().unwrap_or_else(|| match error {
             AddressError::Full => {

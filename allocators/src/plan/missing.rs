@@ -1,4 +1,4 @@
-//! Plans a Service in two steps, for an API server that does not allocate.
+//! Plans a Service in two steps, for an API server that does not allocate. A *value* is a cluster IP or a node port.
 //!
 //! 1. The server calls [`Allocations::check_requests`], and stores the Service with only its requested values. The Service is
 //!    then *pending*.
@@ -26,16 +26,18 @@ use crate::{families, spec};
 pub struct TakenBefore {
     /// Cluster IPs.
     pub addresses: Vec<IpAddr>,
-    /// Node ports. The Service's ports that lack a node port take these in order, regardless of which port each node port was allocated
-    /// for.
+    /// Node ports. They are assigned in order to the entries of `spec.ports` that lack a node port, so an entry may get a node port that
+    /// was first allocated for another entry.
     pub ports: Vec<u16>,
     /// Health check node ports.
     pub health_checks: Vec<u16>,
 }
 
 impl Allocations {
-    /// Checks the values that a create or an update of `old` requests, and fills in the IP families. The rules and the errors are the same
-    /// as for [`Self::plan_create_from`] and [`Self::plan_update_from`], but nothing is chosen, so a full range is not an error.
+    /// Checks the values that `new` requests, and fills in its IP families. `old` is the stored Service, or `None` for a create.
+    ///
+    /// The rules and the errors are the same as for [`Self::plan_create_from`] and [`Self::plan_update_from`], but nothing is chosen, so a
+    /// full range is not an error.
     ///
     /// # Errors
     /// [`PlanError::Invalid`] if the Service cannot have a requested value or family. The Service is then left unchanged.
@@ -48,7 +50,7 @@ impl Allocations {
         self.plan(old, new, source, PlanMode::RequestsOnly).map(drop)
     }
 
-    /// Fills in only the IP families of a Service. `old` is the Service that it replaces.
+    /// Fills in only the IP families of `new`. `old` is the stored Service, or `None` for a create.
     ///
     /// # Errors
     /// If the requested families contradict each other, or the cluster lacks a requested family.
@@ -98,7 +100,7 @@ impl Allocations {
     }
 }
 
-/// Gives a node port to each port that lacks one. As on a create, ports with the same port number share a node port where they can.
+/// Fills in the missing node ports of `spec.ports`. As on a create, entries with the same port number share a node port if possible.
 fn add_missing_node_ports(
     spec: &mut ServiceSpec,
     claims: &mut PortClaims<impl Source>,
@@ -131,8 +133,8 @@ fn add_missing_node_ports(
 
 /// A [`Source`] that prefers the values that are already allocated to the Service.
 ///
-/// It skips a value that could not be chosen now, such as an address of a ServiceCIDR that has since been deleted. The API server would
-/// reject that value on every retry.
+/// It skips a value that the ranges or pools no longer allow, such as an address of a deleted ServiceCIDR. The API server would reject
+/// that value on every retry.
 struct Reusing<'a, S> {
     reusable: &'a TakenBefore,
     fallback: &'a mut S,

@@ -5,13 +5,13 @@
 //! [`Allocations::commit`].
 //!
 //! A Service is planned in three steps. Each step checks the values that the Service requests, and takes the remaining values from a
-//! [`Source`].
+//! [`Source`]. A *value* is a cluster IP or a node port.
 //!
 //! 1. [`crate::families`] fills in `ipFamilies` and `ipFamilyPolicy`.
 //! 2. `addresses` plans one cluster IP for each family.
 //! 3. `ports` plans the node ports, and then the health check node port.
 //!
-//! `missing` divides the same work between an API server that does not allocate and a controller that allocates.
+//! The module `missing` is for an API server that does not allocate. It divides the same work between that server and a controller.
 
 mod addresses;
 mod missing;
@@ -44,7 +44,7 @@ pub use source::{Source, WholeRanges};
 /// The options of a plan.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PlanOptions {
-    /// Nothing will be stored. Values that would be chosen automatically are replaced with upstream's placeholders: the network address of
+    /// Whether this is a dry run. If so, automatically chosen values are replaced with upstream's placeholders: the network address of
     /// the range, and ports from 32769 on. The plan allocates and releases nothing.
     pub dry_run: bool,
 }
@@ -52,11 +52,11 @@ pub struct PlanOptions {
 /// How a plan fills in the values that the Service does not request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PlanMode {
-    /// With free values from the source.
+    /// Choose free values from the source.
     Allocate,
-    /// With upstream's placeholders.
+    /// Use upstream's placeholders.
     DryRun,
-    /// Not at all, because a controller chooses them after the Service is stored.
+    /// Leave the values unset, because a controller chooses them after the Service is stored.
     RequestsOnly,
 }
 
@@ -66,18 +66,18 @@ impl PlanOptions {
     }
 }
 
-/// A port that the plan adds to a Service, or whose protocols it changes.
+/// A node port that is new to the Service, or whose protocols change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PortClaim {
     /// The port.
     pub port: u16,
-    /// All protocols that the Service holds it for.
+    /// All protocols for which the Service uses the port.
     pub protocols: Protocols,
 }
 
 /// The values that a Service allocates and releases once the plan is committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[must_use = "a plan does nothing until it is committed together with the objects it is about"]
+#[must_use = "a plan has no effect until the Service is stored and the plan is committed"]
 pub struct Plan {
     /// The Service.
     pub service: ServiceKey,
@@ -121,7 +121,8 @@ impl Plan {
 
 /// The cluster's ranges, and the cluster IPs and node ports that are allocated in them.
 ///
-/// It has one *ledger* for addresses and one for ports. Both are only in memory, and are rebuilt from the stored objects.
+/// A *ledger* is the set of allocated addresses, or of allocated ports. Both ledgers are only in memory, and are rebuilt from the stored
+/// objects.
 #[derive(Debug, Clone)]
 pub struct Allocations {
     /// Cluster IPs.
@@ -133,7 +134,7 @@ pub struct Allocations {
 }
 
 impl Allocations {
-    /// Allocations with these node ports, and without address ranges.
+    /// Creates allocations that use the given port ledger and have no address ranges yet.
     pub fn new(families: ClusterFamilies, ports: PortLedger) -> Self {
         Self { addresses: AddressLedger::new(), ports, families }
     }
@@ -171,7 +172,7 @@ impl Allocations {
 
     /// Plans an update of `old` to `new`, and fills in `new` as [`Self::plan_create`] does.
     ///
-    /// First call `service_api::service::prepare_update`, which copies from `old` the values that `new` omits.
+    /// First call `service_api::service::prepare_update`, which copies values from `old` if `new` omits them.
     ///
     /// ```
     /// use k8s_openapi::api::core::v1::Service;
@@ -343,7 +344,8 @@ impl Allocations {
         self.commit(&Self::port_changes(service, old, new));
     }
 
-    /// The ports that a stored change of `service` from `old` to `new` allocates and releases.
+    /// Returns a plan with the ports that are allocated and released when a Service changes from `old` to `new`. `service` supplies only
+    /// the namespace and name.
     pub fn port_changes(service: &Service, old: Option<&Service>, new: Option<&Service>) -> Plan {
         let held = |service: Option<&Service>| service.map(spec_of).map(spec::held_ports).unwrap_or_default();
         let mut plan = Plan::empty(spec::key(service));

@@ -1,7 +1,7 @@
 //! Checks or chooses single node ports, and remembers the node ports that one plan has claimed so far.
 //!
-//! The ledger does not contain a plan's ports until the plan is committed, so the ledger alone cannot prevent two ports of one Service from
-//! getting the same node port.
+//! To *claim* a node port is to note that the plan uses it. The ledger, which is the set of allocated ports, does not contain a plan's
+//! ports until the plan is committed. So the ledger alone cannot prevent two ports of one Service from getting the same node port.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,8 +26,8 @@ pub(super) struct PortClaims<'a, S> {
     owner: Option<&'a ServiceKey>,
     /// Each claimed node port, with the protocols that use it.
     claimed: BTreeMap<i32, Protocols>,
-    /// The node ports in the spec and those chosen so far, in ascending order. A choice skips them, so that it cannot take a node port that
-    /// a later entry of `spec.ports` requests.
+    /// The node ports that are in the spec or have been chosen so far, in ascending order. Automatic allocation skips them, so that it
+    /// cannot take a node port that is requested by a later entry of `spec.ports`.
     in_use: Vec<u16>,
     /// The claimed node ports that the Service already has.
     kept: BTreeSet<i32>,
@@ -65,8 +65,8 @@ impl<'a, S: Source> PortClaims<'a, S> {
         self.ledger.sharing() == PortSharing::PerProtocol
     }
 
-    /// Records the node ports that the Service had before an update. If the range is full, a node port that the update would release is
-    /// chosen again.
+    /// Records the node ports that the Service had before an update. If the range is full, the plan can reuse such a node port
+    /// instead of releasing it.
     pub(super) fn set_previous(&mut self, numbers: impl Iterator<Item = i32>) {
         self.previous =
             numbers.filter_map(|number| u16::try_from(number).ok()).filter(|port| *port != 0).collect();
@@ -78,7 +78,8 @@ impl<'a, S: Source> PortClaims<'a, S> {
         *claimed = claimed.and(protocols);
     }
 
-    /// Claims a node port that the Service already has, so that its ports and its health check cannot take each other's node ports.
+    /// Claims a node port that the Service already has. This stops the health check from taking a node port of `spec.ports`, and the
+    /// reverse.
     pub(super) fn keep(&mut self, number: i32, protocols: Protocols) {
         self.kept.insert(number);
         self.claim(number, protocols);
@@ -97,7 +98,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
         Ok(())
     }
 
-    /// Whether a node port that the Service has for other protocols can also serve `protocols`.
+    /// Whether the Service can use one of its node ports for `protocols` too, in addition to the protocols that already use it.
     pub(super) fn can_share(&self, number: i32, protocols: Protocols) -> bool {
         if self.is_per_protocol() {
             return self.check_request(number, protocols).is_ok();
@@ -105,7 +106,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
         self.claimed.get(&number).is_none_or(|claimed| !claimed.overlap(protocols))
     }
 
-    /// Checks that a node port is in a range, is free, is not withheld by a pool, and is not yet claimed by this plan.
+    /// Checks that a node port is in a range, is free, is allowed by the pools, and is not yet claimed by this plan.
     fn check_request(&self, number: i32, protocols: Protocols) -> Result<(), PortError> {
         if self.source.checks_requests() {
             // As in upstream, a dry run does not check the range.
@@ -154,10 +155,11 @@ impl<'a, S: Source> PortClaims<'a, S> {
         Ok(port)
     }
 
-    /// A node port that this update would release, that no other Service shares, and that the ranges and the source still allow.
+    /// The fallback for a full range: a node port that this update would otherwise release. It must belong to this Service alone, and the
+    /// ranges and the source must still allow it.
     ///
-    /// The node port may move between `spec.ports` and the health check. kube-apiserver rejects such an update, but nothing is lost by
-    /// that: it also rejects every other update that needs a node port from a full range.
+    /// The result may move a node port between `spec.ports` and the health check, which kube-apiserver rejects. That does no harm, because
+    /// with a full range the update would fail anyway.
     fn released_port(&self) -> Option<u16> {
         let is_unshared =
             |port: u16| self.ledger.holders(port).iter().all(|holder| Some(&holder.owner) == self.owner);
@@ -169,7 +171,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
             .find(|port| self.in_use.binary_search(port).is_err() && is_unshared(*port) && is_allowed(*port))
     }
 
-    /// Upstream's placeholder: the port after the highest one that the request has added so far.
+    /// Upstream's placeholder: the port after the highest node port that this plan has added so far.
     fn next_placeholder(&self) -> i32 {
         let highest = self.claimed.keys().rev().find(|number| !self.kept.contains(number));
         highest.copied().unwrap_or(PORT_BEFORE_PLACEHOLDERS) + 1
@@ -188,7 +190,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
         PlanError::Invalid(vec![invalid(field, number, detail)].into())
     }
 
-    /// The error for a failed choice, with the usage of the ranges. The part before the cause is upstream's text.
+    /// The error to return when no node port could be chosen. It starts with upstream's text, and then says how full the ranges are.
     fn exhaustion_error(&self, target: Option<&ServicePort>, error: &PortError) -> PlanError {
         let wanted = if target.is_some() { "nodePort" } else { "HealthCheck NodePort 0" };
         let cause = self.source.failure().unwrap_or_else(|| match error {
@@ -200,7 +202,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
         PlanError::Internal(format!("failed to allocate a {wanted}: {cause}"))
     }
 
-    /// Explains why none of the unallocated ports could be chosen: this plan uses them, or their range is `StaticOnly`.
+    /// Explains why the unallocated ports could not be chosen: this plan uses them, or they are allocated only on request (`StaticOnly`).
     fn describe_free_ports(&self) -> String {
         let is_free = |port: u16| self.ledger.check_range(port.into()).is_ok() && !self.ledger.contains(port);
         let planned = self.in_use.iter().filter(|port| is_free(**port)).count() as u64;

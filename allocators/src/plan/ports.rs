@@ -1,4 +1,5 @@
-//! Decides which node ports a create or an update of a Service needs. `port_claims` checks or chooses each node port.
+//! Decides which node ports a create or an update of a Service needs. `port_claims` checks or chooses each node port, and then
+//! *claims* it, which notes that this plan uses the node port.
 //!
 //! A Service of type `NodePort` or `LoadBalancer` gets a node port for each of its ports. A `LoadBalancer` with
 //! `allocateLoadBalancerNodePorts: false` gets only the node ports that it requests.
@@ -9,11 +10,11 @@
 //! have no pod of the Service. The load balancer finds those nodes with an HTTP request to `healthCheckNodePort`, on which each node's
 //! proxy reports whether the node has a ready endpoint.
 //!
-//! * A Service has this port exactly if it is a `LoadBalancer` with the policy `Local`, even if it has no other node ports.
-//! * It is a TCP port from the same ranges as the other node ports, and no TCP port of the Service can use it too. It can be
-//!   requested, and is otherwise chosen last.
-//! * It cannot change while the Service needs it, because the load balancer is configured with it. Validation enforces that.
-//! * It is released when the type or the policy changes, or when the Service is deleted.
+//! * Every `LoadBalancer` with the policy `Local` has this port, even if it has no other node ports. No other Service has it.
+//! * The port is a TCP port from the same ranges as the other node ports, and must differ from the Service's TCP node ports. Unless the
+//!   Service requests a number, the port is chosen after the other node ports.
+//! * Validation forbids changing the port while the Service needs it, because the load balancer is configured with its number.
+//! * The port is released when the type or the policy changes, or when the Service is deleted.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -62,7 +63,7 @@ pub(super) fn update(
     Ok(())
 }
 
-/// Claims the requested health check node port, or chooses one.
+/// Claims the requested health check node port. If the Service requests none, this chooses a free port.
 pub(super) fn add_health_check(
     spec: &mut ServiceSpec,
     claims: &mut PortClaims<impl Source>,
@@ -109,7 +110,7 @@ fn create_node_ports(spec: &mut ServiceSpec, claims: &mut PortClaims<impl Source
 struct Group {
     /// The node port that the ports share: the first node port that any of them requests, or else the automatically chosen node port.
     node_port: Option<i32>,
-    /// The protocols of the ports that request this node port, or request no node port.
+    /// The protocols that will use the shared node port. A port that requests a different node port does not count.
     protocols: Protocols,
     /// Whether the node port has been checked or chosen.
     is_claimed: bool,
@@ -129,22 +130,22 @@ fn group_by_number(ports: &[ServicePort]) -> BTreeMap<i32, Group> {
 
 /// Gives each port of an updated Service its node port.
 ///
-/// As in upstream, the rules differ from the rules for a create. Any port may request a node port that the Service already has, whichever
-/// port had it before, and each port without a node port gets a separate node port.
+/// As in upstream, the rules differ from the rules for a create. An entry of `spec.ports` may request any node port that the Service
+/// already has. An entry that requests no node port gets its own, even if another entry has the same port number.
 fn update_node_ports(
     old: &ServiceSpec,
     new: &mut ServiceSpec,
     claims: &mut PortClaims<impl Source>,
 ) -> Result<(), PlanError> {
     let is_automatic = spec::allocates_node_ports(new);
-    // A node port is allocated as a whole, or for one protocol at a time.
+    // Depending on the cluster's setting, an allocation covers a node port for all protocols, or for only one protocol.
     let is_per_protocol = claims.is_per_protocol();
     let allocation_key =
         |port: &ServicePort, number: i32| (number, is_per_protocol.then(|| protocol_of(port)));
     let old_ports = if needs_node_port(old) { ports(old) } else { &[] };
     let already_held: HashSet<_> =
         old_ports.iter().filter_map(|port| Some(allocation_key(port, node_port(port)?))).collect();
-    // The node ports of the earlier entries of `spec.ports`: first the numbers alone, and then each number with its protocol.
+    // Both sets have the node ports that the loop has seen so far. The second set pairs each node port with its protocol.
     let mut earlier_numbers = HashSet::new();
     let mut earlier_with_protocol = HashSet::new();
     for (index, port) in new.ports.iter_mut().flatten().enumerate() {

@@ -1,4 +1,4 @@
-//! The source of a plan's values, which is either the whole ranges or a part of them, such as a pool.
+//! The source of a plan's *values*, which are cluster IPs and node ports. A source is either all ranges or a part of them, such as a pool.
 //!
 //! A source chooses values but never allocates them.
 
@@ -22,8 +22,7 @@ pub trait Source {
 
     /// Chooses a free port. It skips the ports in `except`, which must be in ascending order.
     ///
-    /// If the source's choice depends on which port of the Service needs the node port, this method chooses as it would for the health
-    /// check.
+    /// If the source overrides [`Self::choose_port_for`], this method applies the source's rules for the health check node port.
     ///
     /// # Errors
     /// If no free value is left for this Service.
@@ -31,8 +30,8 @@ pub trait Source {
 
     /// Like [`Self::choose_port`], but for one port of the Service, or for its health check if `port` is `None`.
     ///
-    /// The result may be a node port that the update would release, or a node port in `except` that the Service uses only for other
-    /// protocols.
+    /// The result need not be free. It may be a node port that an update would otherwise release. It may also be in `except`, if the
+    /// Service uses that node port only for other protocols.
     ///
     /// # Errors
     /// If no free value is left for this Service.
@@ -46,7 +45,7 @@ pub trait Source {
         self.choose_port(ledger, except)
     }
 
-    /// Why the last choice failed, if the source knows more than the error that it returned.
+    /// Why the last choice failed, if the source has more details than the error that it returned.
     fn failure(&self) -> Option<String> {
         None
     }
@@ -57,7 +56,7 @@ pub trait Source {
         true
     }
 
-    /// Checks that this Service may have a free address that it requests.
+    /// Checks that this Service may have the address that it requests. Whether the address is free is checked separately.
     ///
     /// # Errors
     /// If a rule forbids the Service to have the value.
@@ -76,7 +75,8 @@ pub trait Source {
     }
 }
 
-/// The source that kube-apiserver uses: any value of any ready range, from the upper bands first.
+/// A source that behaves like kube-apiserver. It chooses from all ready ranges, and uses the lowest values of a range (its lower band)
+/// last.
 #[derive(Debug)]
 pub struct WholeRanges<'r, R>(pub &'r mut R);
 

@@ -1,4 +1,6 @@
-//! Counts the values of a pool that a new Service in the pool can get, and the values that reservations and cool-downs withhold.
+//! Counts the values (cluster IPs or node ports) of a pool that a new Service can get, and the values that are withheld.
+//!
+//! A value is *withheld* if it is reserved for a Service, or if it is *cooling down*: kept for a while for the Service that released it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,13 +34,15 @@ impl fmt::Display for Withheld {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} reserved and {} cooling down", self.reserved, self.cooling)?;
         match self.first_available.and_then(|second| Timestamp::from_second(second).ok()) {
-            Some(time) => write!(f, ", of which the first is available at {time}"),
+            Some(time) => write!(f, ", the first of which becomes available at {time}"),
             None => Ok(()),
         }
     }
 }
 
-/// The values of one kind in a pool. Each array has the count of the lower band, and then the count of the upper band.
+/// The counts of one kind of value (IPv4, IPv6 or node port) in a pool.
+///
+/// Each array is `[lower band, upper band]`. The lower band is the first part of the pool, which automatic allocation uses last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Availability {
@@ -46,7 +50,7 @@ pub struct Availability {
     pub size: [u64; 2],
     /// The allocated values.
     pub used: [u64; 2],
-    /// The values that any new Service that the pool selects can get.
+    /// The values that are available to a new Service of this pool.
     pub free: [u64; 2],
     /// The values that are neither allocated nor free.
     pub withheld: Withheld,
@@ -76,7 +80,7 @@ struct Restriction {
 }
 
 impl Pools {
-    /// The availability at `now` of each kind of value that the pool of this name has.
+    /// The availability in the pool `name` at `now`, for each kind of value in that pool.
     pub fn availability(
         &self,
         name: &str,
@@ -104,7 +108,7 @@ impl Pools {
         let mut withheld = Withheld::default();
         for (key, restriction) in self.restrictions(id, kind, now) {
             let is_in_range = segments.iter().any(|(start, end, _)| (*start..*end).contains(&key));
-            if !is_in_range || Value::at(kind, key).is_none_or(|value| allocations.contains(value)) {
+            if !is_in_range || Value::from_key(kind, key).is_none_or(|value| allocations.contains(value)) {
                 continue;
             }
             let band = usize::from(parts.band_of(key) == Some(Band::Upper));
@@ -124,7 +128,7 @@ impl Pools {
         })
     }
 
-    /// The values that are reserved or cooling down at `now`. A value that is both counts as reserved.
+    /// The values that are reserved or cooling down at `now`. If both apply to a value, the value counts as reserved.
     fn restrictions(&self, id: PoolId, kind: Kind, now: Seconds) -> BTreeMap<Key, Restriction> {
         let mut restrictions: BTreeMap<Key, Restriction> = entries_of_kind(&self.reserved, kind)
             .filter(|(_, reserved)| reserved.pool == id && !reserved.has_expired(now))

@@ -1,7 +1,7 @@
-//! The released values of one pool, in the order of their release.
+//! The released values (cluster IPs and node ports) of one pool, in the order of their release.
 //!
-//! During its cool-down, a value is available only to the Service that released it. The value is still remembered after its cool-down, so
-//! that the pool can start its reuse with the value that has been unused for longest.
+//! For a period after its release, called the *cool-down*, a value is available only to the Service that released it. The value is still
+//! remembered after its cool-down, so that the pool can first reuse the value that has been unused for longest.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -23,8 +23,8 @@ pub(crate) struct Release {
     pub(super) owner: Option<ServiceKey>,
     pub(crate) at: Seconds,
     pub(super) port_use: PortUse,
-    /// The position of a node port among the node ports of its Service. The position decides which port gets the node port back if a
-    /// restored status has no `coolingPorts`.
+    /// The position of a node port among the node ports of its Service. If `port_use` is unknown, the position decides which port gets
+    /// the node port back. `port_use` is unknown after a restart if the pool's status has no `coolingPorts`.
     pub(super) position: usize,
 }
 
@@ -59,6 +59,7 @@ impl Release {
     }
 }
 
+/// The released values of one pool. A value is identified by its [`Kind`] and its [`Key`], which is the value as a number.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cooling {
     cool_down: Seconds,
@@ -115,10 +116,10 @@ impl Cooling {
         release.at.saturating_add(self.cool_down)
     }
 
-    /// The range of release times for which a value is still cooling down at `now`.
+    /// A value is cooling down at `now` if its release time is in the returned range.
     ///
-    /// The range extends only one cool-down period into the future. A later release time must have been recorded before the clock was set
-    /// back. Counting it as cooling down would withhold its value until the clock has caught up.
+    /// The range extends only one cool-down period into the future. A release time even further in the future means that the clock
+    /// was set back. Such a value does not count as cooling down, because it would otherwise be unavailable until the clock has caught up.
     fn cooling_release_times(&self, now: Seconds) -> Range<Seconds> {
         let next_second = now.saturating_add(1);
         next_second.saturating_sub(self.cool_down)..next_second.saturating_add(self.cool_down)
@@ -164,7 +165,7 @@ impl Cooling {
             .map(|(at, ..)| at.saturating_add(self.cool_down))
     }
 
-    /// How much longer the value is withheld from `service`, and the Service that released it. Returns `None` if the value is not
+    /// Returns the seconds until `service` may have the value, together with the value's last owner. Returns `None` if the value is not
     /// cooling down, or if `service` itself released it.
     pub(super) fn remaining_for(
         &self,
@@ -203,7 +204,10 @@ mod tests {
     fn a_cool_down_ends_when_the_clock_is_set_back_by_more_than_its_length() {
         let (mut cooling, other) = (Cooling::new(5), ServiceKey::new("a", "api"));
         cooling.insert(Kind::Port, 7, release("web", 10_000));
-        assert!(cooling.remaining_for(Kind::Port, 7, &other, 9_995).is_some(), "clocks may differ a little");
+        assert!(
+            cooling.remaining_for(Kind::Port, 7, &other, 9_995).is_some(),
+            "a release slightly in the future still cools down"
+        );
         cooling.insert(Kind::Port, 8, release("web", 6_400));
         assert_eq!(cooling.remaining_for(Kind::Port, 7, &other, 6_401), None);
         assert_eq!(cooling.past_cool_down(Kind::Port, 6_401).collect::<Vec<_>>(), [7]);

@@ -1,4 +1,4 @@
-//! Finds the ranges and reservations of pools that the cluster's ranges do not cover.
+//! Checks that the ranges and reservations of each pool lie within the cluster's ranges. A *value* is a cluster IP or a node port.
 
 use super::{Kind, PoolFault, Pools, Reserved, Value, entries_of_kind};
 use crate::plan::Allocations;
@@ -19,8 +19,8 @@ pub(super) fn unusable_reservation_message(value: Value, owner: &ServiceKey) -> 
 }
 
 impl Pools {
-    /// A warning for each value that is reserved for the Service but cannot be allocated. [`super::Policy::unused_reservations`] also
-    /// reports the other reasons for which a reservation can be unused.
+    /// A warning for each value that is reserved for the Service but cannot be allocated. For all reasons why a reservation can be
+    /// unused, see [`super::Policy::unused_reservations`].
     pub fn unusable_reservations(&self, service: &ServiceKey, allocations: &Allocations) -> Vec<String> {
         self.reserved_values(service)
             .filter(|value| !is_usable(*value, allocations))
@@ -28,7 +28,7 @@ impl Pools {
             .collect()
     }
 
-    /// A fault for each range and each reservation of a pool that is outside every usable range of the cluster.
+    /// Finds the pool ranges and reservations that lie outside the cluster's usable ranges, and returns a configuration error for each.
     pub fn outside(&self, allocations: &Allocations) -> Vec<PoolFault> {
         // Without any ServiceCIDR the address ranges are unknown, not empty.
         let has_known_ranges = |kind| kind == Kind::Port || allocations.addresses.usage().next().is_some();
@@ -52,7 +52,8 @@ impl Pools {
         faults
     }
 
-    /// Describes the ranges and reservations of one kind that `allocations` does not cover, for the preview of a change of ranges.
+    /// Describes the pool ranges and reservations that lie outside the ranges of `allocations`. Only values of `kind` are considered. The
+    /// descriptions appear in the preview of a change to the cluster's ranges.
     pub(crate) fn describe_uncovered(&self, kind: Kind, allocations: &Allocations) -> Vec<String> {
         let mut descriptions = Vec::new();
         for (id, name) in self.names() {
@@ -77,7 +78,7 @@ impl Pools {
         allocations: &Allocations,
     ) -> impl Iterator<Item = (Value, &Reserved)> {
         entries_of_kind(&self.reserved, kind)
-            .filter_map(move |(key, reserved)| Some((Value::at(kind, key)?, reserved)))
+            .filter_map(move |(key, reserved)| Some((Value::from_key(kind, key)?, reserved)))
             .filter(|(value, _)| !is_usable(*value, allocations))
     }
 }

@@ -1,4 +1,7 @@
-//! Parses the selectors and ranges of one ServicePool, and finds their faults.
+//! Parses the selectors and ranges of one ServicePool, and finds their faults (configuration errors).
+//!
+//! A *value* is a cluster IP or a node port, and its *key* is a number that identifies it. The lower *band* is the first part of a range,
+//! which automatic allocation uses last. The upper band is the rest.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -45,13 +48,14 @@ enum Extent {
 }
 
 impl PoolRange {
-    /// All addresses of a CIDR, including its first and last address. Only the enclosing ServiceCIDR has a network and a broadcast address.
+    /// All addresses of a CIDR. Its first and last address are included, because only the network and broadcast addresses of the enclosing
+    /// ServiceCIDR are unusable.
     ///
     /// By default, the lower band is as large as the lower band of a ServiceCIDR of the same size.
     fn from_cidr(cidr: IpNet, lower_band: Option<i64>) -> Self {
         let network = number(cidr.network());
         // The key of an address is its number minus one. So the first key is `network - 1`, and the exclusive end is the number of the
-        // broadcast address. The zero address is in no range.
+        // broadcast address. The all-zero address has no such key, and is left out.
         let (first, end) = (network.saturating_sub(1), number(cidr.broadcast()));
         let upper_start = match (lower_band, address_band(end.saturating_sub(first))) {
             (Some(size), _) => first.saturating_add(Key::try_from(size).unwrap_or_default()),
@@ -184,7 +188,7 @@ fn parse_ranges(spec: &ServicePoolSpec, errors: &mut Vec<String>) -> Vec<PoolRan
                 ranges.push(PoolRange::from_cidr(cidr, lower_band.addresses));
             }
             _ => errors
-                .push(format!("{text:?} is not a valid CIDR for a pool (no host bits; IPv6 /64 or longer)")),
+                .push(format!("{text:?} is not a valid CIDR for a pool; host bits must be zero, and an IPv6 prefix must be /64 or longer")),
         }
     }
     for span in &spec.node_ports {

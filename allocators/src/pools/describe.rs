@@ -1,6 +1,10 @@
 //! Describes an allocation: the field, the value, where it comes from, and why.
 //!
-//! The allocation controller, the lab server and the webhook all log this description, and the `explain` command uses its [`Origin`].
+//! The allocation controller, the test API server (the lab) and the webhook all log this description, and the `explain` command uses
+//! its [`Origin`].
+//!
+//! A *value* is a cluster IP or a node port. The lower *band* is the first part of a range or pool, which automatic allocation uses last.
+//! The upper band is the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,7 +24,7 @@ pub enum Reason {
     Requested,
     /// A pool reserves the value for the Service.
     Reserved,
-    /// A Service of the same name released the value, and the pool's cool-down kept the value for that Service.
+    /// The Service gets back a value that it released earlier. The pool kept the value for it for a while (the cool-down).
     Returned,
     /// An update keeps the value. [`Policy::describe`] does not see the stored Service, so its caller must set this reason.
     Kept,
@@ -30,7 +34,7 @@ pub enum Reason {
     Fallback {
         /// The name of the pool.
         pool: String,
-        /// Whether the pool has values of this kind in a usable range. If it has, the fallback happened because the pool is full.
+        /// Whether the pool has values of this kind in a usable range. If so, the fallback happened because the pool is full.
         is_usable: bool,
     },
     /// The Service has no pool for this kind of value.
@@ -58,10 +62,10 @@ impl Reason {
 pub struct Allocated {
     /// The value and its field.
     pub subject: FieldValue,
-    /// The pool or range whose bands applied to the choice.
+    /// The pool or range from which the value was chosen, and the value's band in it.
     ///
-    /// This is the pool that contains the value if that is the Service's own pool or reserves the value for the Service. Otherwise it is
-    /// the range. The field is `None` for a value that is excluded or outside the ranges.
+    /// The origin is a pool if the value is in the Service's own pool, or if a pool reserves the value for the Service. Otherwise the
+    /// origin is the range. The field is `None` for a value that is excluded or outside the ranges.
     pub origin: Option<Origin>,
     /// Why the Service got the value.
     pub reason: Reason,
@@ -119,13 +123,13 @@ impl Policy<'_> {
             };
             let origin = self.origin(&key, own_pool, value);
             let spilled = origin.as_ref().is_some_and(|origin| origin.band == Some(Band::Lower))
-                && self.prefers_an_upper_band(&reason, own_pool, value.kind());
+                && self.tried_upper_band_first(&reason, own_pool, value.kind());
             Allocated { subject, origin, reason, spilled }
         };
         fields_of(service).into_iter().filter(|field| values.contains(&field.value)).map(describe).collect()
     }
 
-    /// Why the chooser gave a value to a Service. The reasons are tested in the order in which the chooser tries its alternatives.
+    /// Why a Service got a value. The reasons are tested in the order in which [`super::Chooser`] tries its alternatives.
     fn reason(&self, service: &ServiceKey, own_pool: Option<PoolId>, value: Value) -> Reason {
         if self.pools.reserving_pool(service, value, self.now).is_some() {
             return Reason::Reserved;
@@ -152,8 +156,9 @@ impl Policy<'_> {
         Some(in_ranges)
     }
 
-    /// Whether a choice for this reason tries an upper band first. A `lowerBand` can be so large that no upper band is left.
-    fn prefers_an_upper_band(&self, reason: &Reason, own_pool: Option<PoolId>, kind: Kind) -> bool {
+    /// Whether the chooser searched an upper band before it chose a value for this `reason`. This is false if `lowerBand` is so large that
+    /// there is no upper band.
+    fn tried_upper_band_first(&self, reason: &Reason, own_pool: Option<PoolId>, kind: Kind) -> bool {
         match (reason, own_pool) {
             (Reason::Pool, Some(id)) => matches!(self.band_sizes(id, kind), [_, upper] if upper > 0),
             (Reason::Fallback { .. } | Reason::SharedRange, _) => {

@@ -1,4 +1,4 @@
-//! Names a cluster IP or node port by the field of the Service that holds it, or by the object that records it.
+//! Names a *value* (a cluster IP or node port) in log messages, either by its field in the Service or by its IPAddress or NodePort object.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -40,7 +40,7 @@ pub struct FieldValue {
     pub field: Field,
     /// The cluster IP or node port.
     pub value: Value,
-    /// The names of the ports that use a `nodePort`. The list is empty if the Service has only one port.
+    /// For a `nodePort`, the names of the ports that use it. The list is empty if the Service has only one port.
     pub ports: Vec<String>,
 }
 

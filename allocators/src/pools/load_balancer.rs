@@ -1,6 +1,7 @@
-//! The operations through which [`crate::load_balancer`] keeps its ranges, reservations and cool-downs in [`Pools`].
+//! The methods of [`Pools`] that [`crate::load_balancer`] uses to store its ranges, reservations and cool-downs.
 //!
-//! Load balancer pools are outside every ServiceCIDR and have no bands. Their lowest free address is chosen first.
+//! Load balancer pools are outside every ServiceCIDR, and their lowest free address is chosen first. A *cool-down* is the period for which
+//! a pool keeps a released address for the Service that had it.
 
 use std::net::IpAddr;
 
@@ -12,14 +13,14 @@ use super::{Key, Kind, PoolId, Pools, Seconds, Value};
 use crate::service_key::ServiceKey;
 
 fn address(kind: Kind, key: Key) -> Option<IpAddr> {
-    match Value::at(kind, key)? {
+    match Value::from_key(kind, key)? {
         Value::Address(address) => Some(address),
         Value::Port(_) => None,
     }
 }
 
 impl Pools {
-    /// Adds a pool after all others. It gets the addresses of its inclusive `ranges` that no earlier pool has.
+    /// Adds a pool after all others. The pool gets the addresses of the inclusive `ranges`, unless an earlier pool already has them.
     pub(crate) fn add_ranges(
         &mut self,
         name: String,
@@ -64,7 +65,7 @@ impl Pools {
             .filter_map(|(kind, key)| address(*kind, *key))
     }
 
-    /// The addresses of a pool that a Service of this name released, latest first.
+    /// The addresses that were released to a pool by a Service of this name, latest first.
     pub(crate) fn released_by(
         &self,
         id: PoolId,

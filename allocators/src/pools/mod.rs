@@ -1,12 +1,18 @@
 //! ServicePools, which assign parts of the ranges to the Services that they select.
 //!
-//! A pool withholds the values that are allocated, reserved for a Service, cooling down after their release, or held for a request in
-//! flight. A [`Chooser`] chooses among the remaining values, but never allocates. Without any pool, it chooses from the whole ranges. No
-//! function reads the clock: the caller always passes the time.
+//! A *value* is a cluster IP or a node port. A pool *withholds* a value from other Services while the value is:
+//!
+//! * allocated,
+//! * reserved for a Service,
+//! * *cooling down*: recently released, and still kept for the Service that had it, or
+//! * *held*: chosen for a request whose Service is not stored yet.
+//!
+//! A [`Chooser`] chooses among the remaining values, but never allocates. Without any pool, it chooses from the whole ranges. No function
+//! reads the clock: the caller always passes the time.
 //!
 //! | To | Use | Modules |
 //! | --- | --- | --- |
-//! | Read ServicePools and find their faults | [`Pools::new`], [`Pools::outside`] | `define`, `reservations`, `coverage` |
+//! | Read ServicePools and find their errors | [`Pools::new`], [`Pools::outside`] | `define`, `reservations`, `coverage` |
 //! | Record allocations, releases and holds | [`Pools::mark_allocated`], [`Pools::mark_released`] | `state`, `parts`, `cooling` |
 //! | Choose the values of a Service | [`Chooser`] | `chooser`, `ports`, `share` |
 //! | Check the values that a Service has or requests | [`Policy`] | `policy` |
@@ -93,8 +99,8 @@ pub struct Pools {
 }
 
 impl Pools {
-    /// The pools of these objects, with no value allocated yet. The faults of a pool are listed by [`Self::faults`], and the valid parts of
-    /// that pool are still used.
+    /// The pools of these objects, with no value allocated yet. [`Self::faults`] lists their configuration errors. The valid parts of
+    /// a faulty pool are still used.
     pub fn new<'a>(objects: impl IntoIterator<Item = &'a ServicePool>) -> Self {
         let mut pools = Self::default();
         let mut definitions: Vec<(Definition, &ServicePool)> = Vec::new();
@@ -115,7 +121,7 @@ impl Pools {
         let id = PoolId(self.definitions.len());
         for range in &definition.ranges {
             if let Some(other) = self.parts.entry(range.kind).or_default().add(id, range) {
-                // Another range of the same pool can cover this range.
+                // `other` can be this same pool, which is not in `self.definitions` yet.
                 let other = &self.definitions.get(other.0).unwrap_or(&definition).name;
                 self.faults.push(PoolFault {
                     pool: definition.name.clone(),
@@ -153,10 +159,10 @@ impl Pools {
         self.ids().find(|id| self.definition(*id).selects(labels, namespace))
     }
 
-    /// Whether pools restrict the choice of a value of this kind for a Service that `pool` selects.
+    /// Whether the pools limit which values of this kind a Service can get. `pool` is the pool that selects the Service, if any.
     ///
-    /// The choice is restricted if `pool` has values of this kind. It is also restricted if any pool can withhold such values, because that
-    /// pool is exclusive, has a cool-down or has reservations.
+    /// They do if `pool` has values of this kind, or if any pool can withhold such values. A pool can withhold values if it is exclusive,
+    /// has a cool-down or has reservations.
     pub fn restricts(&self, pool: Option<PoolId>, kind: Kind) -> bool {
         let can_withhold = |pool: &Definition| (pool.exclusive || pool.cool_down > 0) && pool.has(kind);
         pool.is_some_and(|id| self.definition(id).has(kind))

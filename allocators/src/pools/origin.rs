@@ -1,4 +1,7 @@
 //! The range or pool that a value comes from, and the value's band in that range or pool.
+//!
+//! A *value* is a cluster IP or a node port. The lower *band* is the first part of a range or pool, which automatic allocation uses last.
+//! The upper band is the rest.
 
 use std::fmt;
 
@@ -47,8 +50,7 @@ pub struct Origin {
 impl Origin {
     /// The origin of a value without regard to pools, or `None` if the value is excluded or outside the ranges.
     ///
-    /// Where ranges overlap, a value in the lower band of any range counts as a lower-band value, and its origin is the range with that
-    /// lower band. Otherwise the origin is the smallest range.
+    /// Where ranges overlap, a range that has the value in its lower band is preferred. Otherwise the origin is the smallest range.
     pub fn in_ranges(allocations: &Allocations, value: Value) -> Option<Self> {
         let (scope, band) = match value {
             Value::Address(address) => {

@@ -1,7 +1,10 @@
-//! Divides the values of one kind among the pools, and records which of them are unavailable.
+//! Divides the values of one kind (IPv4 addresses, IPv6 addresses or node ports) among the pools, and records which values are unavailable.
 //!
 //! A *part* is a run of consecutive values that belong to one pool. Each range of a pool becomes one part, or several if a pool
 //! of higher priority takes values out of its middle. A part does not record why a value is unavailable.
+//!
+//! A *key* is a value as a number. The lower *band* is the start of a pool's range, which automatic allocation uses last, and the upper
+//! band is the rest. A *share* is the piece of a band from which one of several replicas chooses.
 
 use super::define::PoolRange;
 use super::segments::Segment;
@@ -18,7 +21,7 @@ struct Part {
     end: Key,
     /// The first key of the upper band.
     upper_start: Key,
-    /// The values that are allocated, reserved, cooling down or held, as offsets from `first`.
+    /// The values that are allocated, reserved, kept for their last Service or chosen for a request in flight, as offsets from `first`.
     unavailable: FreeSet,
 }
 
@@ -37,8 +40,8 @@ impl Part {
 
     /// The bounds of one replica's share of a band.
     ///
-    /// The whole band is divided, even if some of it is outside the ranges. Replicas therefore agree on the shares even while their caches
-    /// have different ranges.
+    /// The whole band is divided, even if some of it is outside the cluster's ranges. Replicas therefore agree on the shares even while
+    /// their caches have different ranges.
     fn share_bounds(&self, band: Band, share: Share) -> (Key, Key) {
         let (start, end) = self.bounds(band);
         share.bounds_within(start, end)
@@ -66,8 +69,8 @@ fn interval(set: &FreeSet, base: Key, start: Key, end: Key) -> Option<Interval<'
 pub(super) struct Parts(Vec<Part>);
 
 impl Parts {
-    /// Gives `pool` the values of a range that no earlier part has. If earlier parts have all of the values, returns the pool that has the
-    /// first value.
+    /// Adds the values of `range` to `pool`, unless they already belong to a pool. If no value could be added, this returns the pool that
+    /// has the first value of the range.
     pub(super) fn add(&mut self, pool: PoolId, range: &PoolRange) -> Option<PoolId> {
         let gaps = self.gaps(range.first, range.end);
         if gaps.is_empty() {
@@ -155,7 +158,7 @@ impl Parts {
         }
     }
 
-    /// The values in one band of a pool that are inside `segments`, for a Service that the pool selects to choose from.
+    /// The values in one band of a pool that are inside `segments`. A Service that the pool selects gets its values from these intervals.
     pub(super) fn pool_intervals(
         &self,
         pool: PoolId,
@@ -170,7 +173,7 @@ impl Parts {
         intervals
     }
 
-    /// The values of `segments` that are in no pool, or in a pool for which `is_shared_pool` is true.
+    /// The values of `segments` that are either outside all pools or in a pool for which `is_shared_pool` is true.
     pub(super) fn shared_intervals<'a>(
         &'a self,
         segments: &[Segment<'a>],

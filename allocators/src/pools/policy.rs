@@ -1,4 +1,4 @@
-//! Which values a Service may have. Admission, the audits and the diagnostics all apply these rules.
+//! Which values (cluster IPs and node ports) a Service may have. Admission, the audits and the diagnostics all apply these rules.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,8 +14,8 @@ use crate::spec;
 
 type Labels = BTreeMap<String, String>;
 
-/// Whether the cluster may be unable to start without this Service, which is true of `default/kubernetes` and of every Service in
-/// `kube-system`. No pool rejects such a Service.
+/// Whether the Service is `default/kubernetes` or is in `kube-system`. No pool rejects such a Service, because the cluster may depend on
+/// it during startup.
 pub fn is_system_service(service: &ServiceKey) -> bool {
     service.namespace() == "kube-system" || is_api_server(service)
 }
@@ -50,7 +50,7 @@ impl Membership {
         membership
     }
 
-    /// The first pool that selects the Service and has values of this kind.
+    /// The Service's pool for this kind of value. It is the first pool that selects the Service and has such values.
     pub fn pool(self, kind: Kind) -> Option<PoolId> {
         self.0[kind as usize]
     }
@@ -101,6 +101,7 @@ impl Pools {
             if is_outside_own_pool && self.definition(id).exclusive {
                 return Err(PoolRefusal::Exclusive { value, pool: name(id) });
             }
+            // A recently released value is kept for its last owner, for another `left` seconds.
             if let Some((left, owner)) = self.cooling(id).remaining_for(kind, key, service, now) {
                 return Err(PoolRefusal::Cooling { value, owner: owner.cloned(), pool: name(id), left });
             }
@@ -114,7 +115,8 @@ impl Pools {
     }
 }
 
-/// A value that breaks a rule of a ServicePool or NodePortRange, or that is outside the Service's pool as a permitted fallback.
+/// A value that breaks a rule of a ServicePool or NodePortRange. A permitted fallback to a value outside the Service's pool is also
+/// reported as a violation; see [`Self::is_fallback`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// The cluster IP or node port.
@@ -180,12 +182,12 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The rules of a cluster at one time.
+/// The rules of a cluster's pools and ranges at one point in time.
 #[derive(Debug, Clone, Copy)]
 pub struct Policy<'a> {
     /// The ServicePools.
     pub pools: &'a Pools,
-    /// The ranges. Pools do not apply to an IP family that has no ServiceCIDR.
+    /// The cluster's ranges. Pools do not apply to an IP family that has no ServiceCIDR.
     pub ledger: &'a Allocations,
     /// The current time.
     pub now: Seconds,

@@ -7,21 +7,21 @@ use service_api::service::{ports, protocol, spec_of};
 
 use super::cooling::PortUse;
 
-/// How well a node port that the Service had earlier suits the port being planned. The variants are ordered from the best fit to the worst.
+/// Rates how well one of the Service's earlier node ports suits the port being planned. The variants are ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fit {
     /// A port of the same name had the node port.
-    Name,
+    SameName,
     /// A port with the same number and protocol had the node port.
-    PortAndProtocol,
+    SameNumberAndProtocol,
     /// A port with the same number had the node port.
-    Port,
+    SameNumber,
     /// A port at the same position had the node port, or the node port's earlier use is unknown.
-    Position,
+    SamePosition,
     /// The node port's earlier use has nothing in common with this port.
     Unrelated,
     /// The node port belongs to another port of the Service.
-    OtherPort,
+    BelongsToOtherPort,
 }
 
 /// The ports of the Service being planned. In the methods, `target` is the port that needs a node port, or `None` for the health check.
@@ -85,7 +85,7 @@ impl ServicePorts {
         self.other_ports(target).filter(|port| assigned_node_port(port.node_port).is_none()).count()
     }
 
-    /// How many further node ports the Service needs if ports that differ only in their protocol share a node port.
+    /// Like [`Self::count_unassigned`], but assumes that ports with the same port number share one node port.
     pub(super) fn count_unassigned_numbers(&self, target: Option<&ServicePort>) -> usize {
         let mut numbers: BTreeSet<i32> = self.planned.iter().map(|port| port.port).collect();
         for covered_port in
@@ -96,7 +96,7 @@ impl ServicePorts {
         numbers.len()
     }
 
-    /// The node ports of the ports that differ from `target` only in their protocol, if `target` could use those node ports too.
+    /// The node ports that `target` could share with other ports of the same number. Each is still free for `target`'s protocol.
     pub(super) fn shareable_node_ports(&self, target: &ServicePort) -> impl Iterator<Item = u16> {
         let conflicts = move |node_port: Option<i32>| {
             self.other_ports(Some(target))
@@ -107,35 +107,35 @@ impl ServicePorts {
             .filter_map(|port| assigned_node_port(port.node_port))
     }
 
-    /// The fit of a node port whose port this update removes. Such a node port is meant for the new port at the same position. Returns
-    /// `None` if the stored Service does not have the node port.
+    /// Rates a node port whose entry this update removes from `spec.ports`. Such a node port is meant for the new entry at the same
+    /// position. Returns `None` if the stored Service does not have the node port.
     pub(super) fn fit_of_stored(&self, target: Option<&ServicePort>, node_port: u16) -> Option<Fit> {
         let position =
             self.stored.as_ref()?.node_ports.iter().position(|stored| *stored == Some(node_port))?;
         Some(match self.planned.get(position) {
-            Some(port) if self.is_target(port, target) => Fit::Position,
-            Some(port) if assigned_node_port(port.node_port).is_none() => Fit::OtherPort,
+            Some(port) if self.is_target(port, target) => Fit::SamePosition,
+            Some(port) if assigned_node_port(port.node_port).is_none() => Fit::BelongsToOtherPort,
             _ => Fit::Unrelated,
         })
     }
 
-    /// The fit of a node port that an earlier request released.
+    /// Rates a node port that was released by an earlier request.
     pub(super) fn fit_of_released(&self, target: Option<&ServicePort>, port_use: &PortUse) -> Fit {
         match port_use {
             // `SinglePoolChooser` does not know the Service's ports.
-            _ if self.planned.is_empty() => Fit::Position,
-            PortUse::Unknown => Fit::Position,
-            PortUse::HealthCheck if target.is_none() => Fit::Name,
+            _ if self.planned.is_empty() => Fit::SamePosition,
+            PortUse::Unknown => Fit::SamePosition,
+            PortUse::HealthCheck if target.is_none() => Fit::SameName,
             PortUse::HealthCheck => Fit::Unrelated,
             PortUse::Port { name, port, protocol: earlier_protocol } => {
                 match (self.planned.iter().find(|port| port.name == *name), target) {
-                    (Some(same_name), _) if self.is_target(same_name, target) => Fit::Name,
-                    (Some(_), _) => Fit::OtherPort,
+                    (Some(same_name), _) if self.is_target(same_name, target) => Fit::SameName,
+                    (Some(_), _) => Fit::BelongsToOtherPort,
                     (None, Some(target)) if *port == target.port => {
                         if earlier_protocol == protocol(target) {
-                            Fit::PortAndProtocol
+                            Fit::SameNumberAndProtocol
                         } else {
-                            Fit::Port
+                            Fit::SameNumber
                         }
                     }
                     (None, _) => Fit::Unrelated,

@@ -1,4 +1,6 @@
 //! Reads the reservations of a pool, and warns about reservations that a Service does not use or may use for the wrong port.
+//!
+//! A *reservation* sets aside one *value*, which is a cluster IP or a node port, for one Service.
 
 use std::collections::BTreeSet;
 
@@ -34,11 +36,11 @@ impl Reserved {
 pub(super) struct DeclaredReservation {
     pool: PoolId,
     reservation: Reservation,
-    /// The reserved value, or the text of the pool's fault.
+    /// The reserved value, or the message that explains why the reservation is invalid.
     value: Result<Value, String>,
 }
 
-/// A reservation for a Service that does not have the reserved value.
+/// Reports that a Service does not have a value that is reserved for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UnusedReservation {
@@ -80,7 +82,7 @@ impl Pools {
     /// The values that are reserved for a Service, in the order in which the pools list them.
     pub(super) fn reserved_values(&self, service: &ServiceKey) -> impl Iterator<Item = Value> + use<'_> {
         let keys = self.reserved_by_service.get(service).into_iter().flatten();
-        keys.filter_map(|(kind, key)| Value::at(*kind, *key))
+        keys.filter_map(|(kind, key)| Value::from_key(*kind, *key))
     }
 
     /// The reservation of a value, unless it has expired at `now`.
@@ -94,7 +96,7 @@ impl Pools {
         (reserved.owner == *service).then_some(reserved.pool)
     }
 
-    /// Adds the reservations of a pool, and a fault for each invalid reservation.
+    /// Adds the reservations of a pool. Each invalid reservation is reported in `faults`.
     pub(super) fn reserve(&mut self, id: PoolId, reservations: &[Reservation]) {
         for reservation in reservations {
             let owner = ServiceKey::new(&*reservation.namespace, &*reservation.name);
@@ -129,7 +131,7 @@ impl Pools {
         }
     }
 
-    /// The value of a reservation, or the text of its fault.
+    /// The value of a reservation, or the message that explains why the reservation is invalid.
     fn validate(&self, id: PoolId, owner: &ServiceKey, reservation: &Reservation) -> Result<Value, String> {
         let invalid = |field: &str| format!("the reservation for Service {owner} has an invalid {field}");
         if [owner.namespace(), owner.name()].iter().any(|part| !dns_label(part).is_empty()) {
@@ -150,11 +152,11 @@ impl Pools {
 }
 
 impl Policy<'_> {
-    /// The reservations whose values a Service lacks after allocation. A valid reservation is omitted if the Service needs no further value
-    /// of that kind.
+    /// Reports the reservations that a Service does not use. Call it after the Service's values have been chosen. If a reservation is
+    /// valid, unexpired and in range, it is reported only when the Service has an unreserved value of the same kind instead.
     ///
-    /// For an update of `old`, nothing is reported unless the spec changes. A usable reservation is reported only if the update also
-    /// changes the Service's values.
+    /// For an update, `old` is the stored Service. Nothing is reported if the spec is unchanged, and the cause
+    /// [`UnusedCause::OtherValue`] is reported only if the Service's values have changed.
     pub fn unused_reservations(&self, service: &Service, old: Option<&Service>) -> Vec<UnusedReservation> {
         let owner = spec::key(service);
         let Some(declared) = self.pools.declared.get(&owner) else { return Vec::new() };
@@ -171,9 +173,9 @@ impl Policy<'_> {
             .collect()
     }
 
-    /// A warning for each reserved node port that one of several ports took only because of its position in `spec.ports`.
+    /// A warning for each reserved node port whose assignment depended only on the order of `spec.ports`.
     ///
-    /// A reservation names no port, so a Service whose ports were reordered or extended can get the node port on another port than before.
+    /// A reservation names no port, so if a Service's ports are reordered or extended, a different port can get the reserved node port.
     /// A firewall rule for that node port then exposes the wrong port.
     ///
     /// `service` has been filled in by a plan that is not committed yet. `requested` are the values that the client specified.
@@ -201,15 +203,15 @@ impl Policy<'_> {
         let warning = |(port, value): (&ServicePort, Value)| {
             let pool = self.pools.name(self.pools.reserving_pool(&owner, value, self.now)?);
             Some(format!(
-                "ServicePool {pool}: port {} got the reserved node port {value} because of its position; \
-                 to tie the reservation to one port, set that port's nodePort",
+                "ServicePool {pool}: port {} got the reserved node port {value} because of its position in spec.ports; \
+                 to give the node port to a specific port, set that port's nodePort",
                 port_name(port)
             ))
         };
         chosen.into_iter().filter_map(warning).collect()
     }
 
-    /// Whether a port of the same name or number had this node port, in the stored Service or before the node port's cool-down.
+    /// Whether a port of the same name or number had this node port, either in the stored Service or when the node port was last released.
     fn had_before(
         &self,
         owner: &ServiceKey,
@@ -228,8 +230,8 @@ impl Policy<'_> {
         )
     }
 
-    /// Why the Service, which has `values`, lacks the value of a reservation. Returns `None` if the Service needs no further value of that
-    /// kind.
+    /// Explains why the Service does not use a reservation. `values` are the values that the Service has. Returns `None` if the Service
+    /// needs no further value of the reserved kind.
     fn explain_unused(
         &self,
         declared: &DeclaredReservation,
@@ -259,7 +261,7 @@ impl Policy<'_> {
         let remedy = if value.kind() == Kind::Port {
             "set it as a port's nodePort"
         } else {
-            "recreate the Service with it"
+            "recreate the Service with that address as its clusterIP"
         };
         unused(
             UnusedCause::OtherValue,

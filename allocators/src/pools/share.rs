@@ -1,7 +1,7 @@
-//! The part of the free values from which one of several replicas chooses.
+//! Divides the free values (cluster IPs or node ports) among several replicas. Each replica chooses only from its own *share*.
 //!
-//! Each run of values is divided into as many adjacent pieces as there are replicas. Two replicas therefore never choose the
-//! same value, however outdated their caches are.
+//! Each run of values is divided into as many adjacent shares as there are replicas. Two replicas therefore never choose the
+//! same value, even if their caches are outdated.
 
 use super::Key;
 
@@ -32,7 +32,7 @@ impl Share {
         if index < count { Ok(Self { index, count }) } else { Err(ShareError { index, count }) }
     }
 
-    /// The keys of this share among `start..end`, as the share's first key and its exclusive end.
+    /// The start and the exclusive end of this share of `start..end`. A [`Key`] is a value as a number.
     pub(super) fn bounds_within(self, start: Key, end: Key) -> (Key, Key) {
         let length = end.saturating_sub(start);
         let (size, remainder) = (length / Key::from(self.count), length % Key::from(self.count));

@@ -1,4 +1,5 @@
-//! A [`Chooser`] for callers that name one pool for all kinds of value.
+//! A variant of [`Chooser`] in which the caller names the Service's pool. That one pool is used for all kinds of *value*: IPv4 addresses,
+//! IPv6 addresses and node ports.
 
 use std::net::IpAddr;
 
@@ -21,7 +22,7 @@ pub struct SinglePoolChooser<'a, R> {
     pub pool: Option<PoolId>,
     /// The Service to choose for.
     pub service: ServiceKey,
-    /// The share of the free values to choose from.
+    /// The part of the free values that this replica may choose from.
     pub share: Share,
     /// The current time.
     pub now: Seconds,

@@ -1,4 +1,7 @@
 //! Records which values of the pools are allocated, cooling down or held, and expires holds and reservations.
+//!
+//! A *value* is a cluster IP or a node port. After its release, a value *cools down*: for a while, only the Service that had it can get it.
+//! A value is *held* while it has been chosen for a request whose Service is not stored yet.
 
 use super::{Key, Kind, Pools, Release, Seconds, Value};
 use crate::plan::Allocations;
@@ -44,7 +47,8 @@ impl Pools {
         self.update_availability(kind, key, false);
     }
 
-    /// The Service that released the value, if its pool has a cool-down and no Service has used it since.
+    /// The Service that released the value. This is known only if the value's pool has a cool-down, and only until the value is allocated
+    /// again.
     pub fn last_owner(&self, value: Value) -> Option<&ServiceKey> {
         self.last_release(value)?.owner.as_ref()
     }
@@ -59,7 +63,7 @@ impl Pools {
         self.cooling(self.pool_at(kind, key)?).get(kind, key)
     }
 
-    /// Copies from `allocations` whether the value is allocated, without starting or ending a cool-down.
+    /// Updates the value's availability according to whether it is allocated in `allocations`. This does not start or end a cool-down.
     pub(crate) fn sync_availability(&mut self, value: Value, allocations: &Allocations) {
         if !self.is_empty() {
             let (kind, key) = value.kind_and_key();
@@ -69,7 +73,7 @@ impl Pools {
 
     /// Keeps a chosen value from being chosen again before `until`. Allocating the value ends the hold.
     ///
-    /// Such a *hold* has no owner. It is unrelated to the [holder](crate::port::Holder) of an allocated port.
+    /// A hold does not record which Service the value was chosen for.
     pub fn hold(&mut self, value: Value, until: Seconds) {
         let (kind, key) = value.kind_and_key();
         self.hold_key(kind, key, until);
@@ -87,9 +91,8 @@ impl Pools {
         self.holds.contains_key(&value.kind_and_key())
     }
 
-    /// Replaces all holds (see [`Self::hold`]) with a hold on each unallocated entry of `values`. The new holds do not expire.
-    ///
-    /// Despite this method's name, the values belong to requests in flight, not to pending Services.
+    /// Records the `values` that were chosen for requests in flight. Ends all earlier holds, and holds each of `values` that is not yet
+    /// allocated. The new holds do not expire.
     pub fn set_pending(&mut self, values: impl IntoIterator<Item = Value>, allocations: &Allocations) {
         self.holds_by_expiry.clear();
         for (kind, key) in std::mem::take(&mut self.holds).into_keys() {
@@ -120,8 +123,8 @@ impl Pools {
 
     /// Copies the allocated values from `allocations`, and the cool-downs and holds from `before`.
     ///
-    /// `before` is the state of the pools before a ServicePool changed. A value keeps its cool-down if the pool of the same name still
-    /// contains it.
+    /// `before` is the state of the pools before a ServicePool changed. A value keeps its cool-down if it still belongs to the
+    /// same pool.
     pub fn adopt(&mut self, before: &Self, allocations: &Allocations) {
         for (&(kind, key), &until) in &before.holds {
             self.hold_key(kind, key, until);
@@ -144,12 +147,14 @@ impl Pools {
     }
 
     fn sync_key_availability(&mut self, kind: Kind, key: Key, allocations: &Allocations) {
-        let is_allocated = Value::at(kind, key).is_some_and(|value| allocations.contains(value));
+        let is_allocated = Value::from_key(kind, key).is_some_and(|value| allocations.contains(value));
         self.update_availability(kind, key, is_allocated);
     }
 
-    /// Recomputes whether a random choice may return the value. A released value stays unavailable after its cool-down, because such values
-    /// are chosen in the order of their release, and only when the pool has no other available value.
+    /// Recomputes whether a random choice may return the value.
+    ///
+    /// A released value is left out of the random choice even after its cool-down. Such values are reused separately, oldest first, once
+    /// the pool has no other available value.
     pub(super) fn update_availability(&mut self, kind: Kind, key: Key, is_allocated: bool) {
         let Some(id) = self.pool_at(kind, key) else { return };
         let is_unavailable = is_allocated

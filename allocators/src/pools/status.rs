@@ -1,4 +1,6 @@
-//! Saves the values that are cooling down to a pool's status, and restores them after a restart.
+//! Uses a pool's status to save the values that are cooling down, and restores them after a restart.
+//!
+//! A *value* is a cluster IP or a node port. After its release, a value *cools down*: for a while, only the Service that had it can get it.
 
 use service_api::crds::ServicePool;
 use service_api::crds::cooling::CoolingPort;
@@ -9,13 +11,13 @@ use super::{Kind, Pools, Seconds, Value};
 use crate::plan::Allocations;
 use crate::service_key::ServiceKey;
 
-/// The Service that released a saved value, if the status names one.
+/// The Service that released a saved value, if the status records it.
 pub(crate) fn owner_of(saved: &CoolingValue) -> Option<ServiceKey> {
     saved.service.split_once('/').map(|(namespace, name)| ServiceKey::new(namespace, name))
 }
 
 impl Pools {
-    /// Restores `status.coolingDown`, except for values that are allocated or were released again since.
+    /// Restores the cool-downs from `status.coolingDown`. Skips a value that is allocated, or that was released again after it was saved.
     pub fn restore(&mut self, object: &ServicePool, allocations: &Allocations) {
         let name = object.metadata.name.as_deref().unwrap_or_default();
         let Some(id) = self.id_of(name).filter(|id| self.definition(*id).cool_down > 0) else { return };
@@ -48,7 +50,7 @@ impl Pools {
             .into_iter()
             .filter_map(|(kind, key, release)| {
                 Some(CoolingValue {
-                    value: Value::at(kind, key)?.to_string(),
+                    value: Value::from_key(kind, key)?.to_string(),
                     service: release.owner.as_ref().map(ToString::to_string).unwrap_or_default(),
                     since: release.at,
                 })
@@ -56,7 +58,8 @@ impl Pools {
             .collect()
     }
 
-    /// The Service ports that used the node ports in [`Self::cooling_down`], where they are known.
+    /// Lists what each node port in [`Self::cooling_down`] was used for: an entry of `spec.ports`, or the health check. A node port is left
+    /// out if its use is unknown.
     pub fn cooling_ports(&self, pool: &str, now: Seconds, limit: usize) -> Vec<CoolingPort> {
         let Some(id) = self.id_of(pool) else { return Vec::new() };
         let ports = self.cooling(id).cooling_at(now).take(limit).filter(|(kind, ..)| *kind == Kind::Port);
@@ -73,7 +76,8 @@ impl Pools {
             .collect()
     }
 
-    /// Completes [`Self::restore`] with the result of [`Self::cooling_ports`].
+    /// Restores the record of what each released node port was used for. Call it after [`Self::restore`], with the saved result of
+    /// [`Self::cooling_ports`].
     pub fn restore_ports(&mut self, ports: Vec<CoolingPort>) {
         for CoolingPort { node_port, service, name, port, protocol } in ports {
             if let Ok(key) = node_port.try_into()

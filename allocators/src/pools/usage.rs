@@ -1,4 +1,6 @@
-//! The usage of a pool, and the levels at which it is reported.
+//! Counts the used values of a pool, and rates how full the pool is. A condition and an Event report that rating, which is a [`Level`].
+//!
+//! A *value* is a cluster IP or a node port. The lower *band* is the first part of a pool, which automatic allocation uses last.
 
 use std::collections::BTreeMap;
 
@@ -37,8 +39,8 @@ impl Level {
 
     /// The new level for this usage, if `self` is the current level.
     ///
-    /// The level rises immediately, but falls only when the usage is 5 percentage points below the threshold, so that a Service that is
-    /// repeatedly created and deleted does not cause an Event each time.
+    /// The level rises immediately, but falls only when the usage is 5 percentage points below the threshold. Otherwise, repeatedly
+    /// creating and deleting one Service could cause an Event each time.
     #[must_use]
     pub fn next(self, used: u64, free: u64) -> Self {
         let measured = Self::of(used, free);
@@ -67,7 +69,7 @@ impl Level {
 }
 
 /// The numbers of allocated and unallocated values of one pool, for each kind of value and each band.
-/// [`super::Availability`] also accounts for reservations and cool-downs.
+/// [`super::Availability`] also counts the values that are reserved, or are kept for the Service that released them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolUsage {
     /// The pool's name.

@@ -1,4 +1,4 @@
-//! Counts how many values of each pool each namespace uses.
+//! For each pool, counts the values (cluster IPs and node ports) that each namespace uses.
 //!
 //! The counts are updated for each value that is allocated or released, so finding the largest users needs no pass over all
 //! Services.
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::value::Kind;
 
-/// The counts of all pools, by their names.
+/// How many values each namespace uses in each pool. The map is keyed by the name of the pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PoolUsers(HashMap<Box<str>, PoolCounts>);
 
@@ -26,7 +26,7 @@ struct Counts {
 }
 
 impl PoolUsers {
-    /// Counts a value of the pool that was allocated to a Service of the namespace.
+    /// Records that a Service in `namespace` was allocated a value of `pool`.
     pub fn add(&mut self, pool: &str, kind: Kind, namespace: &str) {
         if !self.0.contains_key(pool) {
             self.0.insert(pool.into(), PoolCounts::default());
@@ -37,7 +37,7 @@ impl PoolUsers {
         }
     }
 
-    /// Counts a value of the pool that a Service of the namespace has released.
+    /// Records that a Service in `namespace` released a value of `pool`.
     pub fn remove(&mut self, pool: &str, kind: Kind, namespace: &str) {
         let Some(PoolCounts { total, by_kind }) = self.0.get_mut(pool) else { return };
         total.adjust(namespace, -1);
@@ -47,8 +47,8 @@ impl PoolUsers {
         }
     }
 
-    /// Up to `limit` namespaces with their number of the pool's values, largest first. `kind` restricts the count to one kind of
-    /// value.
+    /// The namespaces that use the most values of `pool`, with their counts, largest first. At most `limit` namespaces are returned. If
+    /// `kind` is set, only values of that kind are counted.
     pub fn largest(&self, pool: &str, kind: Option<Kind>, limit: usize) -> impl Iterator<Item = (&str, u64)> {
         let counts = self
             .0

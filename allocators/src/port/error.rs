@@ -9,10 +9,10 @@ pub enum PortError {
     /// The port is outside of the range.
     #[error("provided port is not in the valid range. The range of valid ports is {0}")]
     NotInRange(PortRanges),
-    /// The port is allocated for exactly the requested protocol.
+    /// The port is already allocated, for the same protocols as in the request.
     #[error("provided port is already allocated")]
     Allocated,
-    /// The port is allocated, for a set of protocols that differs from the request. The message names the port's holder.
+    /// The port is already allocated, but its protocols differ from the requested protocols. The message names the port's holder.
     #[error("provided port is already allocated: Service {owner} holds it for {protocols}")]
     Held {
         /// The Service that holds it.
@@ -23,7 +23,7 @@ pub enum PortError {
     /// No port is left.
     #[error("range is full")]
     Full,
-    /// A ServicePool withholds the port.
+    /// A ServicePool does not let this Service have the port.
     #[error(transparent)]
     Pool(#[from] PoolRefusal),
 }

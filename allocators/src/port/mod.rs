@@ -1,4 +1,7 @@
-//! The node port ranges, the Services that hold each port and their protocols, and the choice of a free port.
+//! Tracks the node port ranges and the Services that hold each port, and chooses free ports.
+//!
+//! A Service *holds* the ports that are allocated to it. Each range has two *bands* (KEP-3668). The lower band is the first part of the
+//! range, which automatic allocation uses last. The upper band is the rest.
 
 mod error;
 mod range;
@@ -143,7 +146,7 @@ impl PortLedger {
         self.space.set_limit(limit);
     }
 
-    /// The API server's range, if ports outside that range are unusable whatever the NodePortRanges say.
+    /// The limit, if one is set. It is the API server's range: a port outside it is unusable, even if a NodePortRange contains the port.
     pub fn limit(&self) -> Option<NodePortRange> {
         self.space.limit()
     }
@@ -206,7 +209,7 @@ impl PortLedger {
         free
     }
 
-    /// The details that follow upstream's "range is full", starting with a separator: the ranges and their usage.
+    /// Describes the ranges and their usage. The text starts with a separator, so that it can be appended to upstream's "range is full".
     pub(crate) fn describe_exhaustion(&self) -> String {
         let (allocated, free) = self.space.count();
         let total = allocated + free;
@@ -241,8 +244,8 @@ impl PortLedger {
         }
     }
 
-    /// Checks that no holder of `port` conflicts with `protocols`. If Services may share a number, `owner` does not conflict
-    /// with itself.
+    /// Checks that no holder of `port` conflicts with `protocols`. `owner` is the requesting Service. If Services may share a port
+    /// number, the protocols that `owner` already holds are not a conflict.
     pub fn check_holders(
         &self,
         port: u16,
@@ -262,13 +265,13 @@ impl PortLedger {
         }
     }
 
-    /// Chooses a free port, without allocating it. The choice is uniform among the upper bands, or among the lower bands if the upper bands
-    /// are full. It skips the ports in `except`, which must be in ascending order.
+    /// Chooses a free port, without allocating it. Every free port of the upper bands is equally likely. If the upper bands are full,
+    /// the port is chosen from the lower bands in the same way. The ports in `except` are skipped, and must be in ascending order.
     pub fn choose(&self, except: &[u16], rng: &mut impl Rng) -> Result<u16, PortError> {
         self.space.choose(except, rng).ok_or(PortError::Full)
     }
 
-    /// Whether `port` is in a band, so that it may be chosen automatically.
+    /// Whether `port` may be chosen automatically.
     pub(crate) fn is_dynamic(&self, port: u16) -> bool {
         matches!(self.space.mode(port), Some(Mode::Dynamic(_)))
     }
@@ -276,7 +279,8 @@ impl PortLedger {
     /// The range, its role and the band to report for `port`, or `None` if no Service may have that port. The band is `None` if
     /// the range is `StaticOnly` or has no lower band.
     ///
-    /// Among overlapping ranges, this returns the smallest range whose role and band apply to the port.
+    /// If ranges overlap, the port's role and band follow the precedence that is described at [`Self::set_range`]. The result is the
+    /// smallest range that gives the port that role and band.
     pub(crate) fn range_of(&self, port: u16) -> Option<(NodePortRange, Role, Option<Band>)> {
         self.space.range_of(port)
     }

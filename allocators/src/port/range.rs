@@ -25,7 +25,7 @@ pub enum PortRangeError {
 }
 
 impl NodePortRange {
-    /// 32768-60999, from which Linux takes the source ports of a node's own connections by default.
+    /// The range 32768-60999. By default, Linux takes the source ports of a node's own connections from this range.
     pub const LINUX_EPHEMERAL: Self = Self { first: 32768, last: 60999 };
 
     /// The range from `first` to `last`, or `None` if `first` is 0 or the range is empty.

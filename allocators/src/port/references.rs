@@ -19,7 +19,7 @@ const NAME_SUFFIXES: [&str; 4] = ["", "-sctp", "-tcp", "-udp"];
 pub(crate) struct PortReferences {
     /// The NodePort objects, by name.
     objects: BTreeMap<String, PortRecord>,
-    /// The protocols for which each Service has each port in its spec.
+    /// The node ports in the specs of Services. Each entry has the protocols for which one Service uses one port.
     services: BTreeMap<(u16, ServiceKey), Protocols>,
 }
 
@@ -51,7 +51,7 @@ impl PortReferences {
         }
     }
 
-    /// Records the protocols for which `service` has `port` in its spec, or `None` if it no longer has that port.
+    /// Records that the spec of `service` uses `port` for `protocols`. `None` means that the spec no longer has the port.
     pub(crate) fn set_service(
         &mut self,
         ledger: &mut PortLedger,
@@ -66,8 +66,8 @@ impl PortReferences {
         self.sync_ledger(ledger, port, service);
     }
 
-    /// Makes `owner` hold `port` for every protocol that the owner's spec and NodePort objects list. Releases the port if neither refers to
-    /// it.
+    /// Makes `owner` hold `port` for every protocol that is listed in the owner's spec or in its NodePort objects. Releases the port if
+    /// neither the spec nor an object refers to it.
     fn sync_ledger(&self, ledger: &mut PortLedger, port: u16, owner: &ServiceKey) {
         let in_spec = self.services.get(&(port, owner.clone())).copied();
         let in_objects = NAME_SUFFIXES
@@ -82,8 +82,8 @@ impl PortReferences {
     }
 }
 
-/// The key under which the parent of a NodePort holds its port. For a parent of another kind, both parts of the key contain a slash, so the
-/// key cannot equal the key of a Service.
+/// The key that identifies the parent of a NodePort in the ledger. If the parent is not a Service, both parts of the key contain a slash,
+/// so it cannot collide with a Service's key.
 fn owner_key(parent: &PortParent) -> ServiceKey {
     let PortParent { group, resource, namespace, name, .. } = parent;
     if parent.is_service() {

@@ -1,7 +1,8 @@
 //! The node port ranges, and which of their ports are allocated.
 //!
 //! This module decides which band a port is in, and whether it may be allocated. [`Segments`] stores the ports and chooses among
-//! them. Neither records which Service holds a port.
+//! them. Neither records which Service has a port. The lower *band* is the first part of a range, which automatic allocation uses last, and
+//! the upper band is the rest.
 
 use rand::Rng;
 use service_api::crds::Role;
@@ -82,7 +83,8 @@ impl PortSpace {
         self.ranges.iter().map(|range| (range.name.as_str(), range.ports, range.role))
     }
 
-    /// The distinct ranges that are not `Excluded`, clamped to the limit, in the order in which they were added.
+    /// The usable ranges, in the order in which they were added. Each is clamped to the limit. Duplicates and `Excluded` ranges are left
+    /// out.
     pub(super) fn usable_ranges(&self) -> Vec<NodePortRange> {
         let mut usable = Vec::new();
         for range in self.ranges.iter().filter(|range| range.role != Role::Excluded) {
@@ -136,7 +138,7 @@ impl PortSpace {
         self.segments.count(0..Key::MAX)
     }
 
-    /// The numbers of allocated and free ports in the lower and the upper band of the range `name`.
+    /// The `(allocated, free)` port counts of the range `name`: first for its lower band, and then for its upper band.
     pub(super) fn count_by_band(&self, name: &str) -> Option<[(u64, u64); 2]> {
         let range = self.ranges.iter().find(|range| range.name == name)?;
         Some(self.segments.count_by_band(range.bands))

@@ -1,4 +1,6 @@
-//! Tests bands, holders and shared ports, and compares random operations with a simple model.
+//! Tests the allocation and sharing of node ports, and compares random operations with a simple model.
+//!
+//! The lower *band* is the first part of a range, which automatic allocation uses last. A Service *holds* the ports allocated to it.
 
 use std::collections::BTreeSet;
 
@@ -84,11 +86,11 @@ fn check_range_rejects_numbers_outside_the_range(#[case] number: i32) {
 
 #[rstest]
 #[case(Protocols::TCP, Protocols::TCP, "provided port is already allocated")]
-#[case(UDP, Protocols::TCP, "provided port is already allocated: Service default/d2 holds it for UDP")]
+#[case(UDP, Protocols::TCP, "provided port is already allocated: Service default/dns holds it for UDP")]
 #[case(
     Protocols::TCP.and(UDP),
     UDP,
-    "provided port is already allocated: Service default/d2 holds it for TCP and UDP"
+    "provided port is already allocated: Service default/dns holds it for TCP and UDP"
 )]
 fn check_holders_names_the_holder_if_the_protocols_differ(
     #[case] held: Protocols,
@@ -96,7 +98,7 @@ fn check_holders_names_the_holder_if_the_protocols_differ(
     #[case] message: &str,
 ) {
     let mut ledger = ledger("30000-32767");
-    ledger.hold(30053, &owner("d2"), held);
+    ledger.hold(30053, &owner("dns"), held);
     assert_eq!(ledger.check_holders(30053, requested, None).unwrap_err().to_string(), message);
 }
 
@@ -156,8 +158,8 @@ fn set_range_and_remove_range_keep_allocated_ports() {
 fn set_range_applies_the_most_restrictive_role() {
     let mut ledger = ledger("30000-30019");
     let range = |text: &str| text.parse().unwrap();
-    ledger.set_range("fixed", range("30005-30014"), Role::StaticOnly, None);
-    ledger.set_range("mine", range("30010-30012"), Role::Excluded, None);
+    ledger.set_range("static", range("30005-30014"), Role::StaticOnly, None);
+    ledger.set_range("excluded", range("30010-30012"), Role::Excluded, None);
     let mut rng = StdRng::seed_from_u64(3);
     for _ in 0..100 {
         let port = ledger.choose(&[], &mut rng).unwrap();
@@ -169,7 +171,7 @@ fn set_range_applies_the_most_restrictive_role() {
         message,
         "provided port is not in the valid range. The range of valid ports is 30000-30019, 30005-30014"
     );
-    ledger.set_range("mine", range("30010-30012"), Role::Dynamic, None);
+    ledger.set_range("excluded", range("30010-30012"), Role::Dynamic, None);
     assert_eq!(ledger.check_range(30011), Ok(()));
     assert_eq!(ledger.available(), 20);
 }

@@ -1,4 +1,6 @@
 //! Reads the objects of a cluster into [`Allocations`], and builds each section of the report from them.
+//!
+//! The *holder* of a cluster IP or node port is the object to which it is allocated.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,7 +23,7 @@ use crate::port::{NodePortRange, PortLedger, PortSharing};
 use crate::prefix::{Family, ServicePrefix};
 use crate::spec;
 
-/// The ranges and the allocated values of a cluster.
+/// The ranges of a cluster, and its allocated cluster IPs and node ports.
 pub(super) struct Inventory<'a> {
     pub(super) objects: &'a Objects,
     pub(super) options: &'a ReportOptions,
@@ -115,8 +117,8 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// The holders of the addresses that would be in no range without this ServiceCIDR. Another ServiceCIDR that is being deleted does not
-    /// count as covering an address.
+    /// The objects that block the removal of this ServiceCIDR, because no other ServiceCIDR covers their address. Other ServiceCIDRs are
+    /// ignored if they are being deleted.
     fn cidr_blockers(&self, cidr: &Cidr<'_>) -> TruncatedList<Holder> {
         let in_another_range = |address: IpAddr| {
             self.cidrs.iter().any(|other| {
@@ -144,7 +146,7 @@ impl<'a> Inventory<'a> {
             } else {
                 self.port_range_blockers(name, ports)
             },
-            // An `Excluded` range that overlaps the ephemeral ports is not a problem: it is the way to keep node ports out of them.
+            // An `Excluded` range may overlap the ephemeral ports: that is how an administrator keeps node ports away from them.
             clashes: if role == Role::Excluded {
                 Vec::new()
             } else {
@@ -153,7 +155,7 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// The holders of the node ports that would be in no range without the range `name`.
+    /// The Services that block the removal of the range `name`, because no other range covers their node port.
     fn port_range_blockers(&self, name: &str, ports: NodePortRange) -> TruncatedList<Holder> {
         let ledger = &self.allocations.ports;
         let in_another_range = |port: u16| {
@@ -185,7 +187,7 @@ impl<'a> Inventory<'a> {
         reports
     }
 
-    /// The cluster IPs and node ports of `service` that are in no range.
+    /// Lists each cluster IP and node port of `service` that lies outside all ranges.
     fn out_of_range(&self, service: &Service) -> Vec<OutOfRangeValue> {
         let Allocations { addresses, ports, .. } = &self.allocations;
         let mut values = Vec::new();
@@ -198,7 +200,7 @@ impl<'a> Inventory<'a> {
             }
         }
         for port in spec::held_ports(spec_of(service)).into_keys() {
-            // An excluded port is reported as a violation instead.
+            // A port in an `Excluded` range is left out here, because `ranges::violations` reports it.
             if ports.check_range(i32::from(port)).is_err() && ports.excluded_by(port).is_none() {
                 values.push(OutOfRangeValue::port(&spec::key(service), port));
             }

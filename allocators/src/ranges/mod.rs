@@ -1,8 +1,8 @@
 //! A report on the ranges of a cluster, for an administrator who wants to change them.
 //!
 //! The report shows the usage of each range, the Services that block a range's removal, the Services whose values are outside all ranges,
-//! overlaps with other networks, and the effect of switching to a different range. It is built from plain objects, from a server or from a
-//! file.
+//! overlaps with other networks, and the effect of switching to a different range. A *value* is a cluster IP or a node port. The objects
+//! for the report can come from an API server or from a file.
 
 mod inventory;
 mod output;
@@ -90,8 +90,8 @@ pub fn report(objects: &Objects, options: &ReportOptions) -> Report {
     inventory.report(preview::previews(&inventory))
 }
 
-/// The values of Services that violate a pool, a reservation or an excluded range at `now`. Values that a Service has as a permitted
-/// fallback from its pool are listed too.
+/// Lists each value that breaks the rules of a pool, a reservation or an excluded range at `now`, together with its Service. A value
+/// outside the Service's pool is listed even if the pool allows that fallback.
 pub fn violations(
     objects: &Objects,
     options: &ReportOptions,
@@ -116,7 +116,8 @@ pub fn violations(
         .collect()
 }
 
-/// The availability of the values of each ServicePool at `now`, keyed by the pool's name. Cool-downs are read from the pool's status.
+/// The availability of the values of each ServicePool at `now`, keyed by the pool's name. A recently released value may still be kept
+/// for its last Service. Such values are read from the pool's status.
 pub fn availability(
     objects: &Objects,
     options: &ReportOptions,

@@ -1,4 +1,6 @@
-//! The types of a report. The `ranges` command prints them as JSON, so their field names are a released interface.
+//! The types of a report. The `ranges` command prints them as JSON, so their field names must not change.
+//!
+//! A *value* is a cluster IP or a node port. The lower *band* is the first part of a range, and the upper band is the rest.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -82,7 +84,7 @@ pub struct CidrReport {
     pub lower: BandUsage,
     /// The band that automatic allocation uses first.
     pub upper: BandUsage,
-    /// The holders of the values that would be in no range if this range were removed.
+    /// The objects that block the removal of this range, because no other range covers their value.
     pub blockers: TruncatedList<Holder>,
     /// A message for each pod network or node address that the CIDR overlaps.
     pub clashes: Vec<String>,
@@ -102,7 +104,7 @@ pub struct PortRangeReport {
     pub lower: BandUsage,
     /// The band that automatic allocation uses first.
     pub upper: BandUsage,
-    /// The holders of the values that would be in no range if this range were removed.
+    /// The objects that block the removal of this range, because no other range covers their value.
     pub blockers: TruncatedList<Holder>,
     /// A message if the range overlaps the nodes' ephemeral ports.
     pub clashes: Vec<String>,
@@ -120,7 +122,7 @@ pub struct PoolReport {
     pub faults: Vec<String>,
 }
 
-/// A cluster IP or node port of a Service that is in no range.
+/// A cluster IP or node port that lies outside all ranges, and the Service that has it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct OutOfRangeValue {
     /// The namespace and name of the Service.
@@ -152,8 +154,8 @@ pub struct RangePreview {
     pub lower: BandUsage,
     /// The usage that its upper band would have.
     pub upper: BandUsage,
-    /// The allocated values that the proposed range does not contain, counting only its own IP family or only node ports. Their Services
-    /// would have to be recreated.
+    /// The allocated values outside the proposed range. Their Services would have to be recreated to use that range. For a CIDR, only
+    /// addresses of the same IP family are listed. For a port range, only node ports are listed.
     pub moves: TruncatedList<OutOfRangeValue>,
     /// The networks or ports that the proposed range overlaps, and the pools and reservations that it does not contain.
     pub clashes: Vec<String>,
@@ -170,7 +172,7 @@ pub struct Report {
     pub node_port_ranges: Vec<PortRangeReport>,
     /// Each ServicePool.
     pub pools: Vec<PoolReport>,
-    /// The values of Services that are in no range.
+    /// The values that lie outside all ranges, each with its Service.
     pub outside: TruncatedList<OutOfRangeValue>,
     /// A preview of each range that `--if-cidr` or `--if-node-ports` proposes.
     pub outlook: Vec<RangePreview>,

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use super::Objects;
 use crate::port::NodePortRange;
 
-/// A message for each pod network that `net` overlaps, and for each node address that it contains.
+/// A message for each pod network that `net` overlaps, and for each node address that `net` contains.
 pub(super) fn of_cidr(net: IpNet, objects: &Objects) -> Vec<String> {
     let mut messages = Vec::new();
     for pods in pod_networks(objects) {
@@ -29,7 +29,7 @@ pub(super) fn of_cidr(net: IpNet, objects: &Objects) -> Vec<String> {
     messages
 }
 
-/// A message if `ports` overlaps the `ephemeral` ports.
+/// A message if `ports` overlaps `ephemeral`, the range of source ports for a node's outgoing connections.
 pub(super) fn of_ports(ports: NodePortRange, ephemeral: NodePortRange) -> Vec<String> {
     if !ports.overlaps(ephemeral) {
         return Vec::new();

@@ -1,6 +1,6 @@
-//! Previews the effect of another `--service-cluster-ip-range` or `--service-node-port-range` on Services and pools.
+//! Previews how Services and pools would be affected by a change of `--service-cluster-ip-range` or `--service-node-port-range`.
 //!
-//! A preview puts the currently allocated values into [`Allocations`] that have only the proposed range.
+//! A preview puts the currently allocated cluster IPs or node ports into [`Allocations`] that have only the proposed range.
 
 use ipnet::IpNet;
 use service_api::service::spec_of;
@@ -79,7 +79,7 @@ fn preview_ports(inventory: &Inventory<'_>, range: NodePortRange) -> RangePrevie
     RangePreview { range: range.to_string(), fault: None, lower, upper, moves, clashes }
 }
 
-/// A message for each part of a pool, and each reservation, that the proposed range does not contain.
+/// Finds the pool ranges and reservations that would lie outside the proposed range, and returns a message for each.
 fn pool_conflicts(inventory: &Inventory<'_>, kind: Kind, proposed: &Allocations) -> Vec<String> {
     let outside = Pools::new(&inventory.objects.pools).describe_uncovered(kind, proposed);
     outside

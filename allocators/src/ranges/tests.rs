@@ -1,4 +1,7 @@
 //! Tests the report with small clusters.
+//!
+//! The lower *band* is the first part of a range, and the upper band is the rest. In a preview, `moves` lists the cluster IPs and node
+//! ports outside the proposed range, and `clashes` lists the networks and ports that the range overlaps.
 
 use serde_json::{Value, json};
 
@@ -84,7 +87,11 @@ fn report_lists_the_holders_that_block_a_removal() {
     };
     assert_eq!(blockers("kubernetes"), (2, "shop/a (10.96.0.1) and 1 more".to_owned()));
     assert_eq!(blockers("old"), (2, "shop/c (10.97.0.9) and 1 more".to_owned()));
-    assert_eq!(blockers("wide"), (0, String::new()), "the other range has them all");
+    assert_eq!(
+        blockers("wide"),
+        (0, String::new()),
+        "the ServiceCIDR kubernetes also covers every allocated address of this range"
+    );
     let ports = &report.node_port_ranges[0].blockers;
     assert_eq!((ports.count, ListDisplay(ports).to_string()), (2, "shop/a (30000) and 1 more".to_owned()));
 }
@@ -104,12 +111,15 @@ fn report_previews_proposed_ranges() {
         ..ReportOptions::default()
     };
     let report = report(&cluster(), &options);
-    let [same, pods, huge, ports] = &report.outlook[..] else { panic!("{:#?}", report.outlook) };
-    assert_eq!((same.lower.used, same.upper.used, same.moves.count), (2, 0, 2));
-    assert_eq!(ListDisplay(&same.moves).to_string(), "shop/c (10.97.0.9), shop/d (172.16.0.9)");
-    assert_eq!(pods.clashes, ["overlaps the pod network 10.244.0.0/24"]);
-    assert_eq!(pods.moves.count, 4);
-    assert!(huge.fault.as_deref().unwrap().starts_with("shortest allowed prefix length"), "{huge:?}");
+    let [wider, pod_network, too_large, ports] = &report.outlook[..] else { panic!("{:#?}", report.outlook) };
+    assert_eq!((wider.lower.used, wider.upper.used, wider.moves.count), (2, 0, 2));
+    assert_eq!(ListDisplay(&wider.moves).to_string(), "shop/c (10.97.0.9), shop/d (172.16.0.9)");
+    assert_eq!(pod_network.clashes, ["overlaps the pod network 10.244.0.0/24"]);
+    assert_eq!(pod_network.moves.count, 4);
+    assert!(
+        too_large.fault.as_deref().unwrap().starts_with("shortest allowed prefix length"),
+        "{too_large:?}"
+    );
     assert_eq!(ListDisplay(&ports.moves).to_string(), "shop/c (node port 20000), shop/a (node port 30000)");
     assert!(ports.clashes[0].starts_with("overlaps the ephemeral ports 32768-60999"), "{:?}", ports.clashes);
 }
@@ -130,7 +140,7 @@ fn report_includes_roles_and_pools() {
     objects.port_ranges = parse_objects(&[
         range("kubernetes", 30000, 30999, "Dynamic"),
         range("static", 31000, 31099, "StaticOnly"),
-        range("mine", 30100, 30199, "Excluded"),
+        range("excluded", 30100, 30199, "Excluded"),
     ]);
     objects.pools = parse_objects(&[
         json!({"metadata": {"name": "gold"}, "spec": {"addresses": ["10.96.0.192/28", "10.1.0.0/24"]}}),
@@ -155,7 +165,7 @@ fn report_omits_excluded_ports_and_unchecked_addresses_from_the_out_of_range_lis
     let mut objects = cluster();
     objects.cidrs.clear();
     objects.port_ranges = parse_objects(&[
-        json!({"metadata": {"name": "no"}, "spec": {"firstPort": 30100, "lastPort": 30199, "role": "Excluded"}}),
+        json!({"metadata": {"name": "excluded"}, "spec": {"firstPort": 30100, "lastPort": 30199, "role": "Excluded"}}),
     ]);
     assert_eq!(
         report(&objects, &ReportOptions::default()).outside.first,

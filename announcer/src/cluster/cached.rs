@@ -12,7 +12,7 @@ use service_allocators::load_balancer::{
 use service_api::service::spec_of;
 use service_client::watch::cache::ObjectName;
 
-use crate::plan::candidates::{CachedNode, Endpoint};
+use crate::plan::candidates::{CachedNode, EndpointState};
 use crate::plan::condition::NO_ANNOUNCER;
 use crate::plan::model::NodeId;
 
@@ -39,22 +39,23 @@ pub(super) struct CachedService {
     pub(super) health_check_port: Option<u16>,
     /// The names of the pools from which the addresses were assigned.
     pub(super) pools: Vec<String>,
-    /// Whether load-balancer-controller reports the addresses as assigned, even if no pool contains them any more.
+    /// Whether load-balancer-controller reports the addresses as assigned. This can be true even if no pool contains them any more.
     pub(super) is_assigned: bool,
+    /// The stored `Announced` condition.
     pub(super) announced: Option<Condition>,
     pub(super) announced_addresses: Vec<IpAddr>,
 }
 
-/// The endpoints of a slice, by node.
+/// The cached fields of an EndpointSlice. Of each endpoint, only the node and the state are kept.
 #[derive(Debug, PartialEq)]
 pub(super) struct CachedSlice {
     pub(super) service: ObjectName,
     pub(super) is_ipv4: bool,
-    pub(super) endpoints: Vec<(NodeId, Endpoint)>,
+    pub(super) endpoints: Vec<(NodeId, EndpointState)>,
 }
 
 impl Scope {
-    pub(super) fn service(&self, service: Service) -> Option<CachedService> {
+    pub(super) fn to_cached_service(&self, service: Service) -> Option<CachedService> {
         is_served(&service, self.class.as_deref()).then(|| CachedService {
             addresses: virtual_addresses(&service).into_iter().filter(|ip| is_unicast(*ip)).collect(),
             is_local: spec_of(&service).external_traffic_policy.as_deref() == Some("Local"),
@@ -70,7 +71,7 @@ impl Scope {
         })
     }
 
-    pub(super) fn node(&self, node: Node) -> CachedNode {
+    pub(super) fn to_cached_node(&self, node: Node) -> CachedNode {
         let labels = node.metadata.labels.unwrap_or_default();
         let status = node.status.unwrap_or_default();
         let condition_is_true = |type_| {
@@ -97,14 +98,15 @@ fn announced_addresses(service: &Service) -> Vec<IpAddr> {
     let Some(stored) = condition(service, ANNOUNCED_CONDITION) else { return Vec::new() };
     match service.metadata.annotations.as_ref().and_then(|by_key| by_key.get(ANNOUNCED_RECORD)) {
         _ if stored.status == "True" => virtual_addresses(service),
-        Some(record) => record.split(',').filter_map(|address| address.parse().ok()).collect(),
+        Some(annotation) => annotation.split(',').filter_map(|address| address.parse().ok()).collect(),
         // Releases before 0.5 write no annotation.
         None if stored.reason == NO_ANNOUNCER => virtual_addresses(service),
         None => Vec::new(),
     }
 }
 
-/// Returns the addresses that a node certainly has on its interfaces. An `ExternalIP` may belong to a load balancer in front of the node.
+/// Returns the addresses that a node certainly has on its interfaces. If the node has an `InternalIP`, addresses of other types are
+/// left out, because an `ExternalIP` may belong to a load balancer in front of the node.
 fn interface_addresses(listed: &[NodeAddress]) -> Vec<IpAddr> {
     let is_internal = |entry: &NodeAddress| entry.type_ == "InternalIP";
     let has_internal = listed.iter().any(is_internal);
@@ -116,7 +118,7 @@ const fn is_unicast(address: IpAddr) -> bool {
     !(address.is_unspecified() || address.is_multicast() || address.is_loopback())
 }
 
-pub(super) fn slice(slice: EndpointSlice) -> Option<CachedSlice> {
+pub(super) fn to_cached_slice(slice: EndpointSlice) -> Option<CachedSlice> {
     let service = slice.metadata.labels?.remove(SERVICE_NAME_LABEL)?;
     let is_ipv4 = match &*slice.address_type {
         "IPv4" => true,
@@ -126,9 +128,9 @@ pub(super) fn slice(slice: EndpointSlice) -> Option<CachedSlice> {
     let on_nodes = slice.endpoints.into_iter().flatten().filter_map(|endpoint| {
         let conditions = endpoint.conditions.unwrap_or_default();
         let state = match (conditions.ready, conditions.serving, conditions.terminating) {
-            (None | Some(true), ..) => Endpoint::Ready,
-            (_, None | Some(true), Some(true)) => Endpoint::Terminating,
-            _ => Endpoint::NotServing,
+            (None | Some(true), ..) => EndpointState::Ready,
+            (_, None | Some(true), Some(true)) => EndpointState::Terminating,
+            _ => EndpointState::NotServing,
         };
         Some((NodeId::of(&endpoint.node_name?), state))
     });

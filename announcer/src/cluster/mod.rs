@@ -27,7 +27,8 @@ use crate::proxy::until_endpoints_are_served;
 
 const CONCURRENCY: usize = 4;
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
-/// How long an exiting process tries to correct the conditions of the Services whose addresses it stops announcing without a successor.
+/// How long an exiting process tries to correct the `Announced` conditions of its Services. A condition needs that correction if no other
+/// node has taken over the Service's address.
 const FINAL_WRITES_TIMEOUT: Duration = Duration::from_secs(10);
 const FINAL_WRITES_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -57,7 +58,8 @@ impl Cluster {
 
     /// Sends the changes of the caches to the election thread, and applies that thread's reports. Call this once the caches are synced.
     ///
-    /// `starting` is dropped when this process has joined the election. The function returns after the election has stopped.
+    /// The election chooses the node that announces each address. `starting` keeps this process unready, and is dropped when the process
+    /// has joined the election. The function returns after the election has stopped.
     pub(crate) async fn exchange(
         self,
         inputs: &UnboundedSender<Input>,

@@ -1,6 +1,9 @@
 //! The announcer's caches, and the *candidates* of each address, which are the nodes that may announce it.
 //!
 //! A watch event marks the addresses that it affects as outdated, and only the candidates of those addresses are recomputed.
+//!
+//! The *holder* of an address is the node that currently announces it. An *advertisement* specifies from which nodes and interfaces the
+//! addresses of a pool may be announced.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,16 +27,20 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::cached::{self, CachedService, CachedSlice, Scope};
 use crate::metrics::AnnouncerMetrics;
-use crate::plan::candidates::{CachedNode, Eligible, Endpoint, Obstacle, User, eligible};
-use crate::plan::condition::{AddressState, NO_ADVERTISEMENT, Verdict, Writer, verdict};
+use crate::plan::candidates::{
+    CachedNode, Eligibility, EndpointState, Obstacle, ServiceInputs, find_candidates,
+};
+use crate::plan::condition::{
+    AddressState, ConditionContent, NO_ADVERTISEMENT, WritingProcess, decide_condition,
+};
 use crate::plan::model::{ElectionResult, Membership, NodeId};
 use crate::wire::frame::PORT;
 
-type Watched<K> = WatchEvent<Lenient<K>>;
+type LenientWatchEvent<K> = WatchEvent<Lenient<K>>;
 
 /// The state of an address for which the announcers elect a node.
 struct TrackedAddress {
-    eligible: Result<Eligible, Obstacle>,
+    eligibility: Result<Eligibility, Obstacle>,
     election_result: ElectionResult,
     /// The advertisements of the last pool that contained the address. They still apply when that pool shrinks or is deleted.
     advertisements: Option<Vec<Advertisement>>,
@@ -41,26 +48,26 @@ struct TrackedAddress {
 }
 
 /// The last condition that this process wrote for a Service.
-pub(super) struct Written {
-    pub(super) verdict: Verdict,
+pub(super) struct LastWrite {
+    pub(super) content: ConditionContent,
     /// How many times in a row this process has written the condition.
     pub(super) count: u8,
     pub(super) time: Instant,
 }
 
-/// A condition with the status `True` that this process has sent for a Service. The response and the watch event may both be yet to arrive.
-pub(super) struct Sent {
+/// The last patch with which this process set a Service's condition to `True`. The patch may still be in flight.
+pub(super) struct SentPatch {
     /// The resource version that the patch replaces.
     pub(super) replaces: Option<String>,
     pub(super) message: String,
 }
 
 /// The desired `Announced` condition of a Service.
-pub(super) enum Wanted {
+pub(super) enum DesiredCondition {
     /// This process must not change the condition.
     Unchanged,
     Absent,
-    Present(Verdict),
+    Present(ConditionContent),
 }
 
 pub(super) struct State {
@@ -79,14 +86,15 @@ pub(super) struct State {
     slices_by_service: BTreeSet<(ObjectName, ObjectName)>,
     tracked: BTreeMap<IpAddr, TrackedAddress>,
     membership: Membership,
-    pub(super) written: BTreeMap<ObjectName, Written>,
-    pub(super) sent: BTreeMap<ObjectName, Sent>,
-    /// For each address, the nodes that announced it before and to which this node forwards established connections, with their names.
+    pub(super) written: BTreeMap<ObjectName, LastWrite>,
+    pub(super) sent: BTreeMap<ObjectName, SentPatch>,
+    /// The previous holders to which this node forwards established connections. The key is the address and the previous holder, and the
+    /// value is the name of that holder's Node.
     forwarding: BTreeMap<(IpAddr, NodeId), String>,
     have_nodes_changed: bool,
     outdated: BTreeSet<IpAddr>,
     are_all_outdated: bool,
-    changes: Vec<(IpAddr, Option<Eligible>)>,
+    changes: Vec<(IpAddr, Option<Eligibility>)>,
     /// Notified when [`Self::take_changes`] may have changes to return.
     pub(super) changed: Arc<Notify>,
 }
@@ -119,8 +127,8 @@ impl State {
         }
     }
 
-    pub(super) fn service_event(&mut self, event: Watched<Service>) {
-        for (name, old) in self.services.apply(event, |service| self.scope.service(service)) {
+    pub(super) fn service_event(&mut self, event: LenientWatchEvent<Service>) {
+        for (name, old) in self.services.apply(event, |service| self.scope.to_cached_service(service)) {
             let new = self.services.get(&name);
             if old.as_ref().map(|old| &old.uid) != new.map(|new| &new.uid) {
                 self.written.remove(&name);
@@ -139,8 +147,8 @@ impl State {
         }
     }
 
-    pub(super) fn slice_event(&mut self, event: Watched<EndpointSlice>) {
-        for (name, old) in self.slices.apply(event, cached::slice) {
+    pub(super) fn slice_event(&mut self, event: LenientWatchEvent<EndpointSlice>) {
+        for (name, old) in self.slices.apply(event, cached::to_cached_slice) {
             let old = old.map(|old| old.service);
             let new = self.slices.get(&name).map(|new| new.service.clone());
             if let Some(service) = &old {
@@ -159,29 +167,29 @@ impl State {
         }
     }
 
-    pub(super) fn node_event(&mut self, event: Watched<Node>) {
-        if !self.nodes.apply(event, |node| Some(self.scope.node(node))).is_empty() {
+    pub(super) fn node_event(&mut self, event: LenientWatchEvent<Node>) {
+        if !self.nodes.apply(event, |node| Some(self.scope.to_cached_node(node))).is_empty() {
             self.are_all_outdated = true;
             self.have_nodes_changed = true;
             self.changed.notify_one();
         }
     }
 
-    pub(super) fn load_balancer_pool_event(&mut self, event: Watched<LoadBalancerPool>) {
+    pub(super) fn load_balancer_pool_event(&mut self, event: LenientWatchEvent<LoadBalancerPool>) {
         let changes = self
             .load_balancer_pools
             .apply(event, |pool| Some(LoadBalancerPool { status: None, ..without_version_metadata(pool) }));
         self.invalidate_pools_if(!changes.is_empty());
     }
 
-    pub(super) fn metallb_pool_event(&mut self, event: Watched<IPAddressPool>) {
+    pub(super) fn metallb_pool_event(&mut self, event: LenientWatchEvent<IPAddressPool>) {
         let changes = self
             .metallb_pools
             .apply(event, |pool| Some(IPAddressPool { status: None, ..without_version_metadata(pool) }));
         self.invalidate_pools_if(!changes.is_empty());
     }
 
-    pub(super) fn advertisement_event(&mut self, event: Watched<L2Advertisement>) {
+    pub(super) fn advertisement_event(&mut self, event: LenientWatchEvent<L2Advertisement>) {
         let changes =
             self.advertisements.apply(event, |advertisement| Some(without_version_metadata(advertisement)));
         self.invalidate_pools_if(!changes.is_empty());
@@ -212,7 +220,7 @@ impl State {
     }
 
     /// The addresses whose candidates have changed since the last call.
-    pub(super) fn take_changes(&mut self) -> Vec<(IpAddr, Option<Eligible>)> {
+    pub(super) fn take_changes(&mut self) -> Vec<(IpAddr, Option<Eligibility>)> {
         self.refresh();
         std::mem::take(&mut self.changes)
     }
@@ -232,9 +240,9 @@ impl State {
         for address in std::mem::take(&mut self.outdated) {
             let old = self.tracked.remove(&address);
             let mut new = self.compute_address_state(address, old.as_ref());
-            let eligible = new.as_ref().map(|new| new.eligible.clone());
-            if old.as_ref().map(|old| &old.eligible) != eligible.as_ref() {
-                self.changes.push((address, eligible.map(Result::unwrap_or_default)));
+            let eligibility = new.as_ref().map(|new| new.eligibility.clone());
+            if old.as_ref().map(|old| &old.eligibility) != eligibility.as_ref() {
+                self.changes.push((address, eligibility.map(Result::unwrap_or_default)));
                 // The candidates have changed, so the reason why no node announces the address may no longer apply.
                 if let Some(new) =
                     new.as_mut().filter(|new| matches!(new.election_result, ElectionResult::Vacant { .. }))
@@ -246,7 +254,7 @@ impl State {
                 self.report_election_change(address, before, after);
                 let no_endpoints = Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node: false });
                 let count = |tracked: &Option<TrackedAddress>| {
-                    i64::from(tracked.as_ref().is_some_and(|tracked| tracked.eligible == no_endpoints))
+                    i64::from(tracked.as_ref().is_some_and(|tracked| tracked.eligibility == no_endpoints))
                 };
                 self.metrics.without_endpoints.inc_by(count(&new) - count(&old));
             }
@@ -282,12 +290,12 @@ impl State {
             .or_else(recorded_pool_advertisements)
             .or_else(|| stored.filter(|stored| stored.reason == NO_ADVERTISEMENT).map(|_| Vec::new()));
         let is_listed = services.iter().any(|(_, service)| service.announced_addresses.contains(&address));
-        // An address that first appears after this process has joined the election counts as never announced, even if a restored or
-        // outdated status lists it as announced.
+        // The Service's status is trusted only until this process has joined the election. An address that appears later is new, and its
+        // status may be outdated or restored from a backup.
         let was_announced = old.map_or(is_listed && !self.membership.has_joined, |old| old.was_announced);
-        let eligible = self.eligible(address, &services, advertisements.as_deref());
+        let eligibility = self.compute_eligibility(address, &services, advertisements.as_deref());
         Some(TrackedAddress {
-            eligible: eligible.map(|eligible| Eligible { was_announced, ..eligible }),
+            eligibility: eligibility.map(|eligibility| Eligibility { was_announced, ..eligibility }),
             election_result: old.map_or(ElectionResult::Electing, |old| old.election_result.clone()),
             advertisements,
             was_announced,
@@ -296,25 +304,25 @@ impl State {
 
     /// Returns the nodes that may announce an address. If the address's advertisements are unknown, any node may announce it, but only on
     /// an interface in the address's own subnet.
-    fn eligible(
+    fn compute_eligibility(
         &self,
         address: IpAddr,
         services: &[(&ObjectName, &CachedService)],
         advertisements: Option<&[Advertisement]>,
-    ) -> Result<Eligible, Obstacle> {
+    ) -> Result<Eligibility, Obstacle> {
         if let Some((name, _)) = self.nodes.iter().find(|(_, node)| node.addresses.contains(&address)) {
             return Err(Obstacle::NodeAddress(name.to_string()));
         }
-        let users = services.iter().map(|(name, service)| User {
+        let service_inputs = services.iter().map(|(name, service)| ServiceInputs {
             labels: &service.labels,
             local_endpoints: service.is_local.then(|| self.best_endpoints_by_node(name, address)),
         });
-        let users: Vec<_> = users.collect();
+        let service_inputs: Vec<_> = service_inputs.collect();
         let own_node_id = NodeId::of(&self.scope.node_name);
         let seed = services.first().map_or(0, |(name, _)| xxh3_64(name.to_string().as_bytes()));
         let unrestricted = [Advertisement::default()];
-        let mut found = eligible(
-            &users,
+        let mut found = find_candidates(
+            &service_inputs,
             advertisements.unwrap_or(&unrestricted),
             self.nodes.values(),
             (own_node_id, seed),
@@ -324,11 +332,11 @@ impl State {
         let own_node = self.nodes.get(&ObjectName::new("", self.scope.node_name.as_str()));
         let own_ip =
             own_node.and_then(|node| node.addresses.iter().find(|ip| ip.is_ipv4() == address.is_ipv4()));
-        for (user, (_, service)) in users.iter().zip(services) {
-            if user
+        for (inputs, (_, service)) in service_inputs.iter().zip(services) {
+            if inputs
                 .local_endpoints
                 .as_ref()
-                .is_some_and(|by_node| by_node.get(&own_node_id) == Some(&Endpoint::Ready))
+                .is_some_and(|by_node| by_node.get(&own_node_id) == Some(&EndpointState::Ready))
             {
                 let port = own_ip.zip(service.health_check_port);
                 found.health_checks.extend(port.map(|(ip, port)| SocketAddr::new(*ip, port)));
@@ -338,7 +346,11 @@ impl State {
     }
 
     /// The best endpoint of a Service on each node, in the IP family of `address`.
-    fn best_endpoints_by_node(&self, service: &ObjectName, address: IpAddr) -> BTreeMap<NodeId, Endpoint> {
+    fn best_endpoints_by_node(
+        &self,
+        service: &ObjectName,
+        address: IpAddr,
+    ) -> BTreeMap<NodeId, EndpointState> {
         let entries = self.slices_by_service.range((service.clone(), ObjectName::new("", ""))..);
         let slices =
             entries.take_while(|(owner, _)| owner == service).filter_map(|(_, name)| self.slices.get(name));
@@ -346,8 +358,8 @@ impl State {
         for (node, endpoint) in
             slices.filter(|slice| slice.is_ipv4 == address.is_ipv4()).flat_map(|slice| &slice.endpoints)
         {
-            let known = best.entry(*node).or_insert(*endpoint);
-            *known = Endpoint::max(*known, *endpoint);
+            let best_so_far = best.entry(*node).or_insert(*endpoint);
+            *best_so_far = EndpointState::max(*best_so_far, *endpoint);
         }
         best
     }
@@ -363,15 +375,15 @@ impl State {
     pub(super) fn set_membership(&mut self, membership: Membership) {
         if membership.blocked_peers > 0 && self.membership.blocked_peers == 0 {
             tracing::warn!(
-                "another node answers probes, but its heartbeats do not arrive, so planned moves cannot work; let \
+                "another node answers probes, but its heartbeats do not arrive, so addresses cannot be handed over; let \
                  broadcasts to UDP port {PORT} pass between the nodes"
             );
         }
         self.metrics.peers.set(membership.peers.try_into().unwrap_or(i64::MAX));
         self.metrics.blocked_peers.set(membership.blocked_peers.try_into().unwrap_or(i64::MAX));
         self.membership = membership;
-        // A node that was cut off from its peers may have kept overwriting this process's conditions, and may now have stopped. So the
-        // count that limits repeated writes starts again.
+        // Allow the conditions to be written again. An isolated node may have overwritten them until this process reached its limit of
+        // repeated writes, and that node may have rejoined now.
         self.written.values_mut().for_each(|written| written.count = 0);
         self.enqueue_all(Event::NodeChanged);
     }
@@ -399,13 +411,14 @@ impl State {
         }
     }
 
-    /// Whether a Service's stored condition, or a patch in flight, states that this process announces an address that it has abandoned.
+    /// Whether this process has abandoned an address while exiting, but a Service's condition still names this node as the holder. This
+    /// checks both the stored condition and a patch in flight.
     pub(super) fn has_outdated_condition(&self) -> bool {
         self.services.iter().any(|(name, service)| {
             let first = service.addresses.iter().find_map(|address| self.tracked.get(address));
             let sent = self.sent.get(name);
             let is_in_flight = sent.is_some_and(|sent| sent.replaces == service.resource_version);
-            let written = self.written.get(name).map(|written| &written.verdict.message);
+            let written = self.written.get(name).map(|written| &written.content.message);
             let own_messages = [sent.map(|sent| &sent.message), written];
             let stored = service.announced.as_ref().filter(|stored| stored.status == "True");
             let is_stored = stored.is_some_and(|stored| own_messages.contains(&Some(&stored.message)));
@@ -441,9 +454,9 @@ impl State {
     }
 
     /// Returns the desired condition of a Service. Call [`Self::refresh`] first.
-    pub(super) fn wanted(&self, name: &ObjectName, service: &CachedService) -> Wanted {
+    pub(super) fn desired_condition(&self, name: &ObjectName, service: &CachedService) -> DesiredCondition {
         let states = service.addresses.iter().filter_map(|&address| {
-            let TrackedAddress { eligible, election_result, advertisements, .. } =
+            let TrackedAddress { eligibility, election_result, advertisements, .. } =
                 self.tracked.get(&address)?;
             let holder = match election_result {
                 ElectionResult::Held { .. } => Some(NodeId::of(&self.scope.node_name)),
@@ -451,33 +464,40 @@ impl State {
                 _ => None,
             };
             // A node that holds the address but is no longer a candidate is about to be replaced.
-            let mut candidates = eligible.iter().flat_map(|eligible| &eligible.candidates);
+            let mut candidates = eligibility.iter().flat_map(|eligibility| &eligibility.candidates);
             let holder = holder
                 .filter(|holder| service.is_local && candidates.any(|candidate| candidate.node == *holder));
             let serves = |node| {
                 self.best_endpoints_by_node(name, address).get(&node).is_some_and(|best| best.serves())
             };
-            let is_held_for_others = holder.is_some_and(|holder| !serves(holder));
-            let (obstacle, advertisements) = (eligible.as_ref().err(), advertisements.as_deref());
-            Some(AddressState { address, obstacle, election_result, advertisements, is_held_for_others })
+            let is_held_for_other_services = holder.is_some_and(|holder| !serves(holder));
+            let (obstacle, advertisements) = (eligibility.as_ref().err(), advertisements.as_deref());
+            Some(AddressState {
+                address,
+                obstacle,
+                election_result,
+                advertisements,
+                is_held_for_other_services,
+            })
         });
         let states: Vec<_> = states.collect();
         if states.is_empty() && self.membership.is_reporter {
-            return Wanted::Absent;
+            return DesiredCondition::Absent;
         }
-        let own_message = self.written.get(name).map(|written| &written.verdict.message);
-        let writer = Writer {
+        let own_message = self.written.get(name).map(|written| &written.content.message);
+        let writer = WritingProcess {
             node_name: &self.scope.node_name,
             membership: self.membership,
-            is_announced_elsewhere: (service.announced.as_ref())
+            is_announced_by_other_process: (service.announced.as_ref())
                 .is_some_and(|stored| stored.status == "True" && Some(&stored.message) != own_message),
             name_of: &|id| self.nodes.iter().find(|(_, node)| node.id == id).map(|(name, _)| &*name.name),
         };
-        verdict(&states, &writer).map_or(Wanted::Unchanged, Wanted::Present)
+        decide_condition(&states, &writer).map_or(DesiredCondition::Unchanged, DesiredCondition::Present)
     }
 
-    /// Returns the value of the annotation that lists the addresses of a Service that need no further check for conflicts.
-    pub(super) fn announced_record(&self, service: &CachedService) -> Option<String> {
+    /// Returns the value of a Service's `announced-ips` annotation. The listed addresses have been announced before, so they need no
+    /// further check for conflicts.
+    pub(super) fn announced_annotation(&self, service: &CachedService) -> Option<String> {
         let is_announced =
             |address: &&IpAddr| match self.tracked.get(address).map(|state| &state.election_result) {
                 Some(

@@ -1,5 +1,8 @@
 //! The thread that installs forwarding rules. It is a separate thread because its nftables transactions can block on the transactions of a
 //! Service proxy, and that wait must not delay heartbeats.
+//!
+//! The *holder* of an address is the node that announces it. After an address has moved, the rules on the new holder forward the packets of
+//! established connections to the previous holders. A previous holder sends a packet back if it does not know the connection.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,15 +22,15 @@ use tokio::sync::mpsc::WeakUnboundedSender;
 
 use super::messages::Input;
 use crate::metrics::AnnouncerMetrics;
-use crate::plan::model::{Families, Forward, LinkId, NodeId};
+use crate::plan::model::{Families, ForwardingRule, LinkId, NodeId};
 use crate::wire::nftables::{ARRIVED, DIVERTED, RECEIVED, SENT, Table, packet_count};
 
 /// A transaction must be sent to the kernel in one message. This size is enough for 30,000 rules.
 const SEND_BUFFER: usize = 16 << 20;
 /// The time between two readings of the counters.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// If the rules have diverted this many packets to other nodes that then did not leave this node, this node is dropping them. A smaller
-/// number of packets may just be on their way from one counter to the other.
+/// If this many packets were diverted to other nodes but have not left this node, then this node is dropping them. A smaller number may
+/// just be packets in flight.
 const BLOCKED_PACKETS: u64 = 3;
 /// How long forwarding is suspended after a failure.
 const SUSPENSION: Duration = Duration::from_mins(1);
@@ -37,8 +40,8 @@ enum Failure {
     #[error("cannot update the nftables rules: {0}")]
     Rules(#[from] io::Error),
     #[error(
-        "forwarded packets do not leave this node; let its firewall allow output to the pools' addresses, and check that \
-         it has a direct route to the other nodes, which for IPv6 needs a link-local address"
+        "forwarded packets do not leave this node; allow output to the pools' addresses in the node's firewall, and check \
+         that the node has a direct route to the other nodes (for IPv6, the node also needs a link-local address)"
     )]
     Blocked,
     #[error(
@@ -49,9 +52,9 @@ enum Failure {
 
 /// A message to the thread.
 pub(super) enum Request {
-    /// The complete list of rules.
-    Install(Vec<Forward>),
-    /// The network drops the forwarded packets of these families.
+    /// Replace the installed rules with this list.
+    Install(Vec<ForwardingRule>),
+    /// Suspend forwarding for these IP families, because the network drops their forwarded packets.
     Suspend(Families),
 }
 
@@ -81,11 +84,11 @@ pub(super) fn start(
             };
             tracing::info!(
                 %error,
-                "moves to this node will reset established connections over {families}; to keep them, grant the \
-                 capability NET_ADMIN, on Linux 5.12 or later with CONFIG_NFT_DUP_IPV4, CONFIG_NFT_FIB_IPV4 and their IPv6 counterparts"
+                "moving an address to this node will reset established connections over {families}; to keep those connections, grant \
+                 the capability NET_ADMIN and use Linux 5.12 or later with CONFIG_NFT_DUP_IPV4, CONFIG_NFT_FIB_IPV4 and their IPv6 counterparts"
             );
         }
-        let mut forwards = Vec::new();
+        let mut forwarding_rules = Vec::new();
         loop {
             let first_request = match requests.recv_timeout(POLL_INTERVAL) {
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -95,28 +98,32 @@ pub(super) fn start(
             let mut lost = Families::default();
             for request in first_request.into_iter().chain(requests.try_iter()) {
                 match request {
-                    Request::Install(rules) => (forwards, has_new_rules) = (rules, true),
+                    Request::Install(rules) => (forwarding_rules, has_new_rules) = (rules, true),
                     Request::Suspend(families) => lost = families,
                 }
             }
             let working = Families {
-                ipv4: ipv4.as_mut().is_ok_and(|writer| writer.maintain(&forwards, lost.ipv4, &metrics)),
-                ipv6: ipv6.as_mut().is_ok_and(|writer| writer.maintain(&forwards, lost.ipv6, &metrics)),
+                ipv4: ipv4
+                    .as_mut()
+                    .is_ok_and(|writer| writer.maintain(&forwarding_rules, lost.ipv4, &metrics)),
+                ipv6: ipv6
+                    .as_mut()
+                    .is_ok_and(|writer| writer.maintain(&forwarding_rules, lost.ipv6, &metrics)),
             };
             if std::mem::replace(&mut families, working) != working {
                 notify(Input::CanForward(working));
             }
             if has_new_rules {
-                notify(Input::Installed(forwards.clone()));
+                notify(Input::Installed(forwarding_rules.clone()));
             }
-            if has_new_rules || !forwards.is_empty() {
+            if has_new_rules || !forwarding_rules.is_empty() {
                 let families_where = |test: fn(&TableWriter) -> bool| Families {
                     ipv4: ipv4.as_ref().is_ok_and(test),
                     ipv6: ipv6.as_ref().is_ok_and(test),
                 };
                 notify(Input::Traffic {
                     sent: families_where(|writer| writer.has_sent),
-                    arrivals: families_where(|writer| writer.has_arrival),
+                    arrivals: families_where(|writer| writer.has_received_forwarded_packet),
                 });
             }
         }
@@ -129,14 +136,14 @@ pub(super) fn start(
 struct TableWriter {
     socket: OwnedFd,
     table: Table,
-    installed: Vec<Forward>,
+    installed: Vec<ForwardingRule>,
     /// The kernel's IP forwarding setting at the time when the installed rules were written.
     has_ip_forwarding: bool,
     counts: Counts,
     /// Whether packets were sent between the last two readings.
     has_sent: bool,
-    /// Whether a packet that a holder forwarded to this node has ever arrived.
-    has_arrival: bool,
+    /// Whether this node has ever received a forwarded packet from a holder.
+    has_received_forwarded_packet: bool,
     suspended_until: Instant,
 }
 
@@ -149,11 +156,11 @@ struct Counts {
 }
 
 impl Counts {
-    /// Whether this node has dropped some diverted packets since the reading `old`. Other packets may still pass, because a firewall can
-    /// allow only certain ports or addresses.
+    /// Whether this node has dropped diverted packets since the reading `old`. Dropping only some of them counts too, because a firewall
+    /// may block just certain ports or addresses.
     fn is_blocked_since(self, old: Self) -> bool {
         let missing = |counts: Self| counts.diverted.saturating_sub(counts.sent);
-        // At a high rate, some packets have always been counted as diverted but not yet as sent.
+        // At a high packet rate, there are always some packets that are already counted as diverted but not yet counted as sent.
         let in_flight = self.diverted.saturating_sub(old.diverted) / 1000;
         missing(self) > missing(old) && missing(self) >= BLOCKED_PACKETS + in_flight
     }
@@ -176,10 +183,10 @@ impl TableWriter {
             has_ip_forwarding: true,
             counts: Counts::default(),
             has_sent: false,
-            has_arrival: false,
+            has_received_forwarded_packet: false,
             suspended_until: Instant::now(),
         };
-        writer.install_rules(&[Forward {
+        writer.install_rules(&[ForwardingRule {
             address: unspecified,
             link: 0,
             previous: vec![(NodeId(0), unspecified)],
@@ -189,12 +196,20 @@ impl TableWriter {
         Ok(writer)
     }
 
-    /// Reads the counters and updates the rules. Returns whether forwarding works.
-    fn maintain(&mut self, forwards: &[Forward], is_lost: bool, metrics: &AnnouncerMetrics) -> bool {
+    /// Reads the counters and updates the rules. Returns whether forwarding works. `is_lost` is true if the network has been found to drop
+    /// the forwarded packets.
+    fn maintain(
+        &mut self,
+        forwarding_rules: &[ForwardingRule],
+        is_lost: bool,
+        metrics: &AnnouncerMetrics,
+    ) -> bool {
         self.has_sent = false;
         if Instant::now() >= self.suspended_until {
             let checked = if is_lost { Err(Failure::Lost) } else { self.check_counters(metrics) };
-            let Err(error) = checked.and_then(|()| Ok(self.install_rules(forwards)?)) else { return true };
+            let Err(error) = checked.and_then(|()| Ok(self.install_rules(forwarding_rules)?)) else {
+                return true;
+            };
             let family = if self.table.is_ipv4 { "IPv4" } else { "IPv6" };
             tracing::warn!(%error, family, "forwarding is suspended for a minute, so connections that have moved are reset");
             self.suspended_until = Instant::now() + SUSPENSION;
@@ -217,7 +232,7 @@ impl TableWriter {
         let old = std::mem::replace(&mut self.counts, new);
         metrics.count_forwarded(new.sent.saturating_sub(old.sent), new.received.saturating_sub(old.received));
         self.has_sent = new.sent > old.sent;
-        self.has_arrival |= self.read_counter(ARRIVED)? > 0;
+        self.has_received_forwarded_packet |= self.read_counter(ARRIVED)? > 0;
         if new.is_blocked_since(old) {
             return Err(Failure::Blocked);
         }
@@ -231,7 +246,7 @@ impl TableWriter {
         packet_count(&reply[..length]).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
-    fn install_rules(&mut self, all: &[Forward]) -> io::Result<()> {
+    fn install_rules(&mut self, all: &[ForwardingRule]) -> io::Result<()> {
         let wanted = all.iter().filter(|forward| forward.address.is_ipv4() == self.table.is_ipv4);
         // Only a previous holder receives packets that it may have to send back.
         let links: BTreeSet<LinkId> =

@@ -1,5 +1,5 @@
-//! Joins solicited-node multicast groups. Unless the node is a member, network cards and switches with MLD snooping drop the neighbour
-//! solicitations for an address.
+//! Joins solicited-node multicast groups. The node must be in the group of each IPv6 address that it announces. Otherwise its network
+//! card, or a switch with MLD snooping, drops the neighbour solicitations for that address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -77,7 +77,7 @@ fn ip_of(address: &RouteAddress) -> Option<IpAddr> {
     }
 }
 
-/// The destination and interface of a route to a subnet that needs no gateway.
+/// Returns the destination and interface of a route, if the route leads to a subnet without using a gateway.
 fn subnet_route(route: &RouteMessage) -> Option<(IpNet, LinkId)> {
     let mut destination = None;
     let mut link = None;
@@ -90,14 +90,14 @@ fn subnet_route(route: &RouteMessage) -> Option<(IpNet, LinkId)> {
         }
     }
     let subnet = IpNet::new(destination?, route.header.destination_prefix_length).ok()?;
-    // Network plugins add a host route for each pod.
+    // Host routes are ignored, because network plugins add such a route for each pod.
     (is_main_table_unicast(route) && subnet.prefix_len() < subnet.max_prefix_len()).then_some((subnet, link?))
 }
 
 /// The relevant routes of the main table.
 #[derive(Default)]
 struct Routes {
-    /// The interfaces and next hops of each family's default route with the lowest metric.
+    /// The interfaces and next hops of the default routes. In each IP family, only the route with the lowest metric is used.
     default: Vec<(LinkId, IpAddr)>,
     /// The interface that the kernel uses for each subnet.
     subnets: BTreeMap<IpNet, LinkId>,
@@ -123,10 +123,9 @@ async fn routes(handle: &Handle) -> Result<Routes, rtnetlink::Error> {
             found.subnets.entry(subnet).or_insert(link);
         }
         let metric = |route: &&RouteMessage| {
-            route
-                .attributes
-                .iter()
-                .find_map(|one| if let RouteAttribute::Priority(metric) = one { Some(*metric) } else { None })
+            route.attributes.iter().find_map(|attribute| {
+                if let RouteAttribute::Priority(metric) = attribute { Some(*metric) } else { None }
+            })
         };
         let gateway = |attributes: &[RouteAttribute]| {
             let found = attributes.iter().find_map(|attribute| match attribute {
@@ -167,14 +166,14 @@ fn read_interfaces(routes: &Routes) -> io::Result<Vec<(Interface, LinkAddr)>> {
             return None;
         }
         let index = link.ifindex().try_into().ok()?;
-        let routed = routes.subnets.iter().filter(|(_, link)| **link == index);
+        let routed_subnets = routes.subnets.iter().filter(|(_, link)| **link == index);
         let interface = Interface {
             index,
             name: entry.interface_name.clone(),
             mac: Mac(link.addr()?),
             has_carrier: entry.flags.contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING),
             subnets: subnets.remove(&*entry.interface_name).unwrap_or_default(),
-            routed: routed.map(|(subnet, _)| *subnet).collect(),
+            routed_subnets: routed_subnets.map(|(subnet, _)| *subnet).collect(),
             gateways: routes.default.iter().filter(|(link, _)| *link == index).map(|(_, hop)| *hop).collect(),
         };
         Some((interface, link))

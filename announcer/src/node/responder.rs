@@ -1,4 +1,7 @@
 //! The thread that connects the election to the packet sockets.
+//!
+//! The election chooses the *holder* of each address, which is the node that answers ARP and NDP for it. The *candidates* of an address are
+//! the nodes that may hold it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
@@ -15,19 +18,19 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::forwarder::{self, Request};
-use super::link::{Link, MAX_FRAME_BYTES, station};
+use super::link::{Link, MAX_FRAME_BYTES, link_identity};
 use super::messages::{Input, Report};
 use crate::error::Error;
 use crate::metrics::AnnouncerMetrics;
-use crate::plan::candidates::Eligible;
-use crate::plan::election::{Election, OutgoingFrame, Output, Setup};
-use crate::plan::interfaces::{Allowed, Interface, restore_down_interfaces};
+use crate::plan::candidates::Eligibility;
+use crate::plan::election::{AddressSetup, Election, OutgoingFrame, Output};
+use crate::plan::interfaces::{AllowedInterfaces, Interface, restore_down_interfaces};
 use crate::plan::model::{ClusterId, ElectionResult, Families, Heartbeat, LinkId, Mac, NodeId, ProcessId};
 use crate::plan::rank::Attachment;
 use crate::plan::timers::{Millis, Timers};
-use crate::wire::frame::{Query, Statement, Station, solicited_node};
+use crate::wire::frame::{LinkIdentity, Query, Statement, solicited_node};
 
-/// How many frames of a link are read before the election advances, so that a flood cannot stop the heartbeats.
+/// At most this many frames are read from a link before the election advances, so that a flood cannot stop the heartbeats.
 const MAX_FRAMES_PER_READ: usize = 2000;
 
 /// Starts the thread, which inherits the caller's network namespace. It exits after [`Input::Leave`], or when all senders are dropped.
@@ -67,9 +70,10 @@ pub(crate) fn start(
 
 /// An address that takes part in the election.
 struct AddressEntry {
-    eligible: Eligible,
+    eligibility: Eligibility,
     /// The interfaces that were chosen for the address.
     chosen: Vec<(LinkId, Attachment)>,
+    /// Whether the Service proxy has yet to report that it serves a new local endpoint.
     awaits_proxy: bool,
 }
 
@@ -95,12 +99,13 @@ impl Responder {
             let now = self.now();
             let output = self.election.advance(now);
             self.send(output);
-            // ARP and NDP requests are answered last, because after a stall a later frame may show that another node has taken over.
+            // Answer ARP and NDP requests last. If this process was stalled, a frame further back in the queue may show that another node
+            // has taken over.
             for (index, query) in queries {
                 if let Some((link, holder)) =
                     self.links.get(&index).zip(self.election.answer(index, query.address))
                 {
-                    link.send(&link.station.answer(query, holder));
+                    link.send(&link.identity.answer(query, holder));
                 }
             }
             if let Some(final_heartbeat) = self.election.final_heartbeat(now) {
@@ -137,43 +142,48 @@ impl Responder {
             for count in 1..=MAX_FRAMES_PER_READ {
                 let Some(frame) = link.receive(&mut buffer) else { break };
                 has_more |= count == MAX_FRAMES_PER_READ;
-                let Ok(received) = link.station.read(frame) else {
+                let Ok(received) = link.identity.read(frame) else {
                     self.malformed.inc();
                     continue;
                 };
                 let now = self.now();
-                let is_remote = received.source != link.station.mac;
+                let is_remote = received.source != link.identity.mac;
                 if is_remote {
-                    self.election.hear_link(index, received.source, now);
+                    self.election.record_frame_from_host(index, received.source, now);
                 }
                 if let Some((mut from, heartbeat)) = received.heartbeat {
                     // Nothing can be forwarded to a node in another subnet, so such a node is treated as if it had no IPv4 address.
-                    if self.interface(index).is_some_and(|one| one.is_in_other_subnet(from.ipv4)) {
+                    if self.interface(index).is_some_and(|interface| interface.is_in_other_subnet(from.ipv4))
+                    {
                         from.ipv4 = Ipv4Addr::UNSPECIFIED;
                     }
-                    self.election.hear_heartbeat(index, from, heartbeat, now);
+                    self.election.record_heartbeat(index, from, heartbeat, now);
                 }
-                if let Some(Statement { address, mac, holder, proxied_to }) = received.statement {
+                if let Some(Statement { address, mac, holder, proxy_reply_recipient }) = received.statement {
                     // A switch with ARP suppression may reply on behalf of this node.
-                    let is_foreign = is_remote && mac != link.station.mac;
-                    // MetalLB's NDP replies look like the replies of an NDP proxy, so an NDP reply from a node always counts as proof that
-                    // the node uses the address.
+                    let is_foreign = is_remote && mac != link.identity.mac;
+                    // A reply may come from an ARP or NDP proxy, so the sender must prove that it uses the address itself. An NDP reply
+                    // from a node needs no proof, because it may come from MetalLB, whose replies look like those of a proxy.
                     let needs_proof = self.addresses.contains_key(&address)
                         && (address.is_ipv4() || !self.election.is_peer(mac));
-                    if holder.is_some() || (is_foreign && !(needs_proof && proxied_to.is_some())) {
-                        self.election.hear_answer(index, address, mac, holder, now);
-                    } else if is_foreign && proxied_to == Some(self.arp_sender_for(index, address).into()) {
-                        // A host that replies has finished its own conflict detection, so an ARP probe cannot make it give up the address.
-                        let anonymous = Station { ipv4: Ipv4Addr::UNSPECIFIED, ..link.station };
+                    if holder.is_some() || (is_foreign && !(needs_proof && proxy_reply_recipient.is_some())) {
+                        self.election.record_answer(index, address, mac, holder, now);
+                    } else if is_foreign
+                        && proxy_reply_recipient == Some(self.arp_sender_for(index, address).into())
+                    {
+                        // Request the proof with an ARP probe, which proxies ignore. The probe is harmless, because a host
+                        // that replies has already finished its own conflict detection.
+                        let anonymous = LinkIdentity { ipv4: Ipv4Addr::UNSPECIFIED, ..link.identity };
                         link.send(&anonymous.probe(address, Some(mac)));
                     }
-                    let is_gateway = self.interface(index).is_some_and(|one| one.gateways.contains(&address));
+                    let is_gateway =
+                        self.interface(index).is_some_and(|interface| interface.gateways.contains(&address));
                     if is_gateway && received.query.is_none() {
-                        self.election.hear_gateway(index);
+                        self.election.record_gateway_reply(index);
                     }
                 }
                 if let Some(check) = received.query.filter(|query| query.is_conflict_check && is_remote) {
-                    self.election.hear_conflict_check(index, check.address, check.requester_mac, now);
+                    self.election.record_conflict_check(index, check.address, check.requester_mac, now);
                 }
                 queries.extend(received.query.map(|query| (index, query)));
             }
@@ -183,7 +193,7 @@ impl Responder {
 
     fn broadcast(&self, heartbeat: &Heartbeat) {
         for link in self.links.values() {
-            link.send(&link.station.heartbeat(heartbeat));
+            link.send(&link.identity.heartbeat(heartbeat));
         }
     }
 
@@ -198,18 +208,18 @@ impl Responder {
         }
         for (index, address, outgoing) in output.outgoing_frames {
             let Some((link, interface)) = self.links.get(&index).zip(self.interface(index)) else { continue };
-            let prober = Station { ipv4: self.arp_sender_for(index, address), ..link.station };
+            let prober = LinkIdentity { ipv4: self.arp_sender_for(index, address), ..link.identity };
             match outgoing {
                 OutgoingFrame::Probe(host) => link.send(&prober.probe(address, host)),
                 OutgoingFrame::Resolve(mac) => self.resolve(interface, address, Some(mac)),
                 OutgoingFrame::Announce(holder, host) => {
-                    link.send(&link.station.announcement(address, holder, host));
+                    link.send(&link.identity.announcement(address, holder, host));
                 }
             }
         }
-        if let Some(forwards) = output.forwards {
+        if let Some(forwarding_rules) = output.forwarding_rules {
             // If the forwarder thread has failed, addresses still move after a timeout, but without their forwarding rules.
-            let _ = self.forwarder.send(Request::Install(forwards));
+            let _ = self.forwarder.send(Request::Install(forwarding_rules));
         }
         if !output.election_results.is_empty() {
             self.report(Report::ElectionResults(output.election_results));
@@ -224,20 +234,22 @@ impl Responder {
     /// A host may ignore a request whose sender is in another subnet, but it must answer an ARP probe, whose sender is 0.0.0.0. So this
     /// returns 0.0.0.0 if the interface has no address in the subnet of `address`.
     fn arp_sender_for(&self, index: LinkId, address: IpAddr) -> Ipv4Addr {
-        self.interface(index).and_then(|one| one.ipv4_in_subnet_of(address)).unwrap_or(Ipv4Addr::UNSPECIFIED)
+        self.interface(index)
+            .and_then(|interface| interface.ipv4_in_subnet_of(address))
+            .unwrap_or(Ipv4Addr::UNSPECIFIED)
     }
 
     /// Sends an ARP or NDP request for the address of a gateway or a node. Like the kernel, this function never uses the unspecified
     /// address as the source.
     fn resolve(&self, interface: &Interface, address: IpAddr, host: Option<Mac>) {
         let Some(link) = self.links.get(&interface.index) else { return };
-        let station = Station {
-            ipv4: interface.ipv4_in_subnet_of(address).unwrap_or(link.station.ipv4),
-            ..link.station
+        let identity = LinkIdentity {
+            ipv4: interface.ipv4_in_subnet_of(address).unwrap_or(link.identity.ipv4),
+            ..link.identity
         };
-        let source: IpAddr = if address.is_ipv4() { station.ipv4.into() } else { station.ipv6.into() };
+        let source: IpAddr = if address.is_ipv4() { identity.ipv4.into() } else { identity.ipv6.into() };
         if !source.is_unspecified() {
-            link.send(&station.probe(address, host));
+            link.send(&identity.probe(address, host));
         }
     }
 
@@ -254,9 +266,9 @@ impl Responder {
         match input {
             Input::Addresses(changes) => {
                 let mut changed = Vec::new();
-                for (address, eligible) in changes {
-                    if let Some(eligible) = eligible {
-                        self.set_eligible(address, eligible);
+                for (address, eligibility) in changes {
+                    if let Some(eligibility) = eligibility {
+                        self.set_eligible(address, eligibility);
                         changed.push(address);
                     } else {
                         self.addresses.remove(&address);
@@ -282,9 +294,9 @@ impl Responder {
                 self.pass_to_election(address);
             }
             Input::CanForward(families) => self.election.set_can_forward(families),
-            Input::Installed(forwards) => {
-                self.election.set_installed(&forwards);
-                let targets = forwards
+            Input::Installed(forwarding_rules) => {
+                self.election.set_installed(&forwarding_rules);
+                let targets = forwarding_rules
                     .iter()
                     .flat_map(|rule| rule.previous.iter().map(|(node, _)| (rule.address, *node)));
                 self.report(Report::Forwarding(targets.collect()));
@@ -299,33 +311,33 @@ impl Responder {
         }
     }
 
-    fn set_eligible(&mut self, address: IpAddr, mut eligible: Eligible) {
+    fn set_eligible(&mut self, address: IpAddr, mut eligibility: Eligibility) {
         let mut awaits_proxy = false;
         if let Some(before) = self.addresses.remove(&address) {
             // A holder that is no longer a candidate keeps answering on the same interfaces until a successor takes over.
-            if eligible.interfaces == Allowed::default() {
-                eligible.interfaces = before.eligible.interfaces;
+            if eligibility.interfaces == AllowedInterfaces::default() {
+                eligibility.interfaces = before.eligibility.interfaces;
             }
             let has_new_health_check =
-                eligible.health_checks.iter().any(|port| !before.eligible.health_checks.contains(port));
+                eligibility.health_checks.iter().any(|port| !before.eligibility.health_checks.contains(port));
             if has_new_health_check {
-                self.report(Report::NewEndpoints(address, eligible.health_checks.clone()));
+                self.report(Report::NewEndpoints(address, eligibility.health_checks.clone()));
             }
             awaits_proxy = has_new_health_check || before.awaits_proxy;
         }
-        self.addresses.insert(address, AddressEntry { eligible, chosen: Vec::new(), awaits_proxy });
+        self.addresses.insert(address, AddressEntry { eligibility, chosen: Vec::new(), awaits_proxy });
     }
 
     /// Chooses the interfaces of these addresses, and passes the addresses to the election.
     fn update_addresses(&mut self, changed: &[IpAddr]) {
         for address in changed {
             if let Some(entry) = self.addresses.get_mut(address) {
-                entry.chosen = entry.eligible.interfaces.choose(*address, &self.interfaces);
+                entry.chosen = entry.eligibility.interfaces.choose(*address, &self.interfaces);
             }
         }
         self.update_links();
-        let open = self.interfaces.iter().filter(|one| self.links.contains_key(&one.index));
-        let links = open.map(|one| (one.index, !one.gateways.is_empty())).collect();
+        let open = self.interfaces.iter().filter(|interface| self.links.contains_key(&interface.index));
+        let links = open.map(|interface| (interface.index, !interface.gateways.is_empty())).collect();
         self.election.set_links(&links, self.now());
         for address in changed {
             self.pass_to_election(*address);
@@ -336,21 +348,25 @@ impl Responder {
         let Some(entry) = self.addresses.get(&address) else { return };
         let open = entry.chosen.iter().filter(|(index, _)| self.links.contains_key(index));
         let used = open.clone().filter_map(|(index, _)| self.interface(*index));
-        let setup = Setup {
-            eligible: entry.eligible.clone(),
-            links: used.clone().map(|one| one.index).collect(),
-            link_names: used.clone().map(|one| one.name.clone()).collect(),
+        let setup = AddressSetup {
+            eligibility: entry.eligibility.clone(),
+            links: used.clone().map(|interface| interface.index).collect(),
+            link_names: used.clone().map(|interface| interface.name.clone()).collect(),
             attachment: open.map(|(_, attachment)| *attachment).max().unwrap_or_default(),
-            is_broadcast: used.clone().any(|one| one.has_broadcast_address(address)),
-            is_routed: entry.eligible.interfaces.is_routed(address, used.clone()),
-            configured_on: self.interfaces.iter().find(|one| one.owns(address)).map(|one| one.name.clone()),
+            is_broadcast: used.clone().any(|interface| interface.has_broadcast_address(address)),
+            is_direct_route_only: entry.eligibility.interfaces.is_direct_route_only(address, used.clone()),
+            configured_on: self
+                .interfaces
+                .iter()
+                .find(|interface| interface.owns(address))
+                .map(|interface| interface.name.clone()),
             awaits_proxy: entry.awaits_proxy,
         };
         self.election.set_address(address, setup, self.now());
     }
 
-    /// Listens on the interfaces that were chosen for any address. Also listens on the interfaces of the default routes, so that nodes that
-    /// serve no address are heard too.
+    /// Opens a packet socket on each interface that was chosen for an address. The interfaces of the default routes get a socket too, so
+    /// that this node receives the heartbeats of nodes that serve no address.
     fn update_links(&mut self) {
         let mut groups: BTreeMap<LinkId, BTreeSet<_>> = BTreeMap::new();
         for (address, entry) in &self.addresses {
@@ -365,15 +381,15 @@ impl Responder {
         let now = self.now();
         for interface in self.interfaces.iter().filter(|interface| interface.has_carrier) {
             let index = interface.index;
-            let station = station(self.cluster, interface);
+            let identity = link_identity(self.cluster, interface);
             // A link stays open even if no address uses it any more, because opening it again would delay the next election.
             let is_used =
                 groups.contains_key(&index) || !interface.gateways.is_empty() || before.contains_key(&index);
             let Some(address) = self.bind_addresses.get(&index).filter(|_| is_used) else { continue };
-            let opened = before.remove(&index).map_or_else(|| Link::open(station, address), Ok);
+            let opened = before.remove(&index).map_or_else(|| Link::open(identity, address), Ok);
             let result = opened.and_then(|link| {
                 let link = self.links.entry(index).or_insert(link);
-                if std::mem::replace(&mut link.station, station).mac != station.mac {
+                if std::mem::replace(&mut link.identity, identity).mac != identity.mac {
                     self.election.announce_again(index, now);
                 }
                 link.groups.set(index, &groups.remove(&index).unwrap_or_default())

@@ -1,4 +1,4 @@
-//! Decides which nodes may announce an address, and in which order they try.
+//! Computes the *candidates* of an address, which are the nodes that may announce it, and sorts them by preference.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use service_allocators::load_balancer::{Advertisement, Labels};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::interfaces::Allowed;
+use super::interfaces::AllowedInterfaces;
 use super::model::{Candidate, NodeId};
 use super::rank::Placement;
 
@@ -25,7 +25,7 @@ pub(crate) struct CachedNode {
 
 /// The state of the best endpoint that a Service has on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Endpoint {
+pub(crate) enum EndpointState {
     /// The endpoint gets no new connections, but may still have established connections.
     NotServing,
     /// The endpoint is terminating, but still serving.
@@ -33,7 +33,7 @@ pub(crate) enum Endpoint {
     Ready,
 }
 
-impl Endpoint {
+impl EndpointState {
     pub(crate) fn serves(self) -> bool {
         self != Self::NotServing
     }
@@ -41,10 +41,10 @@ impl Endpoint {
 
 /// One of the Services that use an address.
 #[derive(Debug)]
-pub(crate) struct User<'a> {
+pub(crate) struct ServiceInputs<'a> {
     pub(crate) labels: &'a Labels,
     /// The best endpoint on each node, if the Service has `externalTrafficPolicy: Local`.
-    pub(crate) local_endpoints: Option<BTreeMap<NodeId, Endpoint>>,
+    pub(crate) local_endpoints: Option<BTreeMap<NodeId, EndpointState>>,
 }
 
 /// Why no node may announce an address.
@@ -63,38 +63,39 @@ pub(crate) enum Obstacle {
 
 /// The nodes that may announce an address, and what the election needs to know about them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Eligible {
+pub(crate) struct Eligibility {
     /// The candidates, in order of preference.
     pub(crate) candidates: Vec<Candidate>,
     /// The interfaces that this node may use.
-    pub(crate) interfaces: Allowed,
+    pub(crate) interfaces: AllowedInterfaces,
     /// The health check node ports of the `Local` Services that have a ready endpoint on this node.
     pub(crate) health_checks: Vec<SocketAddr>,
-    /// Whether some announcer had already held the address by the time this process first saw the address.
+    /// Whether some announcer had already announced the address when this process first saw it.
     pub(crate) was_announced: bool,
     /// Under the `Local` policy, the nodes that have an endpoint in any state. If several Services share the address, each node is listed
     /// with the worst endpoint state among those Services.
-    pub(crate) local_endpoints: Option<BTreeMap<NodeId, Endpoint>>,
+    pub(crate) local_endpoints: Option<BTreeMap<NodeId, EndpointState>>,
     /// The nodes that are not `Ready`, including those that are not candidates.
     pub(crate) unready_nodes: BTreeSet<NodeId>,
 }
 
-/// Returns the candidates for an address. Addresses with the same `seed` get their candidates in the same order, so those addresses tend to
-/// be announced by the same node.
-pub(crate) fn eligible<'a>(
-    users: &[User<'_>],
+/// Returns the candidates for an address. `services` are the Services that use the address.
+///
+/// Addresses with the same `seed` get their candidates in the same order, so those addresses tend to be announced by the same node.
+pub(crate) fn find_candidates<'a>(
+    services: &[ServiceInputs<'_>],
     advertisements: &[Advertisement],
     nodes: impl Iterator<Item = &'a CachedNode>,
     (own_node, seed): (NodeId, u64),
-) -> Result<Eligible, Obstacle> {
-    let applying: Vec<_> = advertisements
+) -> Result<Eligibility, Obstacle> {
+    let applicable: Vec<_> = advertisements
         .iter()
-        .filter(|one| users.iter().any(|user| one.selects_service(user.labels)))
+        .filter(|advertisement| services.iter().any(|service| advertisement.selects_service(service.labels)))
         .collect();
-    if applying.is_empty() {
+    if applicable.is_empty() {
         return Err(Obstacle::NoAdvertisement);
     }
-    let mut interfaces = Allowed::default();
+    let mut interfaces = AllowedInterfaces::default();
     let mut selected = Vec::new();
     let mut unready_nodes = BTreeSet::new();
     for node in nodes {
@@ -105,7 +106,9 @@ pub(crate) fn eligible<'a>(
             continue;
         }
         let mut weight = None;
-        for advertisement in applying.iter().filter(|one| one.selects_node(&node.labels)) {
+        for advertisement in
+            applicable.iter().filter(|advertisement| advertisement.selects_node(&node.labels))
+        {
             weight = Some(advertisement.weight(&node.labels).saturating_add(weight.unwrap_or(0)));
             if node.id == own_node {
                 interfaces.automatic |= advertisement.interfaces().is_empty();
@@ -113,25 +116,26 @@ pub(crate) fn eligible<'a>(
             }
         }
         let Some(weight) = weight else { continue };
-        let endpoints = users.iter().filter_map(|user| user.local_endpoints.as_ref()?.get(&node.id));
+        let endpoints = services.iter().filter_map(|service| service.local_endpoints.as_ref()?.get(&node.id));
         let endpoints = endpoints.filter(|endpoint| endpoint.serves());
-        let ready = endpoints.clone().filter(|endpoint| **endpoint == Endpoint::Ready).count();
+        let ready = endpoints.clone().filter(|endpoint| **endpoint == EndpointState::Ready).count();
         let placement = Placement {
             is_node_ready: node.is_ready,
             ready_services: ready.try_into().unwrap_or(u8::MAX),
             is_schedulable: !node.is_cordoned,
             weight,
         };
-        selected.push((endpoints.count(), Candidate { node: node.id, placement }));
+        let served_services = endpoints.count();
+        selected.push((served_services, Candidate { node: node.id, placement }));
     }
-    // The candidates are the nodes that can serve the most `Local` Services. A Service without endpoints therefore does not take a shared
-    // address away from the other Services that use it.
+    // The candidates are the nodes that can serve the most `Local` Services. They need not serve all of them, so a shared address stays
+    // announced even if one of its Services has no endpoints.
     let most_served = selected.iter().map(|(served, _)| *served).max().ok_or(Obstacle::NoEligibleNode)?;
-    if most_served == 0 && users.iter().all(|user| user.local_endpoints.is_some()) {
-        let is_on_ineligible_node = users
+    if most_served == 0 && services.iter().all(|service| service.local_endpoints.is_some()) {
+        let is_on_ineligible_node = services
             .iter()
-            .flat_map(|user| &user.local_endpoints)
-            .any(|all| all.values().any(|endpoint| endpoint.serves()));
+            .flat_map(|service| &service.local_endpoints)
+            .any(|by_node| by_node.values().any(|endpoint| endpoint.serves()));
         return Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node });
     }
     let mut candidates: Vec<_> = selected
@@ -142,15 +146,16 @@ pub(crate) fn eligible<'a>(
     candidates.sort_by_cached_key(|candidate| {
         (Reverse(candidate.placement), xxh3_64_with_seed(&candidate.node.0.to_be_bytes(), seed))
     });
-    let local_endpoints = local_endpoints(users);
-    Ok(Eligible { candidates, interfaces, local_endpoints, unready_nodes, ..Eligible::default() })
+    let local_endpoints = local_endpoints(services);
+    Ok(Eligibility { candidates, interfaces, local_endpoints, unready_nodes, ..Eligibility::default() })
 }
 
-fn local_endpoints(users: &[User<'_>]) -> Option<BTreeMap<NodeId, Endpoint>> {
-    let services: Vec<_> = users.iter().flat_map(|user| &user.local_endpoints).collect();
+fn local_endpoints(services: &[ServiceInputs<'_>]) -> Option<BTreeMap<NodeId, EndpointState>> {
+    let by_service: Vec<_> = services.iter().flat_map(|service| &service.local_endpoints).collect();
     let worst = |node: &NodeId| {
-        let endpoints = services.iter().map(|service| service.get(node).copied());
-        (*node, endpoints.min().flatten().unwrap_or(Endpoint::NotServing))
+        let endpoints = by_service.iter().map(|by_node| by_node.get(node).copied());
+        (*node, endpoints.min().flatten().unwrap_or(EndpointState::NotServing))
     };
-    (!services.is_empty()).then(|| services.iter().flat_map(|service| service.keys()).map(worst).collect())
+    (!by_service.is_empty())
+        .then(|| by_service.iter().flat_map(|by_node| by_node.keys()).map(worst).collect())
 }

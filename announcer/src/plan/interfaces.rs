@@ -18,26 +18,27 @@ pub(crate) struct Interface {
     pub(crate) subnets: Vec<IpNet>,
     /// The subnets that the kernel routes through the interface. If several interfaces are in the same subnet, only one of them has that
     /// subnet in this list.
-    pub(crate) routed: Vec<IpNet>,
+    pub(crate) routed_subnets: Vec<IpNet>,
     /// The next hops of the preferred default routes that use the interface. A route without a next hop has the unspecified address.
     pub(crate) gateways: Vec<IpAddr>,
 }
 
-/// The interfaces that the advertisements of an address allow. Both the named interfaces and the automatically chosen interfaces are used.
+/// The interfaces that the pool or the L2Advertisements of an address allow. Both the named interfaces and the automatically chosen
+/// interfaces are used.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Allowed {
+pub(crate) struct AllowedInterfaces {
     pub(crate) named: Vec<String>,
     /// Whether to choose interfaces automatically. The first choice is the interfaces whose subnet contains the address, the second is the
     /// interface with a direct route to the address, and the last is the interface of the default route.
     pub(crate) automatic: bool,
-    /// Whether falling back to the default route is forbidden. This is set for an address whose pool is no longer known.
+    /// If true, the interface of the default route is not used as a fallback. This is set for an address whose pool is no longer known.
     pub(crate) needs_subnet: bool,
 }
 
 impl Interface {
     /// The prefix length of the interface's most specific route to an address.
     fn route_prefix_length(&self, address: IpAddr) -> Option<u8> {
-        self.routed.iter().filter(|subnet| subnet.contains(&address)).map(IpNet::prefix_len).max()
+        self.routed_subnets.iter().filter(|subnet| subnet.contains(&address)).map(IpNet::prefix_len).max()
     }
 
     pub(crate) fn owns(&self, address: IpAddr) -> bool {
@@ -68,10 +69,12 @@ impl Interface {
             && self.subnets.iter().any(|subnet| subnet.prefix_len() < 31 && subnet.broadcast() == address)
     }
 
+    /// How directly this interface is connected to the address's subnet. `all` lists every interface of the node.
     fn attachment(&self, address: IpAddr, all: &[Self]) -> Option<Attachment> {
         let is_best = |length| {
-            all.iter()
-                .all(|one| !one.has_subnet_of(address) && one.route_prefix_length(address) <= Some(length))
+            all.iter().all(|interface| {
+                !interface.has_subnet_of(address) && interface.route_prefix_length(address) <= Some(length)
+            })
         };
         if self.has_subnet_of(address) || self.route_prefix_length(address).is_some_and(is_best) {
             Some(Attachment::Attached)
@@ -83,16 +86,20 @@ impl Interface {
     }
 }
 
-impl Allowed {
-    /// Whether the interfaces in `chosen` were chosen only for their direct route to the address, which means that none of them is named in
-    /// an advertisement or is in the address's subnet.
-    pub(crate) fn is_routed<'a>(&self, address: IpAddr, chosen: impl Iterator<Item = &'a Interface>) -> bool {
+impl AllowedInterfaces {
+    /// Whether the interfaces in `chosen` were chosen only because they have a direct route to the address. This is false if one of them is
+    /// named explicitly or is in the address's subnet.
+    pub(crate) fn is_direct_route_only<'a>(
+        &self,
+        address: IpAddr,
+        chosen: impl Iterator<Item = &'a Interface>,
+    ) -> bool {
         let mut chosen = chosen.peekable();
         chosen.peek().is_some()
-            && chosen.all(|one| {
-                one.route_prefix_length(address).is_some()
-                    && !one.has_subnet_of(address)
-                    && !self.named.contains(&one.name)
+            && chosen.all(|interface| {
+                interface.route_prefix_length(address).is_some()
+                    && !interface.has_subnet_of(address)
+                    && !self.named.contains(&interface.name)
             })
     }
 
@@ -100,39 +107,44 @@ impl Allowed {
     /// unrelated link.
     pub(crate) fn choose(&self, address: IpAddr, all: &[Interface]) -> Vec<(LinkId, Attachment)> {
         // If an interface does not even have a link-local address, IPv6 is disabled on it.
-        let usable =
-            all.iter().filter(|one| address.is_ipv4() || one.subnets.iter().any(|own| own.addr().is_ipv6()));
-        let best = usable.clone().filter_map(|one| one.attachment(address, all)).max();
+        let usable = all.iter().filter(|interface| {
+            address.is_ipv4() || interface.subnets.iter().any(|own| own.addr().is_ipv6())
+        });
+        let best = usable.clone().filter_map(|interface| interface.attachment(address, all)).max();
         let automatic =
             best.filter(|best| self.automatic && (*best == Attachment::Attached || !self.needs_subnet));
-        let attachment = |one: &Interface| {
-            if self.named.contains(&one.name) {
+        let attachment = |interface: &Interface| {
+            if self.named.contains(&interface.name) {
                 Some(Attachment::Attached)
             } else {
-                automatic.filter(|_| one.attachment(address, all) == automatic)
+                automatic.filter(|_| interface.attachment(address, all) == automatic)
             }
         };
-        let allowed: Vec<_> = usable.filter_map(|one| Some((one, attachment(one)?))).collect();
+        let allowed: Vec<_> =
+            usable.filter_map(|interface| Some((interface, attachment(interface)?))).collect();
         // If several interfaces are in the subnet, the reverse path filter accepts packets only on the interface that has the route.
-        let best_route = allowed.iter().filter_map(|(one, _)| one.route_prefix_length(address)).max();
+        let best_route =
+            allowed.iter().filter_map(|(interface, _)| interface.route_prefix_length(address)).max();
         allowed
             .into_iter()
-            .filter(|(one, _)| !one.has_subnet_of(address) || one.route_prefix_length(address) == best_route)
-            // The kernel answers for an interface's own address.
-            .filter(|(one, _)| !one.owns(address))
-            .map(|(one, attachment)| (one.index, attachment))
+            .filter(|(interface, _)| {
+                !interface.has_subnet_of(address) || interface.route_prefix_length(address) == best_route
+            })
+            // Skip an interface on which the address is configured, because the kernel already answers there.
+            .filter(|(interface, _)| !interface.owns(address))
+            .map(|(interface, attachment)| (interface.index, attachment))
             .collect()
     }
 }
 
-/// Restores the addresses and routes that the kernel removes from an interface that goes down, so that the choice of interfaces stays the
-/// same.
+/// If an interface is down, copies its addresses and routes from `before`. The kernel removes them from such an interface, and that must
+/// not change which interfaces are chosen.
 pub(crate) fn restore_down_interfaces(interfaces: &mut [Interface], before: &[Interface]) {
     for interface in interfaces.iter_mut().filter(|interface| !interface.has_carrier) {
-        if let Some(known) = before.iter().find(|known| known.index == interface.index) {
-            interface.subnets.clone_from(&known.subnets);
-            interface.routed.clone_from(&known.routed);
-            interface.gateways.clone_from(&known.gateways);
+        if let Some(old) = before.iter().find(|old| old.index == interface.index) {
+            interface.subnets.clone_from(&old.subnets);
+            interface.routed_subnets.clone_from(&old.routed_subnets);
+            interface.gateways.clone_from(&old.gateways);
         }
     }
 }

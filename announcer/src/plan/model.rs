@@ -1,4 +1,7 @@
 //! The messages that announcers exchange, and the inputs and results of the election.
+//!
+//! The election chooses the *holder* of each address, which is the process that answers ARP or NDP for it. A node's *rank* says how well
+//! the node can serve an address.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -60,20 +63,20 @@ impl Neighbour {
     }
 }
 
-/// A forwarding rule. It says where this node sends a packet for `address` that arrives on `link` and belongs to no connection that this
-/// node knows.
+/// A rule for packets to `address` that arrive on `link`. It says where this node sends such a packet if the packet's connection is
+/// unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Forward {
+pub(crate) struct ForwardingRule {
     pub(crate) address: IpAddr,
     pub(crate) link: LinkId,
-    /// On the holder: the previous holders that are tried in turn, each with its own address.
+    /// On the holder: the previous holders that are tried in turn, each with the IP address of its interface.
     pub(crate) previous: Vec<(NodeId, IpAddr)>,
-    /// On a previous holder: the holder's own addresses.
+    /// On a previous holder: the MAC and IP address of the current holder, to which packets are sent back.
     pub(crate) holder: Option<(Mac, IpAddr)>,
 }
 
-impl Forward {
-    /// The number of previous holders that a packet's TTL can encode.
+impl ForwardingRule {
+    /// The largest number of previous holders. It is limited because a packet's TTL records which of them have seen the packet.
     pub(crate) const MAX_PREVIOUS: usize = 6;
 }
 
@@ -93,8 +96,8 @@ impl Families {
 /// A process that answers for an address. If there are two holders, the holder that compares greater keeps the address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Holder {
-    /// A number that increases with each move of the address. It is 0 if the holder heard no other node and no gateway when it took the
-    /// address, which means that the holder may be cut off.
+    /// A number that increases with each move of the address. It is 0 if the holder may be cut off, because it took the address without
+    /// receiving a frame from another node or a gateway.
     pub(crate) term: u32,
     pub(crate) process: ProcessId,
 }
@@ -116,14 +119,14 @@ pub(crate) enum Claim {
     Holds {
         term: u32,
         intent: Intent,
-        /// `None` from an announcer of release 0.2.
+        /// `None` if the sender runs release 0.2.
         rank: Option<Rank>,
     },
     /// A host that is not an announcer answers for the address.
     Conflict(Mac),
 }
 
-/// A node or host that had an address before its holder. The holder lists its predecessors, so that its successors know them too.
+/// A node or host that had an address before the current holder did. The holder lists its predecessors, so that later holders know them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Predecessor {
     /// A previous holder, which may still have connections.
@@ -141,12 +144,12 @@ pub(crate) enum Stage {
     Leaving,
 }
 
-/// The periodic message that shows that a process is alive.
+/// The message that a process sends periodically to show that it is alive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Heartbeat {
     pub(crate) sender: ProcessId,
     pub(crate) stage: Stage,
-    /// `None` from an announcer of release 0.2.
+    /// `None` if the sender runs release 0.2.
     pub(crate) health: Option<Health>,
     /// The IP families in which the sender forwards and returns packets. Releases before 0.4 report no family.
     pub(crate) can_forward: Families,
@@ -160,19 +163,19 @@ pub(crate) struct Heartbeat {
     pub(crate) has_yielded: bool,
     /// A counter that changes whenever the sender's claims change.
     pub(crate) generation: u32,
-    pub(crate) page: Option<Page>,
+    pub(crate) page: Option<ClaimPage>,
 }
 
 /// The part of a process's claims that fits into one frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Page {
+pub(crate) struct ClaimPage {
     pub(crate) index: u16,
     pub(crate) count: u16,
     pub(crate) claims: Vec<(IpAddr, Claim)>,
     pub(crate) predecessors: Vec<(IpAddr, Predecessor)>,
 }
 
-impl Page {
+impl ClaimPage {
     /// With IPv6 addresses, this many claims or predecessors make a packet of less than 1,280 bytes.
     pub(crate) const CAPACITY: usize = 40;
 }
@@ -196,14 +199,16 @@ pub(crate) struct Host {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Caveat {
     /// The gateway used to answer on the link, and now nothing arrives there.
-    Reception,
-    Proxy,
+    ReceivesNothing,
+    /// The node's Service proxy fails its health check.
+    UnhealthyProxy,
     /// The holder has no interface in the address's subnet, and uses the interface of its default route.
-    Subnet,
-    /// The interface was chosen only because it has a direct route to the address. A broad route may not lead to the clients.
-    RoutedSubnet,
+    DefaultRouteOnly,
+    /// The interface was chosen only because it has a direct route to the address. If that route covers a large subnet, it might
+    /// not lead to the clients.
+    DirectRouteOnly,
     /// The address is the broadcast address of the link's subnet.
-    HostAddress,
+    BroadcastAddress,
 }
 
 /// The result of the election of an address, as one process sees it.
@@ -215,12 +220,12 @@ pub(crate) enum ElectionResult {
         interfaces: Vec<String>,
         rival: Option<Host>,
         caveat: Option<Caveat>,
-        /// Whether a better holder may exist that this process cannot hear.
+        /// Whether there may be a better holder whose heartbeats do not reach this process.
         is_doubtful: bool,
     },
     /// This process held the address, and is exiting without a successor.
     Abandoned,
-    /// Another node answers for the address. The second field is set if that node's interface may not lead to the clients.
+    /// Another node answers for the address. The second field is set if that node's interface might not lead to the clients.
     HeldBy(NodeId, Option<Caveat>),
     /// No announcer answers for the address, but the address is configured on an interface of this node. The field is the name of that
     /// interface.
@@ -238,11 +243,11 @@ pub(crate) enum ElectionResult {
 pub(crate) struct Membership {
     /// Whether the process has listened for long enough to take addresses, and is not shutting down.
     pub(crate) has_joined: bool,
-    /// The number of other nodes that the process hears.
+    /// The number of other nodes whose heartbeats arrive.
     pub(crate) peers: usize,
     /// The number of nodes that answer the process's probes although their heartbeats do not arrive.
     pub(crate) blocked_peers: usize,
-    /// Whether the process has a link on which it could hear other nodes.
+    /// Whether the process has a link on which heartbeats could arrive.
     pub(crate) has_link: bool,
     /// Whether the process writes the conditions of the Services that have no holder.
     pub(crate) is_reporter: bool,

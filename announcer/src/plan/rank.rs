@@ -1,11 +1,14 @@
-//! How well a node can serve an address. Fields are compared in the order of their declaration, and greater is better.
+//! The *rank* of a node, which says how well the node can serve an address. The election compares a node's rank with the rank of the
+//! *holder*, which is the node that currently announces the address.
+//!
+//! Fields are compared in the order of their declaration, and greater is better.
 
 use super::timers::{Millis, Timers};
 
 /// How a node reaches the network of an address.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Attachment {
-    /// The node falls back to the interface of the default route of the other IP family.
+    /// The node has no default route in the address's IP family, so it uses the interface of the other family's default route.
     OtherFamily,
     /// The node falls back to the interface of its default route.
     DefaultRoute,
@@ -18,9 +21,9 @@ pub(crate) enum Attachment {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Health {
     /// Whether the node's Service proxy passes its health check, or no check is configured.
-    pub(crate) has_proxy: bool,
+    pub(crate) has_healthy_proxy: bool,
     /// Whether the node's watches of the API server work.
-    pub(crate) is_fresh: bool,
+    pub(crate) has_fresh_cache: bool,
 }
 
 /// The part of a rank that follows from the cluster's objects.
@@ -40,13 +43,13 @@ pub(crate) struct Placement {
 pub(crate) struct Rank {
     pub(crate) attachment: Attachment,
     /// Frames from other hosts arrive on the address's link.
-    pub(crate) receives: bool,
+    pub(crate) receives_frames: bool,
     pub(crate) health: Health,
     pub(crate) placement: Placement,
 }
 
 impl Rank {
-    /// How long a node must keep this rank before it replaces a holder. `None` unless it outranks the holder.
+    /// How long a node must keep this rank before it replaces the holder. Returns `None` if the holder's rank is equal or higher.
     ///
     /// A difference that is often temporary, such as the restart of a proxy, has the longest delay.
     pub(crate) fn takeover_delay(self, holder: Self, timers: Timers) -> Option<Millis> {
@@ -56,7 +59,7 @@ impl Rank {
             None
         } else if own.ready_services > other.ready_services || (own.is_schedulable && !other.is_schedulable) {
             Some(0)
-        } else if (self.attachment, self.receives) > (holder.attachment, holder.receives) {
+        } else if (self.attachment, self.receives_frames) > (holder.attachment, holder.receives_frames) {
             Some(timers.idle_interval())
         } else {
             Some(timers.handover_timeout())

@@ -3,16 +3,19 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use service_allocators::load_balancer::{Advertisement, Labels, Pool};
 
-use super::candidates::{CachedNode, Endpoint, Obstacle, User, eligible};
-use super::condition::{AddressState, Writer, verdict};
-use super::interfaces::{Allowed, Interface, restore_down_interfaces};
+use super::candidates::{CachedNode, EndpointState, Obstacle, ServiceInputs, find_candidates};
+use super::condition::{AddressState, WritingProcess, decide_condition};
+use super::interfaces::{AllowedInterfaces, Interface, restore_down_interfaces};
 use super::model::{ElectionResult, Host, Mac, Membership, NodeId};
 use super::rank::Attachment;
 use super::timers::{Timers, TimersError};
 
-/// Returns the candidates among nodes 0 to 2. Each node has a label `n` whose value is the node's number.
+/// Returns which of the nodes 0 to 2 may announce an address. Each node has a label `n` whose value is the node's number.
+///
+/// `services` has one entry for each Service that uses the address: its endpoints by node under the `Local` policy, or `None` under the
+/// `Cluster` policy.
 fn candidates(
-    services: &[Option<&[(u64, Endpoint)]>],
+    services: &[Option<&[(u64, EndpointState)]>],
     advertisements: &[Advertisement],
 ) -> Result<Vec<u64>, Obstacle> {
     let nodes = [0, 1, 2].map(|number| CachedNode {
@@ -24,12 +27,13 @@ fn candidates(
         is_ready: true,
     });
     let labels = Labels::new();
-    let users = services.iter().map(|endpoints| User {
+    let service_inputs = services.iter().map(|endpoints| ServiceInputs {
         labels: &labels,
         local_endpoints: endpoints
             .map(|all| all.iter().map(|(node, state)| (NodeId(*node), *state)).collect()),
     });
-    let found = eligible(&users.collect::<Vec<_>>(), advertisements, nodes.iter(), (NodeId(0), 0))?;
+    let found =
+        find_candidates(&service_inputs.collect::<Vec<_>>(), advertisements, nodes.iter(), (NodeId(0), 0))?;
     Ok(found.candidates.iter().map(|candidate| candidate.node.0).collect())
 }
 
@@ -41,10 +45,10 @@ fn advertisements(specs: &[Value]) -> Vec<Advertisement> {
 }
 
 #[test]
-fn local_policy_candidates_serve_the_most_services_and_ready_endpoints_come_first() {
-    use Endpoint::{Ready, Terminating};
+fn the_local_policy_selects_the_nodes_that_serve_the_most_services_and_prefers_ready_endpoints() {
+    use EndpointState::{Ready, Terminating};
     let candidates_for =
-        |services: &[Option<&[(u64, Endpoint)]>]| candidates(services, &[Advertisement::default()]);
+        |services: &[Option<&[(u64, EndpointState)]>]| candidates(services, &[Advertisement::default()]);
     assert_eq!(candidates_for(&[Some(&[(0, Terminating), (1, Ready)])]), Ok(vec![1, 0]));
     assert_eq!(candidates_for(&[Some(&[(0, Terminating)])]), Ok(vec![0]));
     assert_eq!(
@@ -66,8 +70,8 @@ fn advertisements_are_combined_and_order_the_nodes_by_preference() {
     let candidates_for = |specs: &[Value]| candidates(&[None], &advertisements(specs));
     for (first, second) in [(1, 2), (2, 1)] {
         let preferred = json!([{"weight": 5, "preference": node(&first.to_string())}]);
-        let specs =
-            ["1", "2"].map(|one| json!({"nodeSelectors": [node(one)], "preferredNodeSelectors": preferred}));
+        let specs = ["1", "2"]
+            .map(|text| json!({"nodeSelectors": [node(text)], "preferredNodeSelectors": preferred}));
         assert_eq!(candidates_for(&specs), Ok(vec![first, second]));
     }
     assert_eq!(candidates_for(&[json!({"nodeSelectors": [node("9")]})]), Err(Obstacle::NoEligibleNode));
@@ -82,7 +86,7 @@ fn interface(index: u32, addresses: &[&str], gateways: &[&str]) -> Interface {
         name: format!("eth{index}"),
         mac: Mac([2; 6]),
         has_carrier: true,
-        routed: subnets.iter().map(ipnet::IpNet::trunc).collect(),
+        routed_subnets: subnets.iter().map(ipnet::IpNet::trunc).collect(),
         subnets,
         gateways: gateways.iter().map(|gateway| gateway.parse().unwrap()).collect(),
     }
@@ -90,7 +94,7 @@ fn interface(index: u32, addresses: &[&str], gateways: &[&str]) -> Interface {
 
 fn chosen(all: &[Interface], address: &str, named: &[&str], automatic: bool) -> Vec<(u32, Attachment)> {
     let named = named.iter().map(ToString::to_string).collect();
-    Allowed { named, automatic, needs_subnet: false }.choose(address.parse().unwrap(), all)
+    AllowedInterfaces { named, automatic, needs_subnet: false }.choose(address.parse().unwrap(), all)
 }
 
 #[test]
@@ -107,22 +111,22 @@ fn an_interface_is_chosen_by_name_subnet_or_default_route_and_stays_chosen_when_
     assert_eq!(chosen(&all, "192.0.2.9", &["eth1", "missing"], false), [(1, Attached)]);
     assert_eq!(chosen(&all, "192.0.2.9", &["eth1"], true), [(0, Attached), (1, Attached)]);
     assert_eq!(chosen(&all, "192.0.2.5", &[], true), []);
-    let without_pool = Allowed { named: Vec::new(), automatic: true, needs_subnet: true };
+    let without_pool = AllowedInterfaces { named: Vec::new(), automatic: true, needs_subnet: true };
     assert_eq!(without_pool.choose([10, 0, 0, 9].into(), &all), []);
 }
 
 #[test]
 fn choose_prefers_an_interface_in_the_subnet_and_then_the_most_specific_direct_route() {
-    let routed = |index, route: &str| Interface {
-        routed: vec![route.parse().unwrap()],
+    let with_route = |index, route: &str| Interface {
+        routed_subnets: vec![route.parse().unwrap()],
         ..interface(index, &["fd00::5/128"], &[])
     };
     let before = [
         interface(0, &["10.0.0.5/24", "fe80::1/64"], &["10.0.0.1", "fe80::2"]),
-        routed(1, "10.0.0.0/8"),
-        routed(2, "10.2.0.0/24"),
-        routed(3, "10.0.0.8/29"),
-        routed(4, "fd00::/64"),
+        with_route(1, "10.0.0.0/8"),
+        with_route(2, "10.2.0.0/24"),
+        with_route(3, "10.0.0.8/29"),
+        with_route(4, "fd00::/64"),
     ];
     let mut all = before.clone();
     all[4] = Interface { has_carrier: false, ..interface(4, &[], &[]) };
@@ -133,18 +137,19 @@ fn choose_prefers_an_interface_in_the_subnet_and_then_the_most_specific_direct_r
 }
 
 #[test]
-fn an_interface_counts_as_routed_unless_it_is_named_or_in_the_subnet() {
-    let broad = Interface { routed: vec!["10.200.0.0/13".parse().unwrap()], ..interface(1, &[], &[]) };
-    let is_routed = |chosen: &[Interface], named: &[&str]| {
+fn is_direct_route_only_is_false_for_a_named_interface_or_an_interface_in_the_subnet() {
+    let with_broad_route =
+        Interface { routed_subnets: vec!["10.200.0.0/13".parse().unwrap()], ..interface(1, &[], &[]) };
+    let is_direct_route_only = |chosen: &[Interface], named: &[&str]| {
         let named = named.iter().map(ToString::to_string).collect();
-        Allowed { named, automatic: true, needs_subnet: false }
-            .is_routed([10, 201, 7, 40].into(), chosen.iter())
+        AllowedInterfaces { named, automatic: true, needs_subnet: false }
+            .is_direct_route_only([10, 201, 7, 40].into(), chosen.iter())
     };
-    assert!(is_routed(std::slice::from_ref(&broad), &[]));
-    assert!(!is_routed(&[broad], &["eth1"]));
-    assert!(!is_routed(&[interface(0, &["10.201.7.1/24"], &[])], &[]));
-    assert!(!is_routed(&[interface(0, &["192.0.2.5/24"], &["192.0.2.1"])], &[]));
-    assert!(!is_routed(&[], &[]));
+    assert!(is_direct_route_only(std::slice::from_ref(&with_broad_route), &[]));
+    assert!(!is_direct_route_only(&[with_broad_route], &["eth1"]));
+    assert!(!is_direct_route_only(&[interface(0, &["10.201.7.1/24"], &[])], &[]));
+    assert!(!is_direct_route_only(&[interface(0, &["192.0.2.5/24"], &["192.0.2.1"])], &[]));
+    assert!(!is_direct_route_only(&[], &[]));
 }
 
 #[test]
@@ -158,15 +163,15 @@ fn only_an_ipv4_subnet_with_more_than_two_addresses_has_a_broadcast_address() {
     let link = interface(0, &["192.0.2.5/25", "198.51.100.0/31", "fd00::1/16"], &[]);
     let addresses = ["192.0.2.127", "192.0.2.126", "198.51.100.1", "fd00:ffff:ffff:ffff:ffff:ffff:ffff:ffff"];
     assert_eq!(
-        addresses.map(|one| link.has_broadcast_address(one.parse().unwrap())),
+        addresses.map(|text| link.has_broadcast_address(text.parse().unwrap())),
         [true, false, false, false]
     );
 }
 
 #[test]
-fn of_two_interfaces_in_one_subnet_only_the_one_with_the_route_is_used() {
+fn choose_prefers_the_interface_with_the_route_if_two_share_a_subnet() {
     let all = [
-        Interface { routed: Vec::new(), ..interface(0, &["192.0.2.5/24"], &[]) },
+        Interface { routed_subnets: Vec::new(), ..interface(0, &["192.0.2.5/24"], &[]) },
         interface(1, &["192.0.2.6/24"], &[]),
     ];
     assert_eq!(chosen(&all, "192.0.2.9", &[], true), [(1, Attachment::Attached)]);
@@ -176,18 +181,24 @@ fn of_two_interfaces_in_one_subnet_only_the_one_with_the_route_is_used() {
 
 #[test]
 fn only_the_holder_of_the_first_address_or_a_connected_reporter_writes_the_condition() {
+    // Returns the reason in the condition that this process writes, or `None` if it writes no condition. The holder of an address is the
+    // process that announces it. The reporter is the process that writes the conditions for addresses without a holder.
     let reason = |election_results: &[ElectionResult], peers, has_link, is_reporter| {
         let states = election_results.iter().map(|election_result| AddressState {
             address: [10, 0, 0, 1].into(),
             obstacle: None,
             advertisements: None,
             election_result,
-            is_held_for_others: false,
+            is_held_for_other_services: false,
         });
         let membership = Membership { has_joined: true, peers, blocked_peers: 0, has_link, is_reporter };
-        let writer =
-            Writer { node_name: "n1", membership, is_announced_elsewhere: true, name_of: &|_| Some("n2") };
-        verdict(&states.collect::<Vec<_>>(), &writer).map(|verdict| verdict.reason)
+        let writer = WritingProcess {
+            node_name: "n1",
+            membership,
+            is_announced_by_other_process: true,
+            name_of: &|_| Some("n2"),
+        };
+        decide_condition(&states.collect::<Vec<_>>(), &writer).map(|content| content.reason)
     };
     let held = ElectionResult::Held { interfaces: Vec::new(), rival: None, caveat: None, is_doubtful: false };
     let other = ElectionResult::HeldBy(NodeId(2), None);

@@ -1,4 +1,6 @@
 //! The timers of the election.
+//!
+//! The *holder* of an address is the node that announces it, and the *candidates* are the nodes that may take the address over.
 
 use std::time::Duration;
 
@@ -9,9 +11,9 @@ pub(crate) type Millis = u64;
 /// lifetime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timers {
-    /// The time between the heartbeats of a holder, and between the turns of two candidates.
+    /// The time between the heartbeats of a holder. Candidates that try to take an address also start this far apart.
     pub(crate) interval: Millis,
-    /// How long a holder may send no heartbeat before it counts as failed.
+    /// A holder counts as failed after this long without a heartbeat.
     pub(crate) timeout: Millis,
 }
 
@@ -34,7 +36,8 @@ impl Default for Timers {
 }
 
 impl Timers {
-    /// Validates the time between a holder's heartbeats and the silence after which the holder is replaced, and returns the timers.
+    /// Validates and returns the timers. A node that announces an address sends a heartbeat every `heartbeat_interval`, and is replaced if
+    /// no heartbeat arrives for `failover_timeout`.
     pub fn new(heartbeat_interval: Duration, failover_timeout: Duration) -> Result<Self, TimersError> {
         let within = |time: Duration, least, most| {
             Millis::try_from(time.as_millis()).ok().filter(|time| (least..=most).contains(time))
@@ -49,23 +52,23 @@ impl Timers {
         self.interval / 2
     }
 
-    /// The time between two transmissions of the complete list of claims. It is also the time between the heartbeats of a node that holds
-    /// no address.
+    /// How often a node sends the complete list of the addresses that it holds. It is also the time between the heartbeats of a node that
+    /// holds no address.
     pub(crate) fn idle_interval(self) -> Millis {
         self.interval.max(1000)
     }
 
-    /// How long a link may be silent before this node assumes that it cannot receive there.
+    /// If no frame arrives on a link for this long, this node assumes that it cannot receive frames on that link.
     pub(crate) fn silence_timeout(self) -> Millis {
         self.idle_interval() * 9 / 2
     }
 
-    /// How long an address may have no holder before that is reported.
+    /// An address is reported as vacant after this long without a holder.
     pub(crate) const fn vacancy_timeout(self) -> Millis {
         self.timeout + 20 * self.interval
     }
 
-    /// How long a holder that must give up an address waits for a successor.
+    /// If a holder must give up an address, it waits at most this long for a successor.
     pub(crate) fn handover_timeout(self) -> Millis {
         self.vacancy_timeout().max(10_000)
     }

@@ -1,8 +1,8 @@
 //! ARP (RFC 826 and 5227), neighbour discovery (RFC 4861), and the UDP broadcasts that carry heartbeats.
 //!
-//! An announcer appends a signature, which identifies it, to its replies: after the ARP packet, or in an NDP option. Other hosts ignore the
-//! signature. Peers use the signature to distinguish each other from foreign hosts, and to agree on one holder even if heartbeats are
-//! blocked.
+//! An announcer adds a *signature* to its replies to identify itself. The signature follows the ARP packet, or is in an NDP option, and
+//! other hosts ignore it. Announcers use it to distinguish each other from foreign hosts. Even if heartbeats are blocked, it also lets them
+//! agree on the *holder* of an address, which is the one announcer that answers for the address.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -17,7 +17,7 @@ use crate::plan::model::{ClusterId, Heartbeat, Holder, Mac, Neighbour};
 
 /// The UDP port of heartbeats.
 pub(crate) const PORT: u16 = 10267;
-/// Only a packet that no router has forwarded has this hop limit.
+/// Every router lowers the hop limit, so a packet that arrives with this value was sent on the same link.
 const ON_LINK_HOP_LIMIT: u8 = 255;
 const BROADCAST: Mac = Mac([0xff; 6]);
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
@@ -53,13 +53,14 @@ pub(crate) struct Statement {
     pub(crate) mac: Mac,
     /// Present if the host is an announcer of this cluster.
     pub(crate) holder: Option<Holder>,
-    /// The recipient, if this is a reply that an ARP or NDP proxy could have sent without using the address.
-    pub(crate) proxied_to: Option<IpAddr>,
+    /// The recipient of the reply. It is set only if the reply may come from an ARP or NDP proxy, which answers for addresses that it does
+    /// not use itself.
+    pub(crate) proxy_reply_recipient: Option<IpAddr>,
 }
 
 /// The identity and the source addresses of this announcer on one interface.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Station {
+pub(crate) struct LinkIdentity {
     pub(crate) cluster: ClusterId,
     pub(crate) mac: Mac,
     /// The source of heartbeats and ARP requests. It may be unspecified.
@@ -82,7 +83,7 @@ const fn is_multicast(mac: Mac) -> bool {
     mac.0[0] & 1 == 1
 }
 
-impl Station {
+impl LinkIdentity {
     pub(crate) fn read(&self, frame: &[u8]) -> Result<Received, Malformed> {
         let (ethernet, payload) = Ethernet2Header::from_slice(frame).map_err(|_| Malformed)?;
         let mut received =
@@ -94,8 +95,8 @@ impl Station {
             EtherType::IPV4 => received.heartbeat = self.read_heartbeat(received.source, payload)?,
             _ => {}
         }
-        // A switch floods frames for a MAC address that it does not know, such as the address of a failed holder. So requests that are
-        // addressed to another host are ignored.
+        // Ignore requests that are addressed to another host. They can arrive here because a switch floods frames with an unknown
+        // destination, such as the MAC address of a failed holder.
         let destination = Mac(ethernet.destination);
         received.query = received.query.filter(|_| destination == self.mac || is_multicast(destination));
         Ok(received)
@@ -125,10 +126,13 @@ impl Station {
             });
         }
         let holder = heartbeat::signer(self.cluster, trailer);
-        // An ARP proxy ignores ARP probes. Gratuitous replies, and some hosts' replies to a probe, have their sender as the target.
-        let is_ordinary = !target.is_unspecified() && target != sender && arp.target_mac != arp.sender_mac;
-        let proxied_to = (arp.operation == ArpOperation::REPLY && is_ordinary).then_some(target.into());
-        let statement = Statement { address: sender.into(), mac, holder, proxied_to };
+        // Two kinds of reply never come from an ARP proxy. The first is a reply to an ARP probe, because proxies ignore probes. The second
+        // is a reply whose target equals its sender, such as a gratuitous reply, or the reply of some hosts to a probe.
+        let may_be_from_proxy =
+            !target.is_unspecified() && target != sender && arp.target_mac != arp.sender_mac;
+        let proxy_reply_recipient =
+            (arp.operation == ArpOperation::REPLY && may_be_from_proxy).then_some(target.into());
+        let statement = Statement { address: sender.into(), mac, holder, proxy_reply_recipient };
         received.statement = (!sender.is_unspecified()).then_some(statement);
         Ok(())
     }
@@ -174,8 +178,8 @@ impl Station {
             Icmpv6Type::NeighborAdvertisement(flags) => {
                 require(!(flags.solicited && header.destination_addr().is_multicast()))?;
                 // An NDP proxy does not set the Override flag (RFC 4861, 7.2.8).
-                let proxied_to = (!flags.r#override).then(|| header.destination_addr().into());
-                received.statement = Some(Statement { address, mac, holder, proxied_to });
+                let proxy_reply_recipient = (!flags.r#override).then(|| header.destination_addr().into());
+                received.statement = Some(Statement { address, mac, holder, proxy_reply_recipient });
             }
             _ => {}
         }
@@ -213,7 +217,7 @@ impl Station {
 
     /// Builds a request for an address, to one host or to all. It does not change what any neighbour has cached for the address.
     ///
-    /// Without a source address this is an ARP probe, which a host that is checking the same address treats as a conflict.
+    /// Without a source address, the request is an ARP probe. If another host is checking the same address, it sees that as a conflict.
     pub(crate) fn probe(&self, address: IpAddr, host: Option<Mac>) -> Vec<u8> {
         match address {
             IpAddr::V4(address) => {

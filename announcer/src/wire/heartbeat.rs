@@ -1,5 +1,8 @@
 //! The encoding of heartbeats, and of the signature in an announcer's ARP and NDP messages. Integers are big-endian.
 //!
+//! In the layout below, each field is followed by its size in bytes, and brackets mark optional parts. The types `Heartbeat`, `Claim`,
+//! `Predecessor` and `Rank` explain the fields.
+//!
 //! ```text
 //! heartbeat: "SCA1" cluster:8 node:8 instance:4 stage:1 flags:1 lifetime:4 generation:4 pages:2 [index:2 claims:1 claim...]
 //!            [rank... ipv6:16 [predecessors:1 predecessor...] arrivals:1]
@@ -10,7 +13,8 @@
 //! ```
 //!
 //! Unknown flags and trailing bytes are ignored, so that a later release can extend the heartbeat. The second line of the heartbeat is such
-//! an extension, and is present if the flag `RANKED` is set. That line has one rank for each held address, and the sender's IPv6 address.
+//! an extension, and is present if the flag `RANKED` is set. It has a rank for each address that the sender announces, and the sender's
+//! IPv6 address.
 //! Release 0.2 ignores the whole line. Release 0.3 ignores the predecessors and the arrivals.
 
 use std::net::{IpAddr, Ipv6Addr};
@@ -19,7 +23,8 @@ use bytes::{Buf as _, BufMut as _};
 
 use super::{Malformed, require, take};
 use crate::plan::model::{
-    Claim, ClusterId, Families, Heartbeat, Holder, Intent, Mac, NodeId, Page, Predecessor, ProcessId, Stage,
+    Claim, ClaimPage, ClusterId, Families, Heartbeat, Holder, Intent, Mac, NodeId, Predecessor, ProcessId,
+    Stage,
 };
 use crate::plan::rank::{Attachment, Health, Placement, Rank};
 
@@ -31,10 +36,10 @@ const RANKED: u8 = 4;
 const FORWARDS_IPV4: u8 = 32;
 const FORWARDS_IPV6: u8 = 64;
 /// These two flags appear both in a heartbeat and in a rank.
-const HAS_PROXY: u8 = 8;
-const IS_FRESH: u8 = 16;
+const HAS_HEALTHY_PROXY: u8 = 8;
+const HAS_FRESH_CACHE: u8 = 16;
 /// The other flags of a rank.
-const RECEIVES: u8 = 1;
+const RECEIVES_FRAMES: u8 = 1;
 const IS_NODE_READY: u8 = 2;
 const IS_SCHEDULABLE: u8 = 4;
 /// The longest lifetime of a heartbeat, in milliseconds. Valid timers never produce a longer lifetime.
@@ -58,7 +63,7 @@ pub(super) fn signature(cluster: ClusterId, holder: Holder) -> Vec<u8> {
     out
 }
 
-/// The holder, if `input` begins with the signature of an announcer of this cluster.
+/// Returns the announcer that signed a message, if `input` begins with the signature of an announcer of this cluster.
 pub(super) fn signer(cluster: ClusterId, mut input: &[u8]) -> Option<Holder> {
     let (_, process) = get_sender(&mut input).ok().filter(|(signed, _)| *signed == cluster)?;
     Some(Holder { term: input.try_get_u32().ok()?, process })
@@ -69,11 +74,14 @@ const fn flag(is_set: bool, bit: u8) -> u8 {
 }
 
 const fn health_flags(health: Health) -> u8 {
-    flag(health.has_proxy, HAS_PROXY) | flag(health.is_fresh, IS_FRESH)
+    flag(health.has_healthy_proxy, HAS_HEALTHY_PROXY) | flag(health.has_fresh_cache, HAS_FRESH_CACHE)
 }
 
 const fn health_of(flags: u8) -> Health {
-    Health { has_proxy: flags & HAS_PROXY != 0, is_fresh: flags & IS_FRESH != 0 }
+    Health {
+        has_healthy_proxy: flags & HAS_HEALTHY_PROXY != 0,
+        has_fresh_cache: flags & HAS_FRESH_CACHE != 0,
+    }
 }
 
 const fn family_flags(families: Families) -> u8 {
@@ -163,7 +171,7 @@ fn put_rank(out: &mut Vec<u8>, rank: Rank) {
         Attachment::Attached => 2,
     });
     let node = flag(placement.is_node_ready, IS_NODE_READY) | flag(placement.is_schedulable, IS_SCHEDULABLE);
-    out.put_u8(flag(rank.receives, RECEIVES) | health_flags(rank.health) | node);
+    out.put_u8(flag(rank.receives_frames, RECEIVES_FRAMES) | health_flags(rank.health) | node);
     out.put_u8(placement.ready_services);
     out.put_i32(placement.weight);
 }
@@ -176,7 +184,7 @@ fn get_rank(input: &mut &[u8]) -> Result<Rank, Malformed> {
             1 => Attachment::DefaultRoute,
             _ => Attachment::Attached,
         },
-        receives: flags & RECEIVES != 0,
+        receives_frames: flags & RECEIVES_FRAMES != 0,
         health: health_of(flags),
         placement: Placement {
             is_node_ready: flags & IS_NODE_READY != 0,
@@ -187,7 +195,7 @@ fn get_rank(input: &mut &[u8]) -> Result<Rank, Malformed> {
     })
 }
 
-fn put_page(out: &mut Vec<u8>, page: &Page) {
+fn put_page(out: &mut Vec<u8>, page: &ClaimPage) {
     out.put_u16(page.index);
     out.put_u8(page.claims.len().try_into().unwrap_or(u8::MAX));
     for (address, claim) in &page.claims {
@@ -260,10 +268,10 @@ pub(super) fn decode(
     Ok(Some((heartbeat, ipv6)))
 }
 
-fn get_page(input: &mut &[u8], count: u16) -> Result<Page, Malformed> {
+fn get_page(input: &mut &[u8], count: u16) -> Result<ClaimPage, Malformed> {
     let (index, claims) = (input.try_get_u16()?, input.try_get_u8()?);
     require(index < count)?;
-    Ok(Page {
+    Ok(ClaimPage {
         index,
         count,
         claims: (0..claims).map(|_| get_claim(input)).collect::<Result<_, _>>()?,

@@ -1,4 +1,4 @@
-//! Reads and writes Ethernet frames: ARP, neighbour discovery and heartbeats. It also writes nftables transactions.
+//! Reads and writes Ethernet frames: ARP, neighbour discovery and heartbeats. This module also encodes nftables transactions.
 
 pub(crate) mod frame;
 mod heartbeat;
@@ -20,7 +20,7 @@ fn require(is_valid: bool) -> Result<(), Malformed> {
     is_valid.then_some(()).ok_or(Malformed)
 }
 
-/// Removes the first bytes of `input`.
+/// Removes and returns the first `N` bytes of `input`.
 fn take<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], Malformed> {
     let (first, rest) = input.split_first_chunk().ok_or(Malformed)?;
     *input = rest;

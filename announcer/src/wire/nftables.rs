@@ -1,4 +1,8 @@
-//! The nftables transactions that install forwarding rules. Each IP family has a table such as this:
+//! The nftables transactions that install forwarding rules.
+//!
+//! The *holder* of a load balancer address is the node that announces it. After the address has moved, the holder *offers* (forwards) each
+//! packet of an unknown connection to the previous holders, one after the other. A previous holder sends the packet back unless it knows
+//! the connection. In the listing, `FIRST` and `SECOND` are previous holders. Each IP family has a table such as this:
 //!
 //! ```text
 //! table ip service-announcer-1f2e3d4c { flags owner
@@ -10,7 +14,7 @@
 //!         OFFERED  meta l4proto tcp  jump offered
 //!         OFFERED  ct state established  counter name received }
 //!     chain offered {
-//!         fib saddr oif missing  jump stray }  # Without the condition if IP forwarding is off.
+//!         fib saddr oif missing  jump stray }  # If IP forwarding is off, the jump is unconditional.
 //!     chain postrouting { type filter hook postrouting priority 2147483646
 //!         ip ttl 160-193  ct state untracked  jump leaving }
 //!     chain leaving {
@@ -27,11 +31,14 @@
 //! }
 //! ```
 //!
-//! A stray packet belongs to a connection that this node does not know or cannot route. The packet's TTL records which previous holders
-//! have seen it. Hosts send packets with a TTL of 64, 128 or 255, so no client's packet arrives with a TTL from 160 to 191 (`MARKED`). Each
-//! previous holder is assigned four TTLs in that range, and is offered the packet with the highest of the four (`OFFERED`). `dup` subtracts
-//! one from the TTL. A marked TTL only ever decreases, so a packet cannot loop. If a previous holder relays a client's packet to the
-//! holder, the packet arrives with the TTL 193, which the holder treats like any other unmarked TTL.
+//! A *stray* packet belongs to a connection that this node does not know or cannot route. The packet's TTL records which previous holders
+//! have seen it:
+//!
+//! * `MARKED` matches the TTLs from 160 to 191. Hosts send packets with a TTL of 64, 128 or 255, so a client's packet is never marked.
+//! * Each previous holder is assigned four of the marked TTLs. An offered packet arrives with the highest of the four, and `OFFERED`
+//!   matches that TTL.
+//! * `dup` subtracts one from the TTL. A marked TTL only ever decreases, so a packet cannot loop.
+//! * If a previous holder relays a client's packet to the holder, the packet arrives with the TTL 193, which counts as unmarked.
 //!
 //! `dup` follows the routing table. Without a direct route to the target node, the copy of the packet would go to a router. The router
 //! would send the client an ICMP redirect, which can make connections hang. The chain `leaving` drops such a copy.
@@ -44,7 +51,7 @@ use std::net::IpAddr;
 use netlink_bindings::builtin::Nlmsghdr;
 use netlink_bindings::utils::{align, chop_header, finalize_nested_header, push_nested_header, write_header};
 
-use crate::plan::model::{Forward, Mac};
+use crate::plan::model::{ForwardingRule, Mac};
 
 const SUBSYSTEM: u8 = 10;
 const BATCH_BEGIN: u16 = 16;
@@ -60,7 +67,7 @@ const COUNTER_OBJECT: u32 = 1;
 const REQUEST: u16 = 1;
 const CREATE: u16 = 0x400;
 const APPEND: u16 = 0x800;
-/// The kernel deletes a table with this flag when the socket that created the table closes, and lets no other socket change the table.
+/// A table with this flag belongs to the socket that created it. Only that socket can change the table, and closing the socket deletes it.
 const OWNER: u32 = 2;
 const PREROUTING: u32 = 0;
 const POSTROUTING: u32 = 4;
@@ -109,7 +116,8 @@ const CT_UNTRACKED: u32 = 64;
 /// A conntrack entry with at most this many milliseconds left belongs to a closed connection, because data or an ACK renews the entry of an
 /// open connection for at least two minutes.
 ///
-/// A packet that matches such an entry means that the client has reused the port. conntrack does not always mark that packet as invalid.
+/// If a packet matches such an entry, the client has reused the port. The rules need this check because conntrack does not always mark
+/// that packet as invalid.
 const CLOSED_EXPIRATION: u32 = 119_000;
 
 const RELAYED_TTL: u8 = 193;
@@ -137,14 +145,19 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// Builds a transaction that replaces the table's rules. If `forwards` is empty, the transaction deletes the table.
-    pub(crate) fn replace(&self, forwards: &[Forward], has_ip_forwarding: bool, exists: bool) -> Vec<u8> {
+    /// Builds a transaction that replaces the table's rules. If `forwarding_rules` is empty, the transaction deletes the table.
+    pub(crate) fn replace(
+        &self,
+        forwarding_rules: &[ForwardingRule],
+        has_ip_forwarding: bool,
+        exists: bool,
+    ) -> Vec<u8> {
         let mut out = Vec::new();
         message(&mut out, BATCH_BEGIN, 0, [0, 0, 0, SUBSYSTEM], |_| {});
         if !exists {
             self.create(&mut out);
         }
-        if forwards.is_empty() {
+        if forwarding_rules.is_empty() {
             self.message(&mut out, DELETE_TABLE, 0, |_| {});
         } else {
             for chain in [STRAY, LEAVING, OFFERED_CHAIN] {
@@ -157,8 +170,8 @@ impl Table {
                 rule.jump(STRAY)
             });
         }
-        self.add_next_hop_check(&mut out, forwards);
-        for forward in forwards {
+        self.add_next_hop_check(&mut out, forwarding_rules);
+        for forward in forwarding_rules {
             self.add_forward(&mut out, forward);
         }
         message(&mut out, BATCH_END, 0, [0, 0, 0, SUBSYSTEM], |_| {});
@@ -244,10 +257,10 @@ impl Table {
         })
     }
 
-    fn add_next_hop_check(&self, out: &mut Vec<u8>, forwards: &[Forward]) {
+    fn add_next_hop_check(&self, out: &mut Vec<u8>, forwarding_rules: &[ForwardingRule]) {
         let key = if self.is_ipv4 { RT_NEXTHOP4 } else { RT_NEXTHOP6 };
         let mut nodes = BTreeSet::new();
-        for forward in forwards {
+        for forward in forwarding_rules {
             nodes.extend(forward.previous.iter().map(|(_, next_hop)| *next_hop));
             nodes.extend(forward.holder.map(|(_, next_hop)| next_hop));
         }
@@ -257,18 +270,18 @@ impl Table {
                 rule.compare(EQUAL, &octets(node)).count(SENT).set_verdict(ACCEPT)
             });
         }
-        for forward in forwards {
+        for forward in forwarding_rules {
             self.add_rule(out, LEAVING, |rule| rule.match_destination(forward.address).set_verdict(DROP));
         }
     }
 
-    fn add_forward(&self, out: &mut Vec<u8>, forward: &Forward) {
+    fn add_forward(&self, out: &mut Vec<u8>, forward: &ForwardingRule) {
         if let Some((mac, holder)) = forward.holder {
             self.add_diversion(out, forward, holder, |ttl| ttl.compare_masked(EQUAL, OFFERED));
             if forward.previous.is_empty() {
                 // The next two rules relay packets from nodes and clients that have not noticed the move yet. They skip frames that are
-                // addressed to the holder. A bridge also passes such frames to this node when the switch floods them, and the previous
-                // holders would then multiply each other's copies.
+                // addressed to the holder. If the switch floods such a frame, a bridge passes it to this node too. If these frames were
+                // relayed, the previous holders would multiply each other's copies.
                 self.add_diversion(out, forward, holder, |ttl| {
                     ttl.compare(AT_LEAST, &[LOWEST_TTL + 1])
                         .compare_masked(EQUAL, MARKED)
@@ -298,7 +311,7 @@ impl Table {
     fn add_diversion(
         &self,
         out: &mut Vec<u8>,
-        forward: &Forward,
+        forward: &ForwardingRule,
         next_hop: IpAddr,
         condition: impl FnOnce(&mut Attributes) -> &mut Attributes,
     ) {
@@ -407,7 +420,7 @@ impl Attributes {
         self.load_payload(TRANSPORT_HEADER, TCP_FLAGS_OFFSET, 1)
     }
 
-    /// Comparisons are bytewise, so this converts the time to network byte order.
+    /// Loads the remaining lifetime of the conntrack entry. It is converted to network byte order, because comparisons are bytewise.
     fn load_expiration(&mut self) -> &mut Self {
         self.expression("ct", |ct| ct.number(1, REGISTER).number(2, CT_EXPIRATION));
         self.expression("byteorder", |order| {

@@ -4,11 +4,11 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::RngSeed;
 
-use super::frame::{Statement, Station};
+use super::frame::{LinkIdentity, Statement};
 use super::{Malformed, heartbeat};
-use crate::plan::election::{Election, Setup};
+use crate::plan::election::{AddressSetup, Election};
 use crate::plan::model::{
-    Claim, ClusterId, Families, Heartbeat, Holder, Intent, Mac, Neighbour, NodeId, Page, Predecessor,
+    Claim, ClaimPage, ClusterId, Families, Heartbeat, Holder, Intent, Mac, Neighbour, NodeId, Predecessor,
     ProcessId, Stage,
 };
 use crate::plan::rank::{Attachment, Health, Placement, Rank};
@@ -17,9 +17,9 @@ use crate::plan::timers::Timers;
 const CLUSTER: ClusterId = ClusterId(7);
 const HOLDER: Holder = Holder { term: 3, process: ProcessId { node: NodeId(5), instance: 9 } };
 
-fn station(number: u8) -> Station {
+fn announcer(number: u8) -> LinkIdentity {
     let ipv6 = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, number.into());
-    Station {
+    LinkIdentity {
         cluster: CLUSTER,
         mac: Mac([2, 0, 0, 0, 0, number]),
         ipv4: Ipv4Addr::new(192, 0, 2, number),
@@ -29,12 +29,16 @@ fn station(number: u8) -> Station {
 
 #[test]
 fn a_gratuitous_arp_reply_is_not_mistaken_for_proxy_arp() {
-    let mut frame = station(2).announcement([192, 0, 2, 100].into(), HOLDER, None);
+    let mut frame = announcer(2).announcement([192, 0, 2, 100].into(), HOLDER, None);
     let (operation, target_mac) = (20..22, 32..38);
     frame[operation].copy_from_slice(&etherparse::ArpOperation::REPLY.0.to_be_bytes());
-    for mac in [[0xff; 6], [0; 6], station(2).mac.0] {
+    for mac in [[0xff; 6], [0; 6], announcer(2).mac.0] {
         frame[target_mac.clone()].copy_from_slice(&mac);
-        assert_eq!(station(1).read(&frame).unwrap().statement.unwrap().proxied_to, None, "{mac:?}");
+        assert_eq!(
+            announcer(1).read(&frame).unwrap().statement.unwrap().proxy_reply_recipient,
+            None,
+            "{mac:?}"
+        );
     }
 }
 
@@ -46,21 +50,22 @@ fn addresses() -> impl Strategy<Value = IpAddr> {
 }
 
 fn neighbour(number: u8) -> Neighbour {
-    let Station { mac, ipv4, ipv6, .. } = station(number);
+    let LinkIdentity { mac, ipv4, ipv6, .. } = announcer(number);
     Neighbour { mac, ipv4, ipv6 }
 }
 
 fn healths() -> impl Strategy<Value = Health> {
-    any::<[bool; 2]>().prop_map(|[has_proxy, is_fresh]| Health { has_proxy, is_fresh })
+    any::<[bool; 2]>()
+        .prop_map(|[has_healthy_proxy, has_fresh_cache]| Health { has_healthy_proxy, has_fresh_cache })
 }
 
 fn ranks() -> impl Strategy<Value = Rank> {
     let attachments =
         prop::sample::select(&[Attachment::OtherFamily, Attachment::DefaultRoute, Attachment::Attached]);
     (attachments, healths(), any::<([bool; 3], u8, i32)>()).prop_map(
-        |(attachment, health, ([receives, is_node_ready, is_schedulable], ready_services, weight))| {
+        |(attachment, health, ([receives_frames, is_node_ready, is_schedulable], ready_services, weight))| {
             let placement = Placement { is_node_ready, ready_services, is_schedulable, weight };
-            Rank { attachment, receives, health, placement }
+            Rank { attachment, receives_frames, health, placement }
         },
     )
 }
@@ -79,12 +84,12 @@ fn heartbeats() -> impl Strategy<Value = Heartbeat> {
         any::<u64>().prop_map(|node| Predecessor::Node(NodeId(node))),
         any::<[u8; 6]>().prop_map(|mac| Predecessor::Host(Mac(mac))),
     ];
-    let claims = prop::collection::vec((addresses(), claims), 0..=Page::CAPACITY);
+    let claims = prop::collection::vec((addresses(), claims), 0..=ClaimPage::CAPACITY);
     let predecessors = prop::collection::vec((addresses(), predecessors), 0..5);
     let pages =
         (0..3_u16, 1..3_u16, claims, predecessors).prop_map(|(index, more, claims, mut predecessors)| {
-            predecessors.truncate(Page::CAPACITY - claims.len());
-            Page { index, count: index + more, claims, predecessors }
+            predecessors.truncate(ClaimPage::CAPACITY - claims.len());
+            ClaimPage { index, count: index + more, claims, predecessors }
         });
     let stages = prop_oneof![Just(Stage::Starting), Just(Stage::Running), Just(Stage::Leaving)];
     (any::<(u64, u32, [bool; 4], u32)>(), stages, 0..=60_000_u64, prop::option::of(pages), healths())
@@ -115,9 +120,9 @@ fn heartbeats() -> impl Strategy<Value = Heartbeat> {
 
 fn frames() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
-        heartbeats().prop_map(|heartbeat| station(1).heartbeat(&heartbeat)),
-        addresses().prop_map(|address| station(1).probe(address, None)),
-        addresses().prop_map(|address| station(1).announcement(address, HOLDER, None)),
+        heartbeats().prop_map(|heartbeat| announcer(1).heartbeat(&heartbeat)),
+        addresses().prop_map(|address| announcer(1).probe(address, None)),
+        addresses().prop_map(|address| announcer(1).announcement(address, HOLDER, None)),
         prop::collection::vec(any::<u8>(), 1..200),
     ]
 }
@@ -145,15 +150,20 @@ fn the_heartbeat_encoding_is_compatible_with_earlier_releases() {
     let claim = &mut read.page.as_mut().unwrap().claims[0].1;
     assert_eq!(*claim, Claim::Holds { term: 3, intent: Intent::Offer, rank: None });
 
-    let health = Health { has_proxy: false, is_fresh: false };
-    let rank =
-        Rank { attachment: Attachment::Attached, receives: true, health, placement: Placement::default() };
+    let health = Health { has_healthy_proxy: false, has_fresh_cache: false };
+    let rank = Rank {
+        attachment: Attachment::Attached,
+        receives_frames: true,
+        health,
+        placement: Placement::default(),
+    };
     *claim = Claim::Holds { term: 3, intent: Intent::Offer, rank: Some(rank) };
     read.health = Some(health);
+    // Set the flag `RANKED` in the `flags` byte.
     old_encoding[25] |= 4;
     assert!(heartbeat::encode(CLUSTER, &read, ipv6).starts_with(&old_encoding));
 
-    // Release 0.3 ends with the rank and the IPv6 address.
+    // A heartbeat of release 0.3 ends with the rank and the IPv6 address.
     old_encoding.extend([2, 1].into_iter().chain([0; 5 + 16]));
     assert_eq!(heartbeat::decode(CLUSTER, &old_encoding), Ok(Some((read.clone(), ipv6))));
     read.page.as_mut().unwrap().predecessors.push(([192, 0, 2, 100].into(), Predecessor::Node(NodeId(1))));
@@ -162,73 +172,76 @@ fn the_heartbeat_encoding_is_compatible_with_earlier_releases() {
 
 #[test]
 fn the_arp_probe_of_a_peer_is_not_mistaken_for_conflict_detection() {
-    let frame = Station { ipv4: Ipv4Addr::UNSPECIFIED, ..station(1) }.probe([192, 0, 2, 100].into(), None);
-    let is_conflict_check = |frame| station(2).read(frame).unwrap().query.unwrap().is_conflict_check;
+    let frame =
+        LinkIdentity { ipv4: Ipv4Addr::UNSPECIFIED, ..announcer(1) }.probe([192, 0, 2, 100].into(), None);
+    let is_conflict_check = |frame| announcer(2).read(frame).unwrap().query.unwrap().is_conflict_check;
     assert!(!is_conflict_check(&frame));
+    // Without the cluster ID that follows the ARP packet, the frame is the probe of an ordinary host.
     assert!(is_conflict_check(&frame[..42]));
 }
 
 #[test]
 fn arp_with_the_hardware_type_of_ieee_802_is_answered() {
-    let mut frame = station(1).probe([192, 0, 2, 100].into(), None);
+    let mut frame = announcer(1).probe([192, 0, 2, 100].into(), None);
+    // Byte 15 is the low byte of the hardware type, and 6 means IEEE 802.
     frame[15] = 6;
-    assert!(station(2).read(&frame).unwrap().query.is_some());
+    assert!(announcer(2).read(&frame).unwrap().query.is_some());
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 1000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn a_heartbeat_is_read_as_written_and_only_by_its_cluster(heartbeat in heartbeats()) {
-        let frame = station(1).heartbeat(&heartbeat);
+    fn a_heartbeat_survives_a_round_trip_and_is_ignored_by_other_clusters(heartbeat in heartbeats()) {
+        let frame = announcer(1).heartbeat(&heartbeat);
         prop_assert!(frame.len() <= 1280);
-        prop_assert_eq!(station(2).read(&frame).unwrap().heartbeat, Some((neighbour(1), heartbeat)));
-        prop_assert_eq!(Station { cluster: ClusterId(8), ..station(2) }.read(&frame).unwrap().heartbeat, None);
+        prop_assert_eq!(announcer(2).read(&frame).unwrap().heartbeat, Some((neighbour(1), heartbeat)));
+        prop_assert_eq!(LinkIdentity { cluster: ClusterId(8), ..announcer(2) }.read(&frame).unwrap().heartbeat, None);
     }
 
     #[test]
     fn a_probe_gets_a_signed_reply(address in addresses(), is_unicast: bool) {
-        let frame = station(1).probe(address, is_unicast.then_some(station(2).mac));
-        prop_assert_eq!(station(3).read(&frame).unwrap().query.is_none(), is_unicast);
-        let probe = station(2).read(&frame).unwrap();
-        prop_assert_eq!(probe.statement.map(|sender| sender.address), address.is_ipv4().then(|| station(1).ipv4.into()));
+        let frame = announcer(1).probe(address, is_unicast.then_some(announcer(2).mac));
+        prop_assert_eq!(announcer(3).read(&frame).unwrap().query.is_none(), is_unicast);
+        let probe = announcer(2).read(&frame).unwrap();
+        prop_assert_eq!(probe.statement.map(|sender| sender.address), address.is_ipv4().then(|| announcer(1).ipv4.into()));
         prop_assert!(!probe.query.unwrap().is_conflict_check);
-        let answer = station(2).answer(probe.query.unwrap(), HOLDER);
-        let requester = address.is_ipv4().then(|| station(1).ipv4.into());
-        for (frame, proxied_to) in [(answer, requester), (station(2).announcement(address, HOLDER, None), None)] {
-            let statement = Statement { address, mac: station(2).mac, holder: Some(HOLDER), proxied_to };
-            let received = station(1).read(&frame).unwrap();
+        let answer = announcer(2).answer(probe.query.unwrap(), HOLDER);
+        let requester = address.is_ipv4().then(|| announcer(1).ipv4.into());
+        for (frame, proxy_reply_recipient) in [(answer, requester), (announcer(2).announcement(address, HOLDER, None), None)] {
+            let statement = Statement { address, mac: announcer(2).mac, holder: Some(HOLDER), proxy_reply_recipient };
+            let received = announcer(1).read(&frame).unwrap();
             prop_assert_eq!((received.query, received.statement), (None, Some(statement)));
-            let foreign = Station { cluster: ClusterId(8), ..station(1) }.read(&frame).unwrap();
+            let foreign = LinkIdentity { cluster: ClusterId(8), ..announcer(1) }.read(&frame).unwrap();
             prop_assert_eq!(foreign.statement, Some(Statement { holder: None, ..statement }));
         }
     }
 
     #[test]
-    fn a_damaged_frame_is_dropped_or_answered_with_a_valid_one(frame in frames(), edits: [(Index, u8); 2], length: Option<Index>) {
-        if let Some(query) = station(2).read(&damage(frame, &edits, length)).ok().and_then(|read| read.query) {
-            let answer = station(1).read(&station(2).answer(query, HOLDER));
+    fn a_damaged_frame_is_dropped_or_gets_a_valid_reply(frame in frames(), edits: [(Index, u8); 2], length: Option<Index>) {
+        if let Some(query) = announcer(2).read(&damage(frame, &edits, length)).ok().and_then(|read| read.query) {
+            let answer = announcer(1).read(&announcer(2).answer(query, HOLDER));
             prop_assert!(answer.is_ok());
         }
     }
 
     /// This test damages the payload directly, because in a whole frame the checksums would reject the damage before it reaches the parser.
     #[test]
-    fn a_damaged_heartbeat_is_dropped_or_harmless(beat in heartbeats(), edits: [(Index, u8); 3], length: Option<Index>) {
-        let encoded = heartbeat::encode(CLUSTER, &beat, station(1).ipv6);
+    fn a_damaged_heartbeat_is_dropped_or_harmless(original in heartbeats(), edits: [(Index, u8); 3], length: Option<Index>) {
+        let encoded = heartbeat::encode(CLUSTER, &original, announcer(1).ipv6);
         if let Ok(Some((read, ipv6))) = heartbeat::decode(CLUSTER, &damage(encoded, &edits, length)) {
             prop_assert_eq!(heartbeat::decode(CLUSTER, &heartbeat::encode(CLUSTER, &read, ipv6)), Ok(Some((read.clone(), ipv6))));
             let mut election = Election::new(HOLDER.process, Timers::default(), 0);
             for (address, _) in read.page.iter().flat_map(|page| &page.claims) {
-                election.set_address(*address, Setup { links: vec![1], ..Setup::default() }, 0);
+                election.set_address(*address, AddressSetup { links: vec![1], ..AddressSetup::default() }, 0);
             }
-            election.hear_heartbeat(1, neighbour(1), read, 0);
+            election.record_heartbeat(1, neighbour(1), read, 0);
             prop_assert!(election.advance(10).outgoing_frames.is_empty());
         }
     }
 
     #[test]
-    fn ndp_options_with_a_valid_checksum_are_read_only_if_their_lengths_add_up(options in prop::collection::vec(0..3_u8, 0..5), tail in 0..8_usize) {
+    fn read_rejects_ndp_options_with_invalid_lengths(options in prop::collection::vec(0..3_u8, 0..5), tail in 0..8_usize) {
         let target: Ipv6Addr = "fd00::1".parse().unwrap();
         let mut body = target.octets().to_vec();
         for units in &options {
@@ -236,18 +249,19 @@ proptest! {
         }
         body.extend(vec![1; tail]);
         let mut frame = vec![0; 62 + body.len()];
-        etherparse::PacketBuilder::ethernet2(station(1).mac.0, station(2).mac.0)
-            .ipv6(station(1).ipv6.octets(), target.octets(), 255)
+        etherparse::PacketBuilder::ethernet2(announcer(1).mac.0, announcer(2).mac.0)
+            .ipv6(announcer(1).ipv6.octets(), target.octets(), 255)
             .icmpv6(etherparse::Icmpv6Type::NeighborSolicitation)
             .write_to_slice(&mut frame, &body)
             .unwrap();
-        prop_assert_eq!(station(2).read(&frame).is_ok(), tail == 0 && !options.contains(&0));
+        prop_assert_eq!(announcer(2).read(&frame).is_ok(), tail == 0 && !options.contains(&0));
     }
 
     #[test]
     fn read_rejects_a_packet_that_has_crossed_a_router(heartbeat in heartbeats(), hops in 0..255_u8) {
-        let (mut heartbeat, mut probe) = (station(1).heartbeat(&heartbeat), station(1).probe("fd00::1".parse().unwrap(), None));
+        let (mut heartbeat, mut probe) = (announcer(1).heartbeat(&heartbeat), announcer(1).probe("fd00::1".parse().unwrap(), None));
+        // These bytes are the IPv4 TTL and the IPv6 hop limit.
         (heartbeat[22], probe[21]) = (hops, hops);
-        prop_assert_eq!([station(2).read(&heartbeat), station(2).read(&probe)], [Err(Malformed), Err(Malformed)]);
+        prop_assert_eq!([announcer(2).read(&heartbeat), announcer(2).read(&probe)], [Err(Malformed), Err(Malformed)]);
     }
 }

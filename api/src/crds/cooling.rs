@@ -1,7 +1,10 @@
 //! `status.coolingPorts` of a ServicePool.
 //!
-//! The field is in the schema but not in `ServicePoolStatus`. Callers construct that struct by listing all its fields, so a new field would
-//! break them.
+//! A released node port *cools down*: for a while, it is withheld from other Services. This field records which Service port last used each
+//! such node port.
+//!
+//! The field is in the CRD's schema but not in the struct `ServicePoolStatus`, because adding a field to that public struct would break the
+//! code that constructs it.
 
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema};

@@ -67,11 +67,11 @@ pub struct LoadBalancerPoolSpec {
     /// Selects Services by their labels. Defaults to all Services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_selector: Option<LabelSelector>,
-    /// Precedence among pools that select the same Service or overlap: the highest priority wins, then the first name.
+    /// If pools overlap or select the same Service, the highest priority wins. On a tie, the name that sorts first wins.
     #[serde(default)]
     #[schemars(range(min = i32::MIN, max = i32::MAX))]
     pub priority: i32,
-    /// Whether Services that request neither this pool nor one of its addresses may get one. Defaults to true.
+    /// Whether addresses are assigned automatically. If false, a Service must request this pool or an address in it. Defaults to true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_assign: Option<bool>,
     /// Addresses reserved for specific Services.
@@ -85,7 +85,7 @@ pub struct LoadBalancerPoolSpec {
     /// Selects the nodes that may announce the addresses. Defaults to all nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_selector: Option<LabelSelector>,
-    /// The network interfaces that answer. Defaults to those whose subnet contains the address, or else that of the default route.
+    /// The interfaces that answer ARP and NDP. Defaults to the interfaces in the address's subnet, or else the default route's interface.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 15)))]
     pub interfaces: Vec<String>,
@@ -112,7 +112,7 @@ pub struct LoadBalancerPoolStatus {
     /// The namespaces that use the most addresses, in descending order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub largest_users: Vec<User>,
-    /// The addresses that are cooling down, latest first. The controller restores them from here when it starts.
+    /// The released addresses that are still withheld from other Services, latest first. The controller reads this list when it starts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 512))]
     pub cooling_down: Vec<CoolingValue>,

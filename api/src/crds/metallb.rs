@@ -28,7 +28,7 @@ pub const VERSION: &str = "v1beta1";
 pub struct IPAddressPoolSpec {
     /// CIDRs, or ranges written as `first-last`.
     pub addresses: Vec<String>,
-    /// Whether Services that request nothing get addresses from the pool. Defaults to true.
+    /// Whether the pool is used for a Service that does not request a particular pool or address. Defaults to true.
     pub auto_assign: Option<bool>,
     /// Whether to skip addresses that end in `.0` or `.255`.
     #[serde(rename = "avoidBuggyIPs")]
@@ -48,7 +48,7 @@ pub struct ServiceAllocation {
     pub namespaces: Vec<String>,
     /// Selects further namespaces by their labels.
     pub namespace_selectors: Vec<LabelSelector>,
-    /// A Service must match one of these.
+    /// Selects the Services that may use the pool. A Service must match one of the selectors.
     pub service_selectors: Vec<LabelSelector>,
 }
 
@@ -86,15 +86,15 @@ pub struct IPAddressPoolStatus {
 )]
 #[non_exhaustive]
 pub struct L2AdvertisementSpec {
-    /// Pools by name. If there are neither names nor selectors, all pools are selected.
+    /// The names of the pools to announce. If there are neither names nor pool selectors, all pools are announced.
     pub ip_address_pools: Vec<String>,
-    /// Further pools by label.
+    /// Selects further pools by their labels.
     pub ip_address_pool_selectors: Vec<LabelSelector>,
-    /// A node must match one of these.
+    /// Selects the nodes that may announce the addresses. A node must match one of the selectors.
     pub node_selectors: Vec<LabelSelector>,
     /// The interfaces that respond to ARP and NDP requests.
     pub interfaces: Vec<String>,
-    /// A Service must match one of these.
+    /// Selects the Services whose addresses are announced. A Service must match one of the selectors.
     pub service_selectors: Vec<LabelSelector>,
     /// Nodes with a higher sum of weights are elected first.
     pub preferred_node_selectors: Vec<NodePreference>,

@@ -2,10 +2,10 @@
 //!
 //! | Kind | Purpose |
 //! | --- | --- |
-//! | [`NodePortRange`] | A range of node ports, as a ServiceCIDR is for addresses |
-//! | [`NodePort`] | An allocated port, as an IPAddress is for an address. Creating the object is the allocation |
-//! | [`ServicePool`] | The cluster IPs and node ports of the Services that it selects |
-//! | [`LoadBalancerPool`] | The load balancer addresses of the Services that it selects |
+//! | [`NodePortRange`] | A range of node ports. It is the counterpart of a ServiceCIDR |
+//! | [`NodePort`] | An allocated node port. It is the counterpart of an IPAddress. Creating the object allocates the port |
+//! | [`ServicePool`] | Provides cluster IPs and node ports for selected Services |
+//! | [`LoadBalancerPool`] | Provides load balancer addresses for selected Services |
 //!
 //! The CustomResourceDefinitions in `manifests/crds` are generated from these types. The CEL rules of those definitions also exist as Rust
 //! functions, for a server that does not run CEL.
@@ -49,12 +49,12 @@ pub struct PortSpan {
     pub last_port: i32,
 }
 
-/// How many values of one part are taken, and how many can still be had.
+/// How many IP addresses or ports of a range are allocated, and how many are free.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Fill {
-    /// The number of allocated values.
+    /// The number of allocated addresses or ports.
     pub used: i64,
-    /// The number of free values, capped at 2^63 - 1.
+    /// The number of free addresses or ports, capped at 2^63 - 1.
     pub free: i64,
 }
 
@@ -66,7 +66,7 @@ impl Fill {
     }
 }
 
-/// [`Fill`] of each band.
+/// The usage of a range, which is split into a lower and an upper band (KEP-3070).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BandFill {
     /// The band that automatic allocation uses last.
@@ -75,7 +75,7 @@ pub struct BandFill {
     pub upper: Fill,
 }
 
-/// The definitions of the kinds for cluster IPs and node ports, in the order of their names.
+/// Returns the CRDs of NodePortRange, NodePort and ServicePool, in this order.
 pub fn definitions() -> [CustomResourceDefinition; 3] {
     [NodePortRange::crd(), NodePort::crd(), ServicePool::crd()]
 }

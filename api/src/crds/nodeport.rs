@@ -1,4 +1,4 @@
-//! NodePort: an allocated node port and its holder.
+//! NodePort: an allocated node port, and the object (usually a Service) to which it is allocated.
 //!
 //! The object's name is the port number. If different Services may use the same number for different protocols, the name also has the
 //! protocol, as in `30053-udp`. Creating the object allocates the port, and deleting it releases the port.
@@ -21,7 +21,7 @@ use crate::service::{needs_health_check, needs_node_port, ports, protocol, spec_
 const NAME_RULE: &str =
     "must be a port number between 1 and 65535, optionally followed by -tcp, -udp or -sctp";
 
-/// What a node port is taken for.
+/// What a node port is used for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Purpose {
     /// One or several ports of the Service.
@@ -31,7 +31,7 @@ pub enum Purpose {
     HealthCheck,
 }
 
-/// Who holds the port: a reference like that of an IPAddress.
+/// A reference to the object to which the port is allocated, like the `parentRef` of an IPAddress.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct PortParent {
     /// The API group; empty for a Service.
@@ -136,7 +136,7 @@ pub fn of_service(service: &Service, per_protocol: bool) -> BTreeMap<String, Nod
             purpose,
             ..NodePortSpec::default()
         });
-        if !port.protocols.iter().any(|known| known == protocol) {
+        if !port.protocols.iter().any(|listed| listed == protocol) {
             port.protocols.push(protocol.to_owned());
         }
         port.port_names.extend(port_name.filter(|name| !name.is_empty()).cloned());
@@ -186,8 +186,8 @@ fn validate_spec(spec: &NodePortSpec) -> FieldErrors {
         if value.is_empty() {
             errors.push(required(parent.child(field), ""));
         } else {
-            let faults = names::path_segment(value);
-            errors.extend(faults.into_iter().map(|f| invalid(parent.child(field), value.as_str(), f)));
+            let messages = names::path_segment(value);
+            errors.extend(messages.into_iter().map(|f| invalid(parent.child(field), value.as_str(), f)));
         }
     }
     let protocols = path.child("protocols");
@@ -279,7 +279,7 @@ mod tests {
             "spec": {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": 31000, "ports": [
                 {"name": "https", "port": 443, "nodePort": 30443, "protocol": "TCP"},
                 {"name": "h3", "port": 443, "nodePort": 30443, "protocol": "UDP"},
-                {"name": "none", "port": 80, "protocol": "TCP"},
+                {"name": "no-node-port", "port": 80, "protocol": "TCP"},
             ]},
         }))
         .unwrap();
@@ -292,20 +292,20 @@ mod tests {
         );
         assert_eq!((web.purpose, all["31000"].purpose), (Purpose::ServicePort, Purpose::HealthCheck));
         assert_eq!(web.parent_ref, PortParent::service("shop", "web"));
-        let each = of_service(&service, true);
-        assert_eq!(each.keys().collect::<Vec<_>>(), ["30443-tcp", "30443-udp", "31000-tcp"]);
-        assert!(each.keys().all(|name| port_of(name).is_some()));
-        let mut plain = service;
-        plain.spec.as_mut().unwrap().type_ = Some("ClusterIP".into());
-        assert!(of_service(&plain, false).is_empty());
+        let per_protocol = of_service(&service, true);
+        assert_eq!(per_protocol.keys().collect::<Vec<_>>(), ["30443-tcp", "30443-udp", "31000-tcp"]);
+        assert!(per_protocol.keys().all(|name| port_of(name).is_some()));
+        let mut cluster_ip_service = service;
+        cluster_ip_service.spec.as_mut().unwrap().type_ = Some("ClusterIP".into());
+        assert!(of_service(&cluster_ip_service, false).is_empty());
     }
 
     #[test]
     fn create_rejects_missing_or_duplicate_protocols() {
-        let mut none = port("30080", PortParent::service("a", "b"));
-        none.spec.protocols.clear();
-        assert_eq!(validate_create(&none)[0].field, "spec.protocols");
-        none.spec.protocols = vec!["TCP".into(), "TCP".into()];
-        assert_eq!(validate_create(&none)[0].field, "spec.protocols[1]");
+        let mut invalid_port = port("30080", PortParent::service("a", "b"));
+        invalid_port.spec.protocols.clear();
+        assert_eq!(validate_create(&invalid_port)[0].field, "spec.protocols");
+        invalid_port.spec.protocols = vec!["TCP".into(), "TCP".into()];
+        assert_eq!(validate_create(&invalid_port)[0].field, "spec.protocols[1]");
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! Where ranges overlap, `Excluded` takes precedence over `StaticOnly`, and `StaticOnly` takes precedence over `Dynamic`. As with a
 //! ServiceCIDR, the bounds of a range are immutable.
+//!
+//! A range is split into two *bands*. Automatic allocation uses the upper band first, which keeps the lower band free for Services that
+//! request a specific port.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube_derive::{CustomResource, KubeSchema};
@@ -168,8 +171,8 @@ pub fn validate_update(new: &NodePortRange, old: &NodePortRange) -> FieldErrors 
         ("firstPort", new.spec.first_port, old.spec.first_port),
         ("lastPort", new.spec.last_port, old.spec.last_port),
     ];
-    for (field, now, _) in ends.into_iter().filter(|(_, now, before)| now != before) {
-        errors.push(invalid(path.child(field), now, meta::IMMUTABLE));
+    for (field, new_port, _) in ends.into_iter().filter(|(_, new_port, old_port)| new_port != old_port) {
+        errors.push(invalid(path.child(field), new_port, meta::IMMUTABLE));
     }
     errors.extend(validate_spec(&new.spec));
     errors

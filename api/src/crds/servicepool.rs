@@ -1,7 +1,10 @@
-//! ServicePool: the cluster IPs and node ports of the Services that it selects.
+//! ServicePool: a pool of cluster IPs and node ports for selected Services.
 //!
-//! This module validates one pool by itself. `service-allocators` finds pools that overlap each other or lie outside the cluster's ranges,
-//! and each pool's conditions report those problems.
+//! This module validates one pool by itself. The crate `service-allocators` detects pools that overlap or lie outside the cluster's
+//! ranges. Such problems are reported in the pool's conditions.
+//!
+//! In this module, a *value* is a cluster IP or a node port. Each CIDR and port range is split into two *bands*, and automatic allocation
+//! uses the lower band last. A released value *cools down*: for a while, it is withheld from other Services.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, Time};
 use kube_derive::{CustomResource, KubeSchema};
@@ -26,17 +29,17 @@ pub const MAX_COOLING: usize = 512;
 /// The longest cool-down, in seconds: a week.
 pub const MAX_COOL_DOWN: i64 = 7 * 24 * 60 * 60;
 
-/// What happens to a Service when its pool has nothing left.
+/// What happens to a Service when its pool is full.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Fallback {
-    /// It gets a value from outside of the pool, and may ask for one.
+    /// The Service gets an address or port from outside the pool. It may also request such an address or port.
     #[default]
     Allowed,
-    /// It is refused.
+    /// The Service is rejected.
     Forbidden,
 }
 
-/// How many values of each part automatic choice leaves alone as long as it can.
+/// The sizes of the lower bands, which automatic allocation uses last.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LowerBand {
@@ -113,14 +116,15 @@ pub struct ServicePoolSpec {
     /// Selects Services by their labels. Defaults to all Services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_selector: Option<LabelSelector>,
-    /// Precedence among pools that select the same Service or overlap: the highest priority wins, then the first name.
+    /// If pools overlap or select the same Service, the highest priority wins. On a tie, the name that sorts first wins.
     #[serde(default)]
     #[schemars(range(min = i32::MIN, max = i32::MAX))]
     pub priority: i32,
-    /// CIDRs within the cluster's ServiceCIDRs. Their first and last addresses are allocated too, except those of a ServiceCIDR.
+    /// CIDRs within the cluster's ServiceCIDRs. A CIDR's first and last address are allocated too, unless the ServiceCIDR reserves them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(max = 64)))]
-    // Kubernetes 1.30 has no `cidr()` in CEL. Other errors in an IPv6 CIDR show in the Ready condition.
+    // Kubernetes 1.30 has no `cidr()` in CEL. So this rule checks only the syntax of an IPv6 CIDR, and the Ready condition reports any
+    // other error in it.
     #[x_kube(validation = (
         "self.all(part, part.matches('^[0-9a-fA-F]*:[0-9a-fA-F:]+/(12[0-8]|1[01][0-9]|[1-9]?[0-9])$') || \
          (part.replace('/', './').matches('^((25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])[.]){4}/(3[0-2]|[12]?[0-9])$') && \
@@ -201,7 +205,7 @@ pub struct ServicePoolStatus {
     /// The namespaces that use the most values, in descending order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub largest_users: Vec<User>,
-    /// The values that are cooling down, latest first. Components restore them from here when they start.
+    /// The values that are cooling down, latest first. Components read this list when they start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 512))]
     pub cooling_down: Vec<CoolingValue>,
@@ -266,8 +270,8 @@ fn validate_spec(spec: &ServicePoolSpec) -> FieldErrors {
         ("nodePorts", spec.node_ports.len(), MAX_PARTS),
         ("reservations", spec.reservations.len(), MAX_RESERVATIONS),
     ];
-    for (field, count, most) in lengths.into_iter().filter(|(_, count, most)| count > most) {
-        errors.push(crate::errors::too_many(path.child(field), count, most));
+    for (field, count, max) in lengths.into_iter().filter(|(_, count, max)| count > max) {
+        errors.push(crate::errors::too_many(path.child(field), count, max));
     }
     for (i, text) in spec.addresses.iter().enumerate().take(MAX_PARTS) {
         errors.extend(validate_cidr(&path.child("addresses").index(i), text, true));
@@ -287,7 +291,7 @@ fn validate_spec(spec: &ServicePoolSpec) -> FieldErrors {
 
 fn validate_selector(path: &Path, selector: Option<&LabelSelector>) -> FieldErrors {
     match selector.map(crate::labels::Selector::from_label_selector) {
-        Some(Err(fault)) => invalid(path, BadValue::json(&selector), fault.to_string()).into(),
+        Some(Err(error)) => invalid(path, BadValue::json(&selector), error.to_string()).into(),
         _ => FieldErrors::new(),
     }
 }

@@ -24,12 +24,12 @@ impl FieldErrors {
         }
     }
 
-    /// Whether there were more errors than a response lists.
+    /// Whether the list is truncated, because there were more than [`MAX_ERRORS`] errors.
     pub fn is_cut(&self) -> bool {
         self.0.len() > MAX_ERRORS
     }
 
-    /// The errors that a response lists.
+    /// The errors to include in a response: the first [`MAX_ERRORS`].
     pub fn listed(&self) -> &[FieldError] {
         &self.0[..self.0.len().min(MAX_ERRORS)]
     }
@@ -113,17 +113,17 @@ mod tests {
 
     #[test]
     fn a_list_keeps_one_more_error_than_it_reports() {
-        let many = |count: usize| (0..count).map(|at| required(format!("f[{at}]"), ""));
-        let mut list: FieldErrors = many(MAX_ERRORS).collect();
+        let make_errors = |count: usize| (0..count).map(|at| required(format!("f[{at}]"), ""));
+        let mut list: FieldErrors = make_errors(MAX_ERRORS).collect();
         assert!(!list.is_cut());
         list.push(required("x", ""));
         list.push(required("y", ""));
-        list.extend(many(50));
+        list.extend(make_errors(50));
         assert!(list.is_cut());
         assert_eq!((list.len(), list.listed().len()), (MAX_ERRORS + 1, MAX_ERRORS));
         // A truncated list is still marked as truncated after it is merged into another.
-        let whole: FieldErrors = many(1).chain(list).collect();
-        assert!(whole.is_cut());
+        let merged: FieldErrors = make_errors(1).chain(list).collect();
+        assert!(merged.is_cut());
     }
 
     #[test]

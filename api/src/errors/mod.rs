@@ -1,4 +1,4 @@
-//! Field errors, which describe an invalid field of an object with upstream's messages.
+//! Field errors. Each error describes one invalid field of an object, and has the same message as upstream.
 
 mod list;
 
@@ -140,7 +140,7 @@ pub fn not_found(field: impl Into<String>, bad: impl Into<BadValue>) -> FieldErr
     new(field, ErrorKind::NotFound, bad, "")
 }
 
-/// The value is not one of `supported`, which are printed in the given order.
+/// The value is not in `supported`. The message lists the supported values in the given order.
 pub fn not_supported(field: impl Into<String>, bad: impl Into<BadValue>, supported: &[&str]) -> FieldError {
     let quoted: Vec<_> = supported.iter().map(|s| crate::bad_value::go_quote(s)).collect();
     let detail =
@@ -168,7 +168,7 @@ pub fn internal(field: impl Into<String>, detail: impl Into<String>) -> FieldErr
 }
 
 /// Returns the notice that ends a truncated list.
-pub(crate) fn cut_notice() -> String {
+pub(crate) fn truncation_notice() -> String {
     format!("there are more errors, of which only the first {MAX_ERRORS} are listed")
 }
 
@@ -179,7 +179,7 @@ pub fn aggregate(errors: &FieldErrors) -> String {
     let mut messages: Vec<String> = errors.listed().iter().map(ToString::to_string).collect();
     messages.retain(|message| seen.insert(message.clone()));
     if errors.is_cut() {
-        messages.push(cut_notice());
+        messages.push(truncation_notice());
     }
     match messages.as_slice() {
         [] => String::new(),
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_of_bounded_length() {
+    fn an_error_truncates_a_long_path_value_and_detail() {
         let long = "\u{1}".repeat(1 << 20);
         let error = invalid(long.as_str(), long.as_str(), long.as_str());
         assert!(error.to_string().len() < 8 * crate::cut::MAX_PIECE, "{}", error.to_string().len());

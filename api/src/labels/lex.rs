@@ -51,16 +51,17 @@ fn is_space(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\r' | '\n')
 }
 
+/// Returns the operator or punctuation mark at the start of `text`, and its length in bytes.
 fn symbol(text: &str) -> Option<(Token<'static>, usize)> {
-    let two = text.get(..2).and_then(|s| match s {
+    let two_character_token = text.get(..2).and_then(|s| match s {
         "==" => Some(Token::DoubleEquals),
         "!=" => Some(Token::NotEquals),
         _ => None,
     });
-    if let Some(token) = two {
+    if let Some(token) = two_character_token {
         return Some((token, 2));
     }
-    let one = match text.chars().next()? {
+    let one_character_token = match text.chars().next()? {
         '=' => Token::Equals,
         '!' => Token::Not,
         '(' => Token::Open,
@@ -70,7 +71,7 @@ fn symbol(text: &str) -> Option<(Token<'static>, usize)> {
         '<' => Token::Less,
         _ => return None,
     };
-    Some((one, 1))
+    Some((one_character_token, 1))
 }
 
 /// All tokens of `text`; the last is always [`Token::End`].

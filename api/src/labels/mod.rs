@@ -193,10 +193,10 @@ mod tests {
             "matchExpressions": [{"key": "tier", "operator": operator, "values": values}],
         }))
         .unwrap();
-        let of = |text: &str| labels(&[("tier", "web"), ("n", text)]);
+        let labels_with_n = |text: &str| labels(&[("tier", "web"), ("n", text)]);
         let selector = Selector::from_label_selector(&selector);
-        assert_eq!(selector.as_ref().map(|s| s.matches(&of("5"))).map_err(Clone::clone), expected);
-        assert!(!selector.is_ok_and(|s| s.matches(&of("6"))));
+        assert_eq!(selector.as_ref().map(|s| s.matches(&labels_with_n("5"))).map_err(Clone::clone), expected);
+        assert!(!selector.is_ok_and(|s| s.matches(&labels_with_n("6"))));
     }
 
     proptest! {

@@ -32,6 +32,7 @@ pub(super) fn parse(text: &str) -> Result<Selector, ParseError> {
 }
 
 impl<'a> Parser<'a> {
+    /// Unlike [`Self::peek`], this returns `in` and `notin` as operators, not as identifiers.
     fn peek_raw(&self) -> Token<'a> {
         self.tokens.get(self.position).copied().unwrap_or(Token::End)
     }
@@ -115,6 +116,7 @@ impl<'a> Parser<'a> {
         })
     }
 
+    /// Parses a label key. The returned flag is true if a `!` precedes the key.
     fn key(&mut self) -> Result<(&'a str, bool), ParseError> {
         let mut token = self.next();
         let negated = token == Token::Not;
@@ -124,11 +126,11 @@ impl<'a> Parser<'a> {
         let Token::Identifier(key) = token else {
             return parse_error(format!("found '{}', expected: identifier", token.text()));
         };
-        let faults = names::qualified_name(key);
-        if faults.is_empty() {
+        let messages = names::qualified_name(key);
+        if messages.is_empty() {
             Ok((key, negated))
         } else {
-            parse_error(format!("<nil>: Invalid value: {}: {}", go_quote(key), faults.join("; ")))
+            parse_error(format!("<nil>: Invalid value: {}: {}", go_quote(key), messages.join("; ")))
         }
     }
 
@@ -222,9 +224,9 @@ fn build_requirement(
         Err(errors) => (None, errors),
     };
     for (i, value) in values.iter().enumerate() {
-        let faults = names::label_value(value);
-        if !faults.is_empty() {
-            errors.push(invalid(format!("values[{i}][{key}]"), value, faults.join("; ")));
+        let messages = names::label_value(value);
+        if !messages.is_empty() {
+            errors.push(invalid(format!("values[{i}][{key}]"), value, messages.join("; ")));
         }
     }
     match operator {

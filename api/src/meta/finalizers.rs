@@ -19,13 +19,13 @@ pub(super) fn validate_finalizers(meta: &ObjectMeta, path: &Path) -> FieldErrors
     let finalizers = meta.finalizers.as_deref().unwrap_or_default();
     let mut errors = FieldErrors::new();
     for finalizer in finalizers {
-        // Upstream reports the path of the list here. It reports the index only when the kind's own validation checks the name again.
-        for fault in names::qualified_name(finalizer) {
-            errors.push(invalid(&path, finalizer, fault));
+        // As in upstream, this error has the path of the whole list. Only `validate_finalizer_names` reports the index of the finalizer.
+        for message in names::qualified_name(finalizer) {
+            errors.push(invalid(&path, finalizer, message));
         }
     }
-    let has = |name: &str| finalizers.iter().any(|f| f == name);
-    if has(FINALIZER_ORPHAN) && has(FINALIZER_FOREGROUND) {
+    let has_finalizer = |name: &str| finalizers.iter().any(|f| f == name);
+    if has_finalizer(FINALIZER_ORPHAN) && has_finalizer(FINALIZER_FOREGROUND) {
         errors.push(invalid(
             &path,
             finalizers,
@@ -48,18 +48,19 @@ fn nonstandard_name_error(name: &str, path: Path) -> Option<FieldError> {
     (!is_allowed).then(|| invalid(path, name, detail))
 }
 
-/// Validates one name in a kind's own list of finalizers at `path`, such as a namespace's `spec.finalizers`.
+/// Validates the name of a finalizer outside `metadata`, such as an entry of a Namespace's `spec.finalizers`.
 pub fn validate_finalizer_name(name: &str, path: &Path) -> FieldErrors {
     let mut errors: FieldErrors =
-        names::qualified_name(name).into_iter().map(|fault| invalid(path, name, fault)).collect();
+        names::qualified_name(name).into_iter().map(|message| invalid(path, name, message)).collect();
     errors.extend(nonstandard_name_error(name, path.clone()));
     errors
 }
 
 pub(super) fn validate_no_new_finalizers(new: &ObjectMeta, old: &ObjectMeta, path: &Path) -> FieldErrors {
-    let set = |meta: &ObjectMeta| -> BTreeSet<String> { meta.finalizers.iter().flatten().cloned().collect() };
-    let old = set(old);
-    let new = set(new);
+    let finalizers_of =
+        |meta: &ObjectMeta| -> BTreeSet<String> { meta.finalizers.iter().flatten().cloned().collect() };
+    let old = finalizers_of(old);
+    let new = finalizers_of(new);
     let added: Vec<String> = new.difference(&old).map(|f| go_quote(f)).collect();
     if added.is_empty() {
         return FieldErrors::new();

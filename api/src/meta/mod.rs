@@ -32,9 +32,9 @@ const GENERATED_LENGTH: usize = 5;
 /// How the objects of a kind are named.
 #[derive(Debug, Clone, Copy)]
 pub struct Naming {
-    /// The rule of `metadata.name`.
+    /// The function that validates `metadata.name`.
     pub rule: NameRule,
-    /// Whether `generateName` may end with a dash that the rule alone would reject.
+    /// Whether `generateName` may end with a dash, even though `rule` rejects that in a name.
     pub prefix_may_end_with_dash: bool,
     /// Whether the kind is namespaced.
     pub namespaced: bool,
@@ -76,7 +76,8 @@ pub fn prepare_create(meta: &mut ObjectMeta) {
     meta.self_link = None;
 }
 
-/// Prepares metadata for an update. The fields that a client may omit or may not change are copied from `old`.
+/// Prepares metadata for an update. Some fields are copied from `old`, either because a client may omit them or because a client
+/// must not change them.
 pub fn prepare_update(new: &mut ObjectMeta, old: &ObjectMeta) {
     new.generation = old.generation;
     new.self_link = None;
@@ -97,8 +98,8 @@ pub fn prepare_update(new: &mut ObjectMeta, old: &ObjectMeta) {
     }
 }
 
-/// Restores from `old` the metadata that an update of a status subresource may not change. Service, Pod and Node do not protect their
-/// metadata in this way.
+/// Copies the labels, annotations and other protected metadata from `old`, so that a status update cannot change them. Service, Pod and
+/// Node do not protect their metadata in this way.
 pub fn reset_for_status(new: &mut ObjectMeta, old: &ObjectMeta) {
     new.deletion_timestamp.clone_from(&old.deletion_timestamp);
     new.generation = old.generation;
@@ -140,8 +141,8 @@ fn validate_naming(meta: &ObjectMeta, naming: Naming, path: &Path) -> FieldError
             generate_name.to_owned()
         };
         let field = path.child("generateName");
-        for fault in (naming.rule)(&checked) {
-            errors.push(invalid(&field, generate_name, fault));
+        for message in (naming.rule)(&checked) {
+            errors.push(invalid(&field, generate_name, message));
         }
     }
     let name = str_or_empty(meta.name.as_ref());
@@ -149,8 +150,8 @@ fn validate_naming(meta: &ObjectMeta, naming: Naming, path: &Path) -> FieldError
     if name.is_empty() {
         errors.push(required(&field, "name or generateName is required"));
     } else {
-        for fault in (naming.rule)(name) {
-            errors.push(invalid(&field, name, fault));
+        for message in (naming.rule)(name) {
+            errors.push(invalid(&field, name, message));
         }
     }
     let namespace = str_or_empty(meta.namespace.as_ref());
@@ -158,8 +159,8 @@ fn validate_naming(meta: &ObjectMeta, naming: Naming, path: &Path) -> FieldError
     match (naming.namespaced, namespace.is_empty()) {
         (true, true) => errors.push(required(&field, "")),
         (true, false) => {
-            for fault in names::dns_label(namespace) {
-                errors.push(invalid(&field, namespace, fault));
+            for message in names::dns_label(namespace) {
+                errors.push(invalid(&field, namespace, message));
             }
         }
         (false, true) => {}
@@ -172,23 +173,23 @@ fn validate_naming(meta: &ObjectMeta, naming: Naming, path: &Path) -> FieldError
 pub fn validate_labels(labels: Option<&BTreeMap<String, String>>, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
     for (key, value) in labels.into_iter().flatten() {
-        for fault in names::qualified_name(key) {
-            errors.push(invalid(path, key, fault));
+        for message in names::qualified_name(key) {
+            errors.push(invalid(path, key, message));
         }
-        for fault in names::label_value(value) {
-            errors.push(invalid(path, value, fault));
+        for message in names::label_value(value) {
+            errors.push(invalid(path, value, message));
         }
     }
     errors
 }
 
-/// Validates the format of the annotations' keys, ignoring case, and the total size of the annotations.
+/// Validates the total size of the annotations, and the format of their keys. The case of a key is ignored.
 pub fn validate_annotations(annotations: Option<&BTreeMap<String, String>>, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
     let mut size = 0;
     for (key, value) in annotations.into_iter().flatten() {
-        for fault in names::qualified_name(&key.to_lowercase()) {
-            errors.push(invalid(path, key, fault));
+        for message in names::qualified_name(&key.to_lowercase()) {
+            errors.push(invalid(path, key, message));
         }
         size += key.len() + value.len();
     }
@@ -212,8 +213,8 @@ pub fn validate_object_meta_update_common(new: &ObjectMeta, old: &ObjectMeta) ->
 
 /// Validates an update of the metadata of a built-in kind.
 ///
-/// Upstream checks the common rules in its generic code, and again in each kind's own validation. One mistake therefore appears as several
-/// identical causes in the response, although the response's message names it only once.
+/// Upstream checks the common rules in its generic code, and again in each kind's own validation. One mistake therefore appears several
+/// times in the response's `details.causes`, but only once in its `message`.
 pub fn validate_object_meta_update(new: &ObjectMeta, old: &ObjectMeta) -> FieldErrors {
     let mut errors = validate_object_meta_update_common(new, old);
     errors.extend(validate_object_meta_update_of_kind(new, old));
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dash_at_the_end_is_allowed_in_a_prefix_only() {
+    fn a_trailing_dash_is_allowed_in_generate_name_but_not_in_the_name() {
         let mut meta = named("web-");
         meta.generate_name = Some("web-".to_owned());
         let errors = validate_object_meta(&meta, Naming::SUBDOMAIN);

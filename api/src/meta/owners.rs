@@ -1,4 +1,4 @@
-//! Owner references.
+//! Validation of owner references.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde::Serialize;
@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::cut::cut_owned;
 use crate::errors::{BadValue, FieldErrors, Path, invalid};
 
-/// A reference with its fields in the order that upstream prints.
+/// An owner reference as it appears in an error message. The fields are in the same order as upstream's.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct PrintedReference<'a> {

@@ -1,4 +1,4 @@
-//! The checks of `clusterIPs`, `ipFamilies` and `ipFamilyPolicy` that do not depend on which IP families the cluster has (KEP-563).
+//! Validates `clusterIPs`, `ipFamilies` and `ipFamilyPolicy` (KEP-563). These checks do not depend on which IP families the cluster has.
 
 use std::collections::BTreeSet;
 
@@ -69,7 +69,7 @@ fn validate_families(spec: &ServiceSpec, path: &Path) -> FieldErrors {
     errors
 }
 
-/// Validates each address separately. The returned flag is true if an address is invalid, so that further checks must be skipped.
+/// Validates each address separately. The returned flag is true if an address is invalid. The caller then skips further checks.
 fn validate_each_ip(spec: &ServiceSpec, list: &Path) -> (bool, FieldErrors) {
     let ips = cluster_ips(spec);
     let mut has_invalid_ip = false;
@@ -82,9 +82,9 @@ fn validate_each_ip(spec: &ServiceSpec, list: &Path) -> (bool, FieldErrors) {
             }
             continue;
         }
-        for fault in ip_faults(ip) {
+        for message in ip_faults(ip) {
             has_invalid_ip = true;
-            errors.push(invalid(list.index(i), ip, fault));
+            errors.push(invalid(list.index(i), ip, message));
         }
     }
     (has_invalid_ip, errors)

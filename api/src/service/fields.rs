@@ -1,4 +1,4 @@
-//! Accessors for a Service's spec that return Go's zero values: an unset string or list is empty.
+//! Accessors for the fields of a Service's spec. As in Go, an unset string or list is returned as empty.
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 
@@ -61,8 +61,8 @@ pub fn cluster_ips(spec: &ServiceSpec) -> &[String] {
 
 /// Returns `clusterIPs`, or a list with just `clusterIP` if `clusterIPs` is empty.
 ///
-/// A Service that was stored before dual stack has neither `clusterIPs` nor `ipFamilies`. kube-apiserver fills them in for a
-/// get or a list, but not for a watch.
+/// A Service that was stored before Kubernetes supported dual stack has neither `clusterIPs` nor `ipFamilies`. kube-apiserver fills them
+/// in for a get or a list, but not for a watch.
 pub fn stored_cluster_ips(spec: &ServiceSpec) -> &[String] {
     match cluster_ips(spec) {
         [] if !cluster_ip(spec).is_empty() => spec.cluster_ip.as_slice(),

@@ -6,12 +6,11 @@ use k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
 
 use super::fields::{node_port, ports, protocol, str_or_empty};
 
-/// Gives each port that has no node port the node port that it had in the old Service. Old and new ports are matched by name first, and
-/// then by number and protocol.
+/// Copies from `old` each `nodePort` that `new` omits. Old and new ports are matched by name first, and then by number and protocol.
+/// Upstream matches by name alone, so it does not preserve the node port of a renamed port.
 ///
-/// A node port that appears anywhere in `new` is never copied. No node port is copied to two ports, unless those ports have different
-/// protocols and already shared it in the old Service. Upstream matches ports by name alone, so in upstream a renamed port loses its node
-/// port.
+/// A node port that `new` already specifies is never copied. Two ports get the same node port only if they have different protocols and
+/// already shared it in `old`.
 pub fn carry_over_node_ports(new: &mut ServiceSpec, old: &ServiceSpec) {
     let Some(new_ports) = new.ports.as_mut() else {
         return;
@@ -31,12 +30,12 @@ pub fn carry_over_node_ports(new: &mut ServiceSpec, old: &ServiceSpec) {
             }
         }
         for port in new_ports.iter_mut().filter(|p| node_port(p) == 0) {
-            let same = candidates.get(&match_key(port)).map_or(&[][..], Vec::as_slice);
+            let matching_old_ports = candidates.get(&match_key(port)).map_or(&[][..], Vec::as_slice);
             let is_available = |i: &&usize| {
                 !is_old_port_used[**i]
                     && !carried_over.contains(&(node_port(&old_ports[**i]), protocol(port).to_owned()))
             };
-            if let Some(i) = same.iter().find(is_available) {
+            if let Some(i) = matching_old_ports.iter().find(is_available) {
                 is_old_port_used[*i] = true;
                 carried_over.insert((node_port(&old_ports[*i]), protocol(port).to_owned()));
                 port.node_port = old_ports[*i].node_port;
@@ -86,18 +85,18 @@ mod tests {
     }
 
     #[rstest]
-    #[case::same(&["web/80/TCP/30001"], &["web/80/TCP/0"], &[30001])]
+    #[case::unchanged(&["web/80/TCP/30001"], &["web/80/TCP/0"], &[30001])]
     #[case::other_number(&["web/80/TCP/30001"], &["web/8080/TCP/0"], &[30001])]
     #[case::other_name(&["web/80/TCP/30001"], &["http/80/TCP/0"], &[30001])]
     #[case::unnamed(&["/80/TCP/30001"], &["/8080/TCP/0"], &[30001])]
     #[case::named_and_added(&["web/8080/TCP/30001"], &["http/8080/TCP/0", "admin/9090/TCP/0"], &[30001, 0])]
-    #[case::other_in_all(&["web/80/TCP/30001"], &["http/8080/TCP/0"], &[0])]
+    #[case::other_name_and_number(&["web/80/TCP/30001"], &["http/8080/TCP/0"], &[0])]
     #[case::reordered(&["a/80/TCP/30001", "b/81/TCP/30002"], &["b/81/TCP/0", "a/80/TCP/0"], &[30002, 30001])]
     #[case::names_swapped(&["a/80/TCP/30001", "b/81/TCP/30002"], &["b/80/TCP/0", "a/81/TCP/0"], &[30002, 30001])]
-    #[case::written_elsewhere(&["a/80/TCP/30001"], &["a/80/TCP/0", "b/81/TCP/30001"], &[0, 30001])]
+    #[case::node_port_requested_by_another_port(&["a/80/TCP/30001"], &["a/80/TCP/0", "b/81/TCP/30001"], &[0, 30001])]
     #[case::two_unnamed(&["/80/TCP/30080"], &["/80/TCP/0", "/81/TCP/0"], &[30080, 0])]
     #[case::two_protocols(&["t/53/TCP/30053", "u/53/UDP/30053"], &["t/53/TCP/0", "u/53/UDP/0"], &[30053, 30053])]
-    #[case::split_name(&["a/80/TCP/30001"], &["x/81/TCP/0", "b/80/TCP/0"], &[0, 30001])]
+    #[case::renamed_with_a_new_port_before_it(&["a/80/TCP/30001"], &["x/81/TCP/0", "b/80/TCP/0"], &[0, 30001])]
     fn omitted_node_ports_are_carried_over(
         #[case] old: &[&str],
         #[case] new: &[&str],
@@ -111,12 +110,14 @@ mod tests {
 
     fn any_spec() -> impl Strategy<Value = ServiceSpec> {
         let port =
-            (0..4u8, 80..84i32, any::<bool>(), 0..5i32).prop_map(|(name, port, udp, np)| ServicePort {
-                name: (name > 0).then(|| format!("p{name}")),
-                port,
-                protocol: Some(if udp { "UDP" } else { "TCP" }.to_owned()),
-                node_port: (np > 0).then_some(30000 + np),
-                ..ServicePort::default()
+            (0..4u8, 80..84i32, any::<bool>(), 0..5i32).prop_map(|(name, port, udp, node_port_offset)| {
+                ServicePort {
+                    name: (name > 0).then(|| format!("p{name}")),
+                    port,
+                    protocol: Some(if udp { "UDP" } else { "TCP" }.to_owned()),
+                    node_port: (node_port_offset > 0).then_some(30000 + node_port_offset),
+                    ..ServicePort::default()
+                }
             });
         prop::collection::vec(port, 0..5)
             .prop_map(|ports| ServiceSpec { ports: Some(ports), ..ServiceSpec::default() })
@@ -124,17 +125,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn carry_over_never_invents_overwrites_or_duplicates_a_node_port(old in any_spec(), new in any_spec()) {
+        fn carry_over_only_fills_omitted_node_ports_with_unused_old_node_ports(old in any_spec(), new in any_spec()) {
             let before = new.clone();
             let mut after = new;
             carry_over_node_ports(&mut after, &old);
-            let known: Vec<i32> = node_ports(&old);
+            let old_node_ports: Vec<i32> = node_ports(&old);
             let mut carried_over = BTreeSet::new();
             for (b, a) in ports(&before).iter().zip(ports(&after)) {
                 if node_port(b) != 0 {
                     prop_assert_eq!(node_port(b), node_port(a));
                 } else if node_port(a) != 0 {
-                    prop_assert!(known.contains(&node_port(a)));
+                    prop_assert!(old_node_ports.contains(&node_port(a)));
                     prop_assert!(!node_ports(&before).contains(&node_port(a)));
                     prop_assert!(carried_over.insert((node_port(a), protocol(a).to_owned())));
                 }

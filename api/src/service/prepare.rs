@@ -31,8 +31,8 @@ fn empty_status() -> ServiceStatus {
     ServiceStatus { load_balancer: Some(LoadBalancerStatus::default()), ..ServiceStatus::default() }
 }
 
-/// Prepares a defaulted Service for an update of the main resource. It copies the allocated values and the status from the old
-/// Service, and clears the fields that the new type does not use.
+/// Prepares a defaulted Service for an update of the main resource. The status and the allocated addresses and ports are copied from the
+/// old Service. Fields that the new type does not use are cleared.
 pub fn prepare_update(new: &mut Service, old: &Service) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     new.status = Some(old.status.clone().unwrap_or_else(empty_status));
@@ -46,7 +46,7 @@ pub fn prepare_status_update(new: &mut Service, old: &Service) {
     new.spec.clone_from(&old.spec);
 }
 
-/// Fills in the allocated values that the update omits, so that a client can resend the object that it created.
+/// Fills in the allocated addresses and ports that the update omits, so that a client can resend the object that it created.
 pub fn carry_over(new: &mut Service, old: &Service) {
     let old = spec_of(old);
     let new = new.spec.get_or_insert_default();
@@ -67,8 +67,7 @@ pub fn carry_over(new: &mut Service, old: &Service) {
     }
 }
 
-/// Whether a node port is allocated for each port that does not specify a node port. If not, an update that omits a node port releases that
-/// node port.
+/// Whether node ports are allocated automatically. Without automatic allocation, a node port is released if an update omits it.
 fn allocates_node_ports(spec: &ServiceSpec) -> bool {
     let switched_off =
         type_of(spec) == LOAD_BALANCER && spec.allocate_load_balancer_node_ports == Some(false);
@@ -91,7 +90,7 @@ fn sync_cluster_ips(new: &mut ServiceSpec, old: &ServiceSpec) {
     };
 }
 
-/// Clears the fields that the new type does not use. A field that the update also changed is kept, so that validation rejects it.
+/// Clears the fields that the new type does not use. If the update changes such a field, it is kept so that validation rejects it.
 pub fn drop_type_dependent(new: &mut Service, old: &Service) {
     let old = spec_of(old);
     let spec = new.spec.get_or_insert_default();
@@ -177,8 +176,8 @@ mod tests {
     #[rstest]
     #[case::both_omitted(json!({}), json!("10.0.0.1"), json!(["10.0.0.1", "fd00::1"]))]
     #[case::only_cluster_ip(json!({"clusterIP": "10.0.0.1"}), json!("10.0.0.1"), json!(["10.0.0.1", "fd00::1"]))]
-    #[case::other(json!({"clusterIP": "10.0.0.9"}), json!("10.0.0.9"), json!(["10.0.0.9"]))]
-    #[case::other_with_list(
+    #[case::changed_cluster_ip(json!({"clusterIP": "10.0.0.9"}), json!("10.0.0.9"), json!(["10.0.0.9"]))]
+    #[case::changed_cluster_ip_with_unchanged_list(
         json!({"clusterIP": "10.0.0.9", "clusterIPs": ["10.0.0.1", "fd00::1"]}),
         json!("10.0.0.9"),
         json!(["10.0.0.9"])
@@ -226,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_port_that_changes_with_the_type_is_kept_for_validation() {
+    fn a_change_to_cluster_ip_keeps_an_edited_node_port_so_that_validation_rejects_it() {
         let old = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30001}]});
         let new = json!({"type": "ClusterIP", "ports": [{"port": 80, "nodePort": 30002}]});
         assert_eq!(update(old, new)["ports"][0]["nodePort"], 30002);
@@ -240,12 +239,12 @@ mod tests {
             "conditions": [{"type": "A", "status": "True", "reason": "B", "message": "", "lastTransitionTime": "2024-01-01T00:00:00Z"}],
         }))
         .unwrap();
-        let mut same = service(json!({"type": "LoadBalancer"}));
-        prepare_update(&mut same, &old);
-        assert_eq!(same.status, old.status);
-        let mut other = service(json!({"type": "NodePort"}));
-        prepare_update(&mut other, &old);
-        let status = other.status.unwrap();
+        let mut same_type = service(json!({"type": "LoadBalancer"}));
+        prepare_update(&mut same_type, &old);
+        assert_eq!(same_type.status, old.status);
+        let mut changed_type = service(json!({"type": "NodePort"}));
+        prepare_update(&mut changed_type, &old);
+        let status = changed_type.status.unwrap();
         assert_eq!(status.load_balancer, Some(LoadBalancerStatus::default()));
         assert_eq!(status.conditions, old.status.unwrap().conditions);
     }

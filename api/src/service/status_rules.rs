@@ -57,8 +57,8 @@ fn validate_ingress(entry: &LoadBalancerIngress, path: &Path) -> FieldErrors {
     let hostname = str_or_empty(entry.hostname.as_ref());
     if !hostname.is_empty() {
         let field = path.child("hostname");
-        for fault in names::dns_subdomain(hostname) {
-            errors.push(invalid(&field, hostname, fault));
+        for message in names::dns_subdomain(hostname) {
+            errors.push(invalid(&field, hostname, message));
         }
         if parse_lenient(hostname).is_some() {
             errors.push(invalid(&field, hostname, "must be a DNS name, not an IP address"));
@@ -67,7 +67,7 @@ fn validate_ingress(entry: &LoadBalancerIngress, path: &Path) -> FieldErrors {
     errors
 }
 
-/// Warnings of an update of the status subresource.
+/// Returns the warnings for an update of the status subresource.
 pub fn status_warnings(new: &Service) -> Vec<String> {
     let path = Path::root("status").child("loadBalancer").child("ingress");
     new.status

@@ -33,7 +33,7 @@ pub fn validate_create(service: &Service) -> FieldErrors {
     errors
 }
 
-/// Validates everything except the metadata, which a create and an update validate differently.
+/// Runs the checks that are the same for a create and an update. The caller validates the metadata, because its rules differ.
 pub(super) fn validate_except_metadata(service: &Service) -> FieldErrors {
     let spec = spec_of(service);
     let path = Path::root("spec");
@@ -103,8 +103,8 @@ fn validate_external_name(spec: &ServiceSpec, path: &Path) -> FieldErrors {
     if name.is_empty() {
         errors.push(required(&field, ""));
     } else {
-        for fault in names::dns_subdomain(name) {
-            errors.push(invalid(&field, name, fault));
+        for message in names::dns_subdomain(name) {
+            errors.push(invalid(&field, name, message));
         }
     }
     errors
@@ -156,11 +156,11 @@ fn validate_external_ips(spec: &ServiceSpec, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
     for (i, ip) in spec.external_ips.iter().flatten().enumerate() {
         let field = path.index(i);
-        let faults = validate_ip(&field, ip);
-        if faults.is_empty() {
+        let format_errors = validate_ip(&field, ip);
+        if format_errors.is_empty() {
             errors.extend(validate_endpoint_ip(&field, ip));
         } else {
-            errors.extend(faults);
+            errors.extend(format_errors);
         }
     }
     errors
@@ -244,8 +244,8 @@ fn validate_external_policy(spec: &ServiceSpec, path: &Path) -> FieldErrors {
     } else if port == 0 {
         errors.push(required(&field, ""));
     } else {
-        for fault in names::port_number(port) {
-            errors.push(invalid(&field, port, fault));
+        for message in names::port_number(port) {
+            errors.push(invalid(&field, port, message));
         }
     }
     errors
@@ -288,8 +288,8 @@ pub(super) fn validate_load_balancer_class(new: &ServiceSpec, old: Option<&Servi
     }
     match class {
         Some(class) if is_load_balancer => {
-            for fault in names::qualified_name(class) {
-                errors.push(invalid(&path, class, fault));
+            for message in names::qualified_name(class) {
+                errors.push(invalid(&path, class, message));
             }
         }
         Some(_) => errors.push(forbidden(&path, ONLY_LOAD_BALANCER)),

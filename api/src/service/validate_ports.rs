@@ -12,13 +12,13 @@ use crate::errors::{
 };
 use crate::names;
 
-/// The transport protocols, in the order messages list them.
+/// The transport protocols, in the order in which error messages list them.
 pub(crate) const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 
 /// The maximum number of ports of a Service. Upstream has no such limit, but it cannot store a Service with many more ports than this.
 pub const MAX_PORTS: usize = 10_000;
 
-/// Runs the checks of `spec.ports` that do not depend on which ports are allocated.
+/// Returns the validation errors (*faults*) of `spec.ports`. These checks can run before the node ports are allocated.
 pub fn port_faults(service: &Service) -> FieldErrors {
     validate_ports(spec_of(service), &Path::root("spec").child("ports"))
 }
@@ -41,17 +41,17 @@ pub(super) fn validate_ports(spec: &ServiceSpec, path: &Path) -> FieldErrors {
 
 fn validate_name<'a>(
     port: &'a ServicePort,
-    needed: bool,
+    is_required: bool,
     names: &mut BTreeSet<&'a str>,
     path: &Path,
 ) -> FieldErrors {
     let name = str_or_empty(port.name.as_ref());
     let field = path.child("name");
     if name.is_empty() {
-        return if needed { vec![required(&field, "")].into() } else { FieldErrors::new() };
+        return if is_required { vec![required(&field, "")].into() } else { FieldErrors::new() };
     }
     let mut errors: FieldErrors =
-        names::dns_label(name).into_iter().map(|fault| invalid(&field, name, fault)).collect();
+        names::dns_label(name).into_iter().map(|message| invalid(&field, name, message)).collect();
     if !names.insert(name) {
         errors.push(duplicate(&field, name));
     }
@@ -60,19 +60,19 @@ fn validate_name<'a>(
 
 fn validate_port(port: &ServicePort, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
-    for fault in names::port_number(port.port) {
-        errors.push(invalid(path.child("port"), port.port, fault));
+    for message in names::port_number(port.port) {
+        errors.push(invalid(path.child("port"), port.port, message));
     }
     let field = path.child("protocol");
     match protocol(port) {
         "" => errors.push(required(&field, "")),
-        known if PROTOCOLS.contains(&known) => {}
+        supported if PROTOCOLS.contains(&supported) => {}
         other => errors.push(not_supported(&field, BadValue::named(other), &PROTOCOLS)),
     }
     errors.extend(validate_target(port, &path.child("targetPort")));
     if let Some(protocol) = &port.app_protocol {
-        for fault in names::qualified_name(protocol) {
-            errors.push(invalid(path.child("appProtocol"), protocol, fault));
+        for message in names::qualified_name(protocol) {
+            errors.push(invalid(path.child("appProtocol"), protocol, message));
         }
     }
     errors
@@ -81,19 +81,19 @@ fn validate_port(port: &ServicePort, path: &Path) -> FieldErrors {
 fn validate_target(port: &ServicePort, path: &Path) -> FieldErrors {
     match &port.target_port {
         Some(IntOrString::String(name)) => {
-            names::port_name(name).into_iter().map(|fault| invalid(path, name, fault)).collect()
+            names::port_name(name).into_iter().map(|message| invalid(path, name, message)).collect()
         }
         number => {
             let number = match number {
                 Some(IntOrString::Int(number)) => *number,
                 _ => 0,
             };
-            names::port_number(number).into_iter().map(|fault| invalid(path, number, fault)).collect()
+            names::port_number(number).into_iter().map(|message| invalid(path, number, message)).collect()
         }
     }
 }
 
-/// How upstream prints the part of a port that has to be unique.
+/// A duplicate port as upstream prints it in an error message. Only the protocol and the number are filled in.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct PortKey<'a> {
@@ -105,7 +105,7 @@ struct PortKey<'a> {
     node_port: i32,
 }
 
-/// Reports node ports in a Service of type `ClusterIP`, and ports or node ports that occur twice.
+/// Rejects duplicate ports and duplicate node ports. If the Service has the type `ClusterIP`, this also rejects every node port.
 pub(super) fn validate_duplicates(spec: &ServiceSpec, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
     let ports = ports(spec);

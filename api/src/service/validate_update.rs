@@ -42,24 +42,24 @@ fn family_list(spec: &ServiceSpec) -> BadValue {
     spec.ip_families.as_ref().map_or(BadValue::Null, BadValue::json)
 }
 
-fn external_name_involved(new: &ServiceSpec, old: &ServiceSpec) -> bool {
+fn is_either_external_name(new: &ServiceSpec, old: &ServiceSpec) -> bool {
     type_of(new) == EXTERNAL_NAME || type_of(old) == EXTERNAL_NAME
 }
 
-fn must_be_single_stack(spec: &ServiceSpec, what: &str) -> FieldErrors {
+fn require_single_stack(spec: &ServiceSpec, released_field: &str) -> FieldErrors {
     if policy(spec) == SINGLE_STACK {
         return FieldErrors::new();
     }
     vec![invalid(
         Path::root("spec").child("ipFamilyPolicy"),
         spec.ip_family_policy.as_deref().map(BadValue::named),
-        format!("must be set to 'SingleStack' when releasing the secondary {what}"),
+        format!("must be set to 'SingleStack' when releasing the secondary {released_field}"),
     )]
     .into()
 }
 
 fn validate_cluster_ip_change(new: &ServiceSpec, old: &ServiceSpec) -> FieldErrors {
-    if external_name_involved(new, old) || (is_headless(new) && is_headless(old)) {
+    if is_either_external_name(new, old) || (is_headless(new) && is_headless(old)) {
         return FieldErrors::new();
     }
     let path = Path::root("spec").child("clusterIPs");
@@ -80,13 +80,13 @@ fn validate_cluster_ip_change(new: &ServiceSpec, old: &ServiceSpec) -> FieldErro
         errors.push(invalid(path.index(0), ip_list(new), MAY_NOT_CHANGE));
     }
     if old_ips.len() > ips.len() && ips.len() == 1 {
-        errors.extend(must_be_single_stack(new, "clusterIP"));
+        errors.extend(require_single_stack(new, "clusterIP"));
     }
     errors
 }
 
 fn validate_family_change(new: &ServiceSpec, old: &ServiceSpec) -> FieldErrors {
-    if external_name_involved(new, old) || is_headless(new) || is_headless(old) {
+    if is_either_external_name(new, old) || is_headless(new) || is_headless(old) {
         return FieldErrors::new();
     }
     let first = Path::root("spec").child("ipFamilies").index(0);
@@ -108,7 +108,7 @@ fn validate_family_change(new: &ServiceSpec, old: &ServiceSpec) -> FieldErrors {
         errors.push(invalid(&first, ip_list(new), MAY_NOT_CHANGE));
     }
     if released && list.len() == 1 {
-        errors.extend(must_be_single_stack(new, "ipFamily"));
+        errors.extend(require_single_stack(new, "ipFamily"));
     }
     errors
 }
@@ -132,7 +132,7 @@ mod tests {
     #[case::released(json!({"clusterIPs": ["10.0.0.1"], "ipFamilyPolicy": "PreferDualStack"}), &["spec.ipFamilyPolicy: Invalid value: \"PreferDualStack\": must be set to 'SingleStack' when releasing the secondary clusterIP"])]
     #[case::released_single(json!({"clusterIPs": ["10.0.0.1"], "ipFamilyPolicy": "SingleStack"}), &[])]
     #[case::external_name(json!({"type": "ExternalName"}), &[])]
-    fn update_releases_only_the_secondary_cluster_ip_and_only_with_single_stack(
+    fn update_may_release_the_secondary_cluster_ip_if_the_policy_is_single_stack(
         #[case] new: Value,
         #[case] expected: &[&str],
     ) {
@@ -161,14 +161,14 @@ mod tests {
 
     #[test]
     fn a_changed_health_check_port_is_reported_along_with_other_errors() {
-        let of = |port: i32, name: &str| {
+        let service_with = |port: i32, name: &str| {
             let spec = json!({
                 "type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": port,
                 "ports": [{"name": name, "port": 80}],
             });
             service(&json!({"name": "a"}), &spec)
         };
-        let found = messages(&validate_update(&of(30002, "A"), &of(30001, "a")));
+        let found = messages(&validate_update(&service_with(30002, "A"), &service_with(30001, "a")));
         assert_eq!(found[0], "spec.healthCheckNodePort: Forbidden: field is immutable");
         assert!(found[1].starts_with("spec.ports[0].name: "), "{found:?}");
         assert_eq!(found.len(), 2);
@@ -180,8 +180,8 @@ mod tests {
         let old = service(&json!({"name": "Old_Name"}), &spec);
         assert_eq!(validate_update(&old, &old), vec![]);
         let new = service(&json!({"name": "Old_Name", "labels": {"k": "-"}}), &spec);
-        let of_any_kind = meta::validate_object_meta_update(&new.metadata, &old.metadata);
-        assert_eq!(validate_update(&new, &old), of_any_kind);
+        let common_errors = meta::validate_object_meta_update(&new.metadata, &old.metadata);
+        assert_eq!(validate_update(&new, &old), common_errors);
     }
 
     #[rstest]
@@ -194,8 +194,8 @@ mod tests {
         #[case] old: Option<&str>,
         #[case] count: usize,
     ) {
-        let of = |class| spec(json!({"type": "LoadBalancer", "loadBalancerClass": class}));
-        let errors = validate_load_balancer_class(&of(new), Some(&of(old)));
+        let spec_with_class = |class| spec(json!({"type": "LoadBalancer", "loadBalancerClass": class}));
+        let errors = validate_load_balancer_class(&spec_with_class(new), Some(&spec_with_class(old)));
         assert_eq!(errors.len(), count, "{errors:?}");
     }
 }

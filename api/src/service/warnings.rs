@@ -10,7 +10,7 @@ use super::validate::TOPOLOGY_HINTS;
 use crate::address::{cidr_warnings, ip_warnings};
 use crate::errors::Path;
 
-/// Warnings of a create or an update, in upstream's order. `old` is the stored Service of an update.
+/// Returns the warnings for a create or an update, in upstream's order. For an update, `old` is the stored Service.
 ///
 /// If an update changes the status but not the spec, it must have been sent to the status subresource, so only the status is checked.
 pub fn warnings(new: &Service, old: Option<&Service>) -> Vec<String> {

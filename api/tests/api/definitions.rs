@@ -25,7 +25,7 @@ fn the_committed_definitions_are_current() {
         assert_eq!(
             committed,
             text,
-            "{} is not current: UPDATE_MANIFESTS=1 cargo test -p service-api --test api definitions",
+            "{} is outdated; regenerate it with: UPDATE_MANIFESTS=1 cargo test -p service-api --test api definitions",
             file.display()
         );
     }
@@ -49,7 +49,7 @@ fn the_definitions_meet_the_api_servers_requirements() {
 fn assert_structural(schema: &Value, at: &str) {
     assert!(
         schema.get("type").is_some() || schema.get("x-kubernetes-int-or-string").is_some(),
-        "{at}: no type"
+        "{at} has no type"
     );
     assert!(schema.get("$ref").is_none() && schema.get("oneOf").is_none(), "{at}: {schema}");
     for (name, property) in schema["properties"].as_object().into_iter().flatten() {
@@ -111,7 +111,7 @@ fn cel_and_rust_agree_on_node_port_names() {
 }
 
 #[test]
-fn cel_and_rust_reject_a_change_of_a_node_ports_parent() {
+fn cel_and_rust_reject_changing_the_parent_of_a_node_port() {
     let (old, other) = (nodeport_named("30080", "web"), nodeport_named("30080", "api"));
     assert!(check_update(&old, &old).is_ok());
     assert!(check_update(&other, &old).is_err());

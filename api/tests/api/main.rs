@@ -1,4 +1,4 @@
-//! Tests the rules of this crate against the recorded cases and the committed CRDs.
+//! Tests the rules of this crate against responses that were recorded from kube-apiserver, and against the committed CRDs.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

@@ -34,22 +34,24 @@ const RELOADED: &str = "reloaded the credentials and CA certificates";
 const NOT_RELOADED: &str = "failed to reload the credentials and CA certificates";
 
 /// Builds a session from the current credentials.
-pub(super) type NewSession = Box<dyn Fn() -> BoxFuture<'static, Result<Session, ClusterError>> + Send>;
+pub(super) type SessionBuilder = Box<dyn Fn() -> BoxFuture<'static, Result<Session, ClusterError>> + Send>;
 
-/// A transport built from one set of credentials, and the token file, which is reread independently of the transport.
+/// Holds a transport that was built from one set of credentials. Also holds the token file, which is reread without rebuilding the
+/// transport.
 pub(super) struct Session {
     pub(super) transport: Transport,
     pub(super) token: Option<TokenFile>,
 }
 
 /// Reloads the credentials while the server rejects them, and keeps the new session until the connection switches to it.
-struct Renewal {
-    build_session: Mutex<NewSession>,
+struct CredentialRenewal {
+    build_session: Mutex<SessionBuilder>,
     state: Mutex<State>,
     /// Notified when a new session is ready for the connection to use.
     renewed: Arc<Notify>,
-    /// Whether credentials were accepted since the last reload, so that a lasting rejection is logged once.
-    accepted: AtomicBool,
+    /// Whether the server has accepted the credentials since the last reload. If it has not, the next reload is logged only at debug level,
+    /// so that repeated rejections do not fill the log.
+    was_accepted: AtomicBool,
 }
 
 #[derive(Default)]
@@ -59,7 +61,7 @@ struct State {
     pending_session: Option<Session>,
 }
 
-impl Renewal {
+impl CredentialRenewal {
     /// Starts a reload as soon as `RELOAD_INTERVAL` has passed since the previous reload.
     fn start(self: &Arc<Self>) {
         let wait = {
@@ -89,7 +91,7 @@ impl Renewal {
     }
 
     fn log(&self, failure: Option<&ClusterError>) {
-        let is_first_reload = self.accepted.swap(false, Relaxed);
+        let is_first_reload = self.was_accepted.swap(false, Relaxed);
         match failure {
             None if is_first_reload => tracing::info!("{RELOADED}"),
             None => tracing::debug!("{RELOADED}"),
@@ -100,9 +102,10 @@ impl Renewal {
 }
 
 /// Starts reloads of a connection's credentials, without keeping the connection alive.
-pub(super) struct Reloader(Weak<Renewal>);
+pub(super) struct Reloader(Weak<CredentialRenewal>);
 
 impl Reloader {
+    /// Whether the connection still exists.
     pub(super) fn is_connected(&self) -> bool {
         self.0.strong_count() > 0
     }
@@ -117,20 +120,21 @@ impl Reloader {
 /// Sends requests through the current session, and replaces the session after a reload.
 pub(super) struct Connection {
     session: Session,
-    renewal: Arc<Renewal>,
+    renewal: Arc<CredentialRenewal>,
     warnings: Arc<Warnings>,
     requests: RequestMetrics,
 }
 
 impl Connection {
-    /// Creates a connection with an initial session. `build_session` builds the later sessions.
-    pub(super) fn new(session: Session, build_session: NewSession, watched: Watched) -> Self {
+    /// Creates a connection with an initial session. `build_session` builds the later sessions. `watched` holds the request metrics and
+    /// the notifier for reloads.
+    pub(super) fn new(session: Session, build_session: SessionBuilder, watched: Watched) -> Self {
         let Watched { requests, renewed } = watched;
-        let renewal = Renewal {
+        let renewal = CredentialRenewal {
             build_session: Mutex::new(build_session),
             state: Mutex::default(),
             renewed,
-            accepted: AtomicBool::new(true),
+            was_accepted: AtomicBool::new(true),
         };
         Self { session, renewal: Arc::new(renewal), warnings: Arc::default(), requests }
     }
@@ -184,9 +188,9 @@ impl Service<Request<Body>> for Connection {
             if response.status() == StatusCode::UNAUTHORIZED {
                 renewal.start();
             } else {
-                renewal.accepted.store(true, Relaxed);
+                renewal.was_accepted.store(true, Relaxed);
             }
-            Ok(recorder.body(response))
+            Ok(recorder.count_body_bytes(response))
         })
     }
 }
@@ -195,7 +199,7 @@ impl Service<Request<Body>> for Connection {
 struct RequestRecorder {
     requests: RequestMetrics,
     method: Method,
-    begun: Instant,
+    started_at: Instant,
     is_watch: bool,
 }
 
@@ -205,29 +209,29 @@ impl RequestRecorder {
         requests.sent(&method, request.body().size_hint().lower());
         let query = request.uri().query().unwrap_or_default();
         let is_watch = query.split('&').any(|part| matches!(part, "watch=true" | "watch=1"));
-        Self { requests, method, begun: Instant::now(), is_watch }
+        Self { requests, method, started_at: Instant::now(), is_watch }
     }
 
     fn record_response(&self, code: Option<StatusCode>) {
-        self.requests.answered(&self.method, code, self.begun.elapsed());
+        self.requests.answered(&self.method, code, self.started_at.elapsed());
     }
 
     /// Wraps the response body so that it counts its bytes until it is dropped. The size of a watch response is not recorded.
-    fn body(self, response: Response<Box<DynBody>>) -> Response<Box<DynBody>> {
+    fn count_body_bytes(self, response: Response<Box<DynBody>>) -> Response<Box<DynBody>> {
         if self.is_watch {
             return response;
         }
         let mut received = ReceivedBytes { recorder: self, size: 0 };
         response.map(|body| -> Box<DynBody> {
             Box::new(body.map_frame(move |frame| {
-                received.add(frame.data_ref().map_or(0, bytes_of));
+                received.add(frame.data_ref().map_or(0, byte_count));
                 frame
             }))
         })
     }
 }
 
-fn bytes_of(data: &impl bytes::Buf) -> u64 {
+fn byte_count(data: &impl bytes::Buf) -> u64 {
     u64::try_from(data.remaining()).unwrap_or(u64::MAX)
 }
 
@@ -249,7 +253,7 @@ impl Drop for ReceivedBytes {
     }
 }
 
-/// Whether either side rejected the other's certificate.
+/// Whether the client rejected the server's certificate, or the server sent a TLS alert, as it does to reject a client certificate.
 fn is_tls_failure(error: &BoxError) -> bool {
     matches!(
         tls::cause(&**error),
@@ -292,24 +296,25 @@ mod tests {
         let _log = tracing::subscriber::set_default(log);
         let (status, sessions_created) = (Arc::new(AtomicU16::new(401)), Arc::new(AtomicU16::new(0)));
         let (shared_status, session_counter) = (Arc::clone(&status), Arc::clone(&sessions_created));
-        let new_session: NewSession = Box::new(move || {
+        let new_session: SessionBuilder = Box::new(move || {
             session_counter.fetch_add(1, Relaxed);
             let session = session(Arc::clone(&shared_status));
             Box::pin(async move { Ok(session) })
         });
         let mut connection = Connection::new(session(Arc::clone(&status)), new_session, Watched::default());
-        for lines in [1, 2] {
+        // In each pass, the server rejects requests for a minute and then accepts one. Each pass must log one line.
+        for expected_lines in [1, 2] {
             for _ in 0..30 {
                 let ready = connection.ready().await.unwrap();
                 ready.call(Request::new(Body::empty())).await.unwrap();
                 tokio::time::sleep(Duration::from_secs(2)).await;
             }
             let text = std::fs::read_to_string(file.path()).unwrap();
-            assert_eq!(text.lines().count(), lines, "{text}");
+            assert_eq!(text.lines().count(), expected_lines, "{text}");
             status.store(200, Relaxed);
             connection.ready().await.unwrap().call(Request::new(Body::empty())).await.unwrap();
             status.store(401, Relaxed);
         }
-        assert!(sessions_created.load(Relaxed) > 4, "the credentials are still reloaded");
+        assert!(sessions_created.load(Relaxed) > 4, "reloads must continue even when they are not logged");
     }
 }

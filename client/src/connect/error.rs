@@ -8,7 +8,7 @@ use super::{kubeconfig::FileError, tls, token_file::TokenFileError};
 use crate::error::{in_a_line, with_causes};
 
 /// How long to wait for the API server at start-up.
-pub(super) const REACHABLE_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The prefix of values in the manifests that the operator has to edit.
 pub(super) const PLACEHOLDER: &str = "REPLACE-";
 /// Where a pod finds its service account (kubernetes.io, "Accessing the Kubernetes API from a Pod").
@@ -31,7 +31,7 @@ pub enum ClusterError {
     /// The server's address is not a valid HTTP or HTTPS URL. kube's client would accept it and panic at the first request.
     #[error("{}", invalid_server(.0))]
     Url(String),
-    /// The kubeconfig now names a different server, for which these controllers were not started.
+    /// The kubeconfig now names a different server than it did at startup.
     #[error("the kubeconfig's server changed from {before} to {now}; restart to use it")]
     Moved {
         /// The server at startup.
@@ -77,7 +77,7 @@ pub enum ClusterError {
         source: Box<kube::Error>,
     },
     /// The server accepts the connection but does not respond.
-    #[error("cannot reach the API server at {url}: no response within {} s{}", REACHABLE_WITHIN.as_secs(), address_hint(url))]
+    #[error("cannot reach the API server at {url}: no response within {} s{}", STARTUP_TIMEOUT.as_secs(), address_hint(url))]
     Silent {
         /// The server.
         url: String,
@@ -99,17 +99,19 @@ impl ClusterError {
         matches!(self, Self::Unreachable { url, .. } | Self::Silent { url } if !address_hint(url).is_empty())
     }
 
-    /// Adds `faults`, such as an expired certificate, to an error that invalid credentials can cause. The server itself says only
-    /// "Unauthorized", or sends a TLS alert.
-    pub(super) fn with_faults(self, faults: &[String]) -> Self {
-        if faults.is_empty() {
+    /// Appends `problems` to the message if invalid credentials can cause this error. Each entry describes an invalid credential,
+    /// such as an expired certificate. The server gives no such detail: it only responds with "Unauthorized" or sends a TLS alert.
+    pub(super) fn with_credential_problems(self, problems: &[String]) -> Self {
+        if problems.is_empty() {
             return self;
         }
-        let faults = faults.join("; ");
+        let problems = problems.join("; ");
         match self {
-            Self::Refused { url, message } => Self::Refused { url, message: format!("{message}; {faults}") },
+            Self::Refused { url, message } => {
+                Self::Refused { url, message: format!("{message}; {problems}") }
+            }
             Self::Unreachable { url, source } if tls::cause(&*source).is_some() => {
-                let message = format!("{}; {faults}", describe(&source));
+                let message = format!("{}; {problems}", describe(&source));
                 Self::Unreachable { url, source: Box::new(kube::Error::Service(message.into())) }
             }
             error => error,

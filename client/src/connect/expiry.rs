@@ -1,4 +1,6 @@
 //! Finds out when a client's credentials expire, and notices when their files have been renewed.
+//!
+//! A session is the HTTP transport that was built from one set of credentials. A plugin is a kubeconfig's `exec` credential plugin.
 
 use std::path::{Path, PathBuf};
 
@@ -22,8 +24,8 @@ pub(super) struct ExpiringCredentials {
     /// The credentials that can be replaced only by building a new session.
     loaded_once: Vec<Credential>,
     /// The CA file and the token file, which a session rereads by itself.
-    reread: Vec<RereadFile>,
-    /// The certificate from a credential plugin. A plugin's token is renewed before each request that needs it.
+    reread_files: Vec<RereadFile>,
+    /// The certificate from a plugin. A plugin's token is not tracked, because an expired token is renewed before the next request.
     pub(super) from_plugin: Option<Credential>,
 }
 
@@ -42,7 +44,7 @@ impl ExpiringCredentials {
         let bundle = config.root_cert.as_deref().filter(|_| !config.accept_invalid_certs);
         if let Some(validity) = bundle.and_then(Validity::of_bundle) {
             if let Some(path) = config.root_cert_file.clone() {
-                found.reread.push(RereadFile { usage: Usage::Ca, path, validity: Some(validity) });
+                found.reread_files.push(RereadFile { usage: Usage::Ca, path, validity: Some(validity) });
             } else {
                 let file = origins.cluster.display();
                 found.loaded_once.push(Credential::new(Usage::Ca, file, validity, Renewal::Manual));
@@ -51,7 +53,7 @@ impl ExpiringCredentials {
         if let Some(path) = &user.token_file {
             let mut file = RereadFile { usage: Usage::Token, path: path.into(), validity: None };
             file.reread();
-            found.reread.push(file);
+            found.reread_files.push(file);
         } else if let Some(validity) = inline_token(user).and_then(token_validity) {
             found.loaded_once.push(Credential::new(
                 Usage::Token,
@@ -64,12 +66,12 @@ impl ExpiringCredentials {
     }
 
     fn all(&self) -> Vec<Credential> {
-        let reread = self.reread.iter().filter_map(RereadFile::credential);
+        let reread = self.reread_files.iter().filter_map(RereadFile::credential);
         self.loaded_once.iter().cloned().chain(reread).chain(self.from_plugin.clone()).collect()
     }
 }
 
-/// A file that a session rereads, and the validity of what it last contained.
+/// A file that a session rereads, and the validity period of the credential that was last read from the file.
 #[derive(Debug)]
 struct RereadFile {
     usage: Usage,
@@ -79,7 +81,7 @@ struct RereadFile {
 }
 
 impl RereadFile {
-    /// Like the session, this keeps the previous contents while the file is unusable.
+    /// Updates `validity` from the file. If the file is unusable, `validity` is kept, because the session keeps the previous credential.
     fn reread(&mut self) {
         if self.usage == Usage::Ca {
             self.validity = ca_file_validity(&self.path).or(self.validity);
@@ -128,12 +130,12 @@ fn token_validity(token: &str) -> Option<Validity> {
 #[derive(Debug, Default)]
 pub(super) struct CredentialsInUse {
     credentials: Mutex<ExpiringCredentials>,
-    /// A one-off command has no monitor. It mentions credentials only if they are rejected.
+    /// `None` for a one-off command, which mentions its credentials only if they are rejected.
     monitor: Option<Monitor>,
 }
 
 impl CredentialsInUse {
-    /// Creates the state of a long-running component, which warns and exports metrics.
+    /// Creates the state for a long-running component. Expiring credentials are logged and exported as metrics.
     pub(super) fn monitored() -> Self {
         Self { monitor: Some(Monitor::default()), ..Self::default() }
     }
@@ -149,13 +151,13 @@ impl CredentialsInUse {
 
     /// Records the current contents of the files that the session rereads by itself.
     pub(super) fn reread_files(&self) {
-        self.credentials.lock().reread.iter_mut().for_each(RereadFile::reread);
+        self.credentials.lock().reread_files.iter_mut().for_each(RereadFile::reread);
     }
 
-    /// Whether `in_files` has a credential that the session lacks, and that is valid at `now`.
-    pub(super) fn is_replaced_by(&self, in_files: &ExpiringCredentials, now: Timestamp) -> bool {
+    /// Whether `on_disk` has a new credential that is valid at `now`. Only the credentials that need a new session are compared.
+    pub(super) fn is_replaced_by(&self, on_disk: &ExpiringCredentials, now: Timestamp) -> bool {
         let in_use = self.credentials.lock();
-        in_files.loaded_once.iter().any(|new| !in_use.loaded_once.contains(new) && new.validity.contains(now))
+        on_disk.loaded_once.iter().any(|new| !in_use.loaded_once.contains(new) && new.validity.contains(now))
     }
 
     /// Whether the certificate from a plugin expires before the next check.
@@ -174,7 +176,7 @@ impl CredentialsInUse {
     }
 
     /// Describes each credential that is not valid at `now`.
-    pub(super) fn faults(&self, now: Timestamp) -> Vec<String> {
+    pub(super) fn problems(&self, now: Timestamp) -> Vec<String> {
         self.credentials.lock().all().iter().filter_map(|credential| credential.fault(now)).collect()
     }
 }
@@ -207,13 +209,13 @@ mod tests {
         };
         let in_use = in_use_with(valid_between(0, 1000));
         assert!(in_use.is_replaced_by(&valid_between(400, 2000), at(500)));
-        for in_files in [
+        for on_disk in [
             valid_between(0, 1000),
             valid_between(600, 2000),
             valid_between(0, 400),
             ExpiringCredentials::default(),
         ] {
-            assert!(!in_use.is_replaced_by(&in_files, at(500)), "{in_files:?}");
+            assert!(!in_use.is_replaced_by(&on_disk, at(500)), "{on_disk:?}");
         }
     }
 
@@ -237,15 +239,15 @@ mod tests {
         config.auth_info.token_file = Some(file.display().to_string());
         std::fs::write(&file, token(r#"{"exp": 20}"#)).unwrap();
         let in_use = in_use_with(ExpiringCredentials::of(&config, &Origins::default()));
-        let faults_at = |second| {
+        let problem_count_at = |second| {
             in_use.reread_files();
-            in_use.faults(at(second)).len()
+            in_use.problems(at(second)).len()
         };
-        assert_eq!(faults_at(30), 1);
+        assert_eq!(problem_count_at(30), 1);
         std::fs::write(&file, token(r#"{"exp": 40}"#)).unwrap();
-        assert_eq!(faults_at(30), 0);
+        assert_eq!(problem_count_at(30), 0);
         std::fs::remove_file(&file).unwrap();
-        assert_eq!(faults_at(50), 1);
+        assert_eq!(problem_count_at(50), 1);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Switches a long-running client to renewed credentials before its old credentials expire, and warns until they are renewed.
+//! Switches a long-running client to renewed credentials before its old credentials expire. Warnings about the expiry are logged until
+//! the kubeconfig, or a file that it names, contains renewed credentials.
 
 use http::{HeaderValue, Request, StatusCode, Uri, header};
 use jiff::Timestamp;
@@ -41,7 +42,8 @@ pub(super) async fn reload_when_files_change(mut source: Source, reloader: Reloa
     }
 }
 
-/// Whether a new session would have better credentials. Fails if the files have new credentials that do not work.
+/// Whether the client's session (its transport and credentials) must be rebuilt, because the files contain new credentials or because the
+/// certificate from a credential plugin expires soon. Fails if the files contain new credentials that do not work.
 ///
 /// While a cluster's CA is being replaced, the files can contain new certificates that do not work with the server yet. So valid
 /// credentials are replaced only after the server has accepted the new credentials.
@@ -53,14 +55,15 @@ pub(super) async fn needs_new_session(source: &mut Source, now: Timestamp) -> Re
     if !source.in_use.is_replaced_by(&ExpiringCredentials::of(&config, &source.origins), now) {
         return Ok(false);
     }
-    let are_current_ones_valid = source.in_use.faults(now).is_empty();
-    if are_current_ones_valid {
+    let are_current_credentials_valid = source.in_use.problems(now).is_empty();
+    if are_current_credentials_valid {
         authenticate(config).await?;
     }
     Ok(true)
 }
 
-/// Sends one request on a connection of its own. Any response but 401 shows that both sides accept each other.
+/// Tests the credentials of `config` with one request on a separate connection. Any response other than 401 shows that the client trusts
+/// the server's certificate and that the server accepts the credentials.
 async fn authenticate(config: Config) -> Result<(), ClusterError> {
     let url = config.cluster_url.to_string();
     let unmonitored = Source::default();

@@ -67,11 +67,11 @@ pub(super) struct LoadedKubeconfig {
     /// The name of that context.
     pub(super) context: String,
     pub(super) origins: Origins,
-    /// The context's user, if no file defines it. As with kubectl, that is not an error, because a server may need no credentials.
+    /// Set if the context names a user that no file defines. Like kubectl, we allow this, because some servers need no credentials.
     undefined_user: Option<String>,
 }
 
-/// The kubeconfig files that define the cluster and the user of a context, and therefore contain their inline certificates.
+/// The kubeconfig files that define the cluster and the user of a context. Any inline certificates come from these files.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Origins {
     pub(super) cluster: PathBuf,
@@ -220,12 +220,13 @@ fn cluster_config(cluster: &Cluster, environment: &Environment) -> Result<Config
     config.accept_invalid_certs = cluster.insecure_skip_tls_verify.unwrap_or_default();
     config.tls_server_name.clone_from(&cluster.tls_server_name);
     if cluster.certificate_authority_data.is_none() {
-        // kube rereads this file every minute, so a CA that was removed from it is no longer trusted.
+        // kube rereads this file every minute, so removing a CA from the file takes effect without a restart.
         config.root_cert_file = cluster.certificate_authority.as_ref().map(PathBuf::from);
     }
     // This conversion loads the CA bundle from either field.
     if let Some(bundle) = ExecAuthCluster::try_from(cluster)?.certificate_authority_data {
-        // kube uses this parser too. The rustls parser rejects a bundle with a byte order mark or an incomplete last block.
+        // The `pem` crate is used, as in kube, because the rustls parser rejects a bundle with a byte order mark or an incomplete
+        // last block.
         let blocks = pem::parse_many(bundle).map_err(KubeconfigError::ParseCertificates)?;
         let certificates = blocks.into_iter().filter(|block| block.tag() == "CERTIFICATE");
         config.root_cert = Some(certificates.map(pem::Pem::into_contents).collect());
@@ -250,13 +251,13 @@ fn normalize<T: Serialize + DeserializeOwned>(section: &mut T) {
 
 /// The current context and its cluster.
 fn current_context_and_cluster(kubeconfig: &Kubeconfig) -> Result<(&Context, &Cluster), FileError> {
-    let known = || kubeconfig.contexts.iter().map(|context| context.name.clone()).collect();
+    let context_names = || kubeconfig.contexts.iter().map(|context| context.name.clone()).collect();
     let name = kubeconfig.current_context.as_deref().filter(|name| !name.is_empty());
-    let name = name.ok_or_else(|| FileError::NoCurrentContext(known()))?;
+    let name = name.ok_or_else(|| FileError::NoCurrentContext(context_names()))?;
     let context = kubeconfig.contexts.iter().find(|context| context.name == name);
     let context = context.and_then(|context| context.context.as_ref());
     let context =
-        context.ok_or_else(|| FileError::UnknownContext { name: name.to_owned(), known: known() })?;
+        context.ok_or_else(|| FileError::UnknownContext { name: name.to_owned(), known: context_names() })?;
     let cluster = kubeconfig.clusters.iter().find(|cluster| cluster.name == context.cluster);
     let cluster = cluster.and_then(|cluster| cluster.cluster.as_ref());
     let cluster = cluster.ok_or_else(|| FileError::UnknownCluster {
@@ -283,8 +284,8 @@ mod tests {
         "users": [{"name": "me", "user": {"token": "t"}}]}"#;
 
     fn read(text: &str) -> Result<Config, FileError> {
-        let read = select_context(serde_json::from_str(text).unwrap(), &[], None, &Environment::default());
-        read.map(|read| read.config)
+        let loaded = select_context(serde_json::from_str(text).unwrap(), &[], None, &Environment::default());
+        loaded.map(|loaded| loaded.config)
     }
 
     #[test]
@@ -297,21 +298,21 @@ mod tests {
     #[test]
     fn an_explicit_context_overrides_the_current_one() {
         let file = || serde_json::from_str(VALID_KUBECONFIG).unwrap();
-        let read = select_context(file(), &[], Some("play"), &Environment::default()).unwrap();
-        assert_eq!((read.context.as_str(), read.config.cluster_url.host()), ("play", Some("toy")));
+        let loaded = select_context(file(), &[], Some("play"), &Environment::default()).unwrap();
+        assert_eq!((loaded.context.as_str(), loaded.config.cluster_url.host()), ("play", Some("toy")));
         assert!(select_context(file(), &[], Some("gone"), &Environment::default()).is_err());
     }
 
     #[rstest]
     #[case::unset(r#""current-context": "work","#, "", "available: play, work")]
     #[case::empty(r#""current-context": "work""#, r#""current-context": """#, "use-context")]
-    #[case::another(
+    #[case::unknown_context(
         r#""current-context": "work""#,
         r#""current-context": "wrk""#,
         "\"wrk\" does not exist (available: play, work)"
     )]
-    #[case::cluster(r#""cluster": "real""#, r#""cluster": "reel""#, "undefined cluster \"reel\"")]
-    #[case::server(r#""server": "https://real:2""#, "", "the cluster \"real\" has no server")]
+    #[case::unknown_cluster(r#""cluster": "real""#, r#""cluster": "reel""#, "undefined cluster \"reel\"")]
+    #[case::no_server(r#""server": "https://real:2""#, "", "the cluster \"real\" has no server")]
     #[test]
     fn the_error_names_the_missing_part(#[case] from: &str, #[case] to: &str, #[case] part: &str) {
         let error = read(&VALID_KUBECONFIG.replace(from, to)).unwrap_err().to_string();

@@ -70,7 +70,7 @@ fn remove_null_fields(value: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(remove_null_fields),
         Value::Object(fields) => {
             fields.retain(|_, value| !value.is_null());
-            // An extension can be passed to a plugin, so it stays as it is.
+            // The value of an extension can be passed to a credential plugin, so its null fields are kept.
             for (_, value) in fields.iter_mut().filter(|(name, _)| *name != "extension") {
                 remove_null_fields(value);
             }
@@ -111,7 +111,7 @@ mod tests {
 
     use super::*;
 
-    /// kubectl 1.32 accepts each of these next to a complete context.
+    /// kubectl 1.32 accepts each of these additions to a kubeconfig whose current context is complete.
     #[rstest]
     #[case::context_without_cluster("contexts: [{name: old, context: {namespace: x}}]")]
     #[case::entries_without_names("clusters: [{cluster: {}}, null]")]
@@ -132,7 +132,7 @@ mod tests {
     #[case::second_document("---\n- a")]
     fn kubeconfig_accepts_what_kubectl_accepts(#[case] addition: &str) {
         let text = format!("current-context: work\n{addition}\n");
-        assert!(Kubeconfig::from_yaml(&text).is_err(), "the strict parser suffices");
+        assert!(Kubeconfig::from_yaml(&text).is_err(), "the strict parser must reject this test case");
         assert_eq!(kubeconfig(&text).unwrap().current_context.unwrap(), "work");
     }
 

@@ -1,6 +1,7 @@
 //! Builds a client from a kubeconfig or a pod's environment, and checks that the API server responds.
 //!
-//! This module handles credentials, their renewal and the transport. It does not know what is requested.
+//! This module handles credentials, their renewal and the transport, regardless of the resource that is requested. A session is the
+//! transport that was built from one set of credentials. A client replaces its session when it reloads its credentials.
 
 mod connection;
 mod error;
@@ -48,7 +49,7 @@ use crate::{
     retry::retrying,
 };
 use connection::{Connection, Session};
-use error::{PLACEHOLDER, REACHABLE_WITHIN};
+use error::{PLACEHOLDER, STARTUP_TIMEOUT};
 use expiry::{CredentialsInUse, ExpiringCredentials};
 use kubeconfig::Origins;
 use plugin::PluginToken;
@@ -71,7 +72,7 @@ struct Source {
     server: Option<Uri>,
     content_type: ContentType,
     origins: Origins,
-    /// Shared by all clones.
+    /// The credentials of the current session. All clones of this `Source` share them.
     in_use: Arc<CredentialsInUse>,
 }
 
@@ -83,13 +84,14 @@ impl Source {
             in_cluster(address)?
         } else {
             let environment = proxy::Environment::of_process();
-            let read = kubeconfig::read(&self.files, self.context.as_deref(), address.as_ref(), &environment)
-                .map_err(|(file, source)| ClusterError::Kubeconfig { file, source })?;
+            let loaded =
+                kubeconfig::read(&self.files, self.context.as_deref(), address.as_ref(), &environment)
+                    .map_err(|(file, source)| ClusterError::Kubeconfig { file, source })?;
             if self.server.is_none() {
-                read.warn();
+                loaded.warn();
             }
-            (self.context, self.origins) = (Some(read.context), read.origins);
-            read.config
+            (self.context, self.origins) = (Some(loaded.context), loaded.origins);
+            loaded.config
         };
         let current_server = &config.cluster_url;
         if !matches!(current_server.scheme_str(), Some("http" | "https")) {
@@ -112,7 +114,8 @@ impl Source {
         Ok(config)
     }
 
-    /// Returns the settings that the files contain now. A pipe cannot be read again, and trying could block.
+    /// Returns the settings that the files contain now, or `None` if the settings are invalid. Also returns `None` if a path is not a
+    /// regular file, because reading a pipe a second time could block.
     fn reread(&mut self) -> Option<Config> {
         if !self.files.iter().all(|file| file.is_file()) {
             return None;
@@ -136,13 +139,13 @@ fn in_cluster(address: Option<Uri>) -> Result<Config, ClusterError> {
         };
     };
     // The service account's token is never sent without TLS.
-    let pod = Config::incluster().ok().filter(|_| address.scheme_str() == Some("https"));
-    let mut config = pod.unwrap_or_else(|| Config::new(address.clone()));
+    let pod_config = Config::incluster().ok().filter(|_| address.scheme_str() == Some("https"));
+    let mut config = pod_config.unwrap_or_else(|| Config::new(address.clone()));
     config.cluster_url = address;
     Ok(config)
 }
 
-/// Observers of a client.
+/// The ways to observe a client: its request metrics, and a notification of credential reloads.
 #[derive(Debug, Clone, Default)]
 pub struct Watched {
     /// Counts requests.
@@ -151,7 +154,7 @@ pub struct Watched {
     pub renewed: Arc<Notify>,
 }
 
-/// The values of `--kubeconfig`, `--context` and `--master`.
+/// Where to connect: the values of `--kubeconfig`, `--context` and `--master`.
 #[derive(Debug, Clone, Default)]
 pub struct Place {
     /// The kubeconfig file. It overrides `KUBECONFIG`.
@@ -170,6 +173,7 @@ impl From<Option<&Path>> for Place {
 }
 
 impl Place {
+    /// Chooses the kubeconfig files. `~/.kube/config` is the last resort, and is used only if a context is named or `use_home` is set.
     fn source(self, use_home: bool) -> Source {
         let Self { file, context, server } = self;
         let files =
@@ -190,7 +194,7 @@ pub async fn connect(place: impl Into<Place>, watched: Watched) -> Result<Client
     connect_with(place, watched, ContentType::default()).await
 }
 
-/// Like [`connect`]. With [`ContentType::Json`], no request accepts protobuf, and so no request body is sent as protobuf either.
+/// Like [`connect`], with a choice of encoding. With [`ContentType::Json`], all requests and responses use JSON.
 pub async fn connect_with(
     place: impl Into<Place>,
     watched: Watched,
@@ -201,7 +205,7 @@ pub async fn connect_with(
     let (client, url) = build(source, watched).await?;
     match wait_for_server(&client, &url)
         .await
-        .map_err(|error| error.with_faults(&in_use.faults(Timestamp::now())))
+        .map_err(|error| error.with_credential_problems(&in_use.problems(Timestamp::now())))
     {
         // The server, or the node's Service proxy, may not be running yet. Exiting and restarting would only add the kubelet's backoff to
         // the wait.
@@ -213,13 +217,13 @@ pub async fn connect_with(
     Ok(client)
 }
 
-/// Connects a one-off command to the server that kubectl would use, in JSON. GET requests are [retried](retrying).
+/// Connects a one-off command to the server that kubectl would use. All requests use JSON, and GET requests are [retried](retrying).
 pub async fn connect_as_kubectl(place: impl Into<Place>, watched: Watched) -> Result<Client, ClusterError> {
     let source = Source { content_type: ContentType::Json, ..place.into().source(true) };
     let in_use = Arc::clone(&source.in_use);
     let (client, url) = build(source, watched).await?;
     let reached = check_server(&client, &url, WhenRefused::Fail).await;
-    reached.map_err(|error| error.with_faults(&in_use.faults(Timestamp::now())))?;
+    reached.map_err(|error| error.with_credential_problems(&in_use.problems(Timestamp::now())))?;
     Ok(retrying(&client))
 }
 
@@ -266,8 +270,8 @@ async fn wait_for_server(client: &Client, url: &str) -> Result<(), ClusterError>
 }
 
 async fn check_server(client: &Client, url: &str, when_refused: WhenRefused) -> Result<(), ClusterError> {
-    let mut deadline = Instant::now() + REACHABLE_WITHIN;
-    let mut first_denied = None;
+    let mut deadline = Instant::now() + STARTUP_TIMEOUT;
+    let mut first_denied_at = None;
     loop {
         let Ok(response) = timeout_at(deadline, client.apiserver_version()).await else {
             return Err(ClusterError::Silent { url: url.to_owned() });
@@ -286,9 +290,9 @@ async fn check_server(client: &Client, url: &str, when_refused: WhenRefused) -> 
             }
             Err(kube::Error::Api(status)) if matches!(status.code, 401 | 403) => {
                 // kube-apiserver listens before it has loaded the RBAC rules.
-                let denied_for = first_denied.get_or_insert_with(Instant::now).elapsed();
-                deadline = Instant::now() + REACHABLE_WITHIN;
-                if when_refused == WhenRefused::Fail || denied_for >= REACHABLE_WITHIN {
+                let denied_for = first_denied_at.get_or_insert_with(Instant::now).elapsed();
+                deadline = Instant::now() + STARTUP_TIMEOUT;
+                if when_refused == WhenRefused::Fail || denied_for >= STARTUP_TIMEOUT {
                     return match status.code {
                         401 => Err(ClusterError::Refused { url: url.to_owned(), message: status.message }),
                         // A 403 only hides the server's version, and nothing depends on the version.
@@ -338,8 +342,8 @@ async fn client(config: Config, source: Source, watched: Watched) -> Result<Clie
     Ok(Client::new(connection, namespace))
 }
 
-/// Builds a session from the files as they are now. The credentials that are in use afterwards are reported even if the build fails, so
-/// that the log names an expired certificate as soon as the server rejects it.
+/// Builds a session from the current contents of the files, and then logs any credential that has expired or expires soon. The logging
+/// happens even if the build fails, so that an expired certificate is reported as soon as the server rejects it.
 async fn reloaded_session(
     mut source: Source,
     trusted_generation: watch::Sender<u64>,
@@ -352,7 +356,8 @@ async fn reloaded_session(
     reloaded
 }
 
-/// Builds a session with the current credentials. The work runs on another thread, so that a slow plugin cannot delay a shutdown.
+/// Builds a session with the current credentials. The work runs on another thread, so that a slow credential plugin cannot delay a
+/// shutdown. `trusted_generation` identifies the oldest connection pool on which idle watches may stay open (see `transport`).
 async fn session(
     config: Config,
     source: &Source,
@@ -373,11 +378,11 @@ fn build_session_blocking(
     trusted_generation: watch::Sender<u64>,
 ) -> Result<(Session, Option<Credential>), ClusterError> {
     let url = config.cluster_url.to_string();
-    let unusable = |error| ClusterError::Client { url: url.clone(), source: Box::new(error) };
-    let invalid = |error: tls::IdentityError| unusable(kube::Error::Service(error.into()));
+    let client_error = |error| ClusterError::Client { url: url.clone(), source: Box::new(error) };
+    let identity_error = |error: tls::IdentityError| client_error(kube::Error::Service(error.into()));
     let user = &mut config.auth_info;
     let token = token_file(user).map_err(|source| ClusterError::Token { url: url.clone(), source })?;
-    let mut identity = tls::take_identity(user).map_err(invalid)?;
+    let mut identity = tls::take_identity(user).map_err(identity_error)?;
 
     // As in client-go, all other credentials take precedence over a plugin.
     let has_credentials =
@@ -391,7 +396,7 @@ fn build_session_blocking(
             reason: error.to_string(),
         })?;
         if let Some((certificate, key)) = credentials.certificate() {
-            let loaded = tls::identity(certificate.as_bytes(), key.as_bytes()).map_err(invalid)?;
+            let loaded = tls::identity(certificate.as_bytes(), key.as_bytes()).map_err(identity_error)?;
             plugin_certificate = Validity::of_chain(&loaded.cert)
                 .map(|validity| Credential::new(Usage::Client, command, validity, Renewal::Plugin));
             identity = Some(loaded);
@@ -402,12 +407,12 @@ fn build_session_blocking(
         // Otherwise the system's CAs are loaded, only to be ignored.
         config.root_cert.get_or_insert_default();
     }
-    let transport = transport::build(&config, identity, plugin, trusted_generation).map_err(unusable)?;
+    let transport = transport::build(&config, identity, plugin, trusted_generation).map_err(client_error)?;
     Ok((Session { transport, token }, plugin_certificate))
 }
 
-/// Removes the token file from the credentials, because kube would send its line ending too. As in client-go, an inline token
-/// is used only if the file has no usable token.
+/// Opens the token file. Its path is removed from `credentials`, because kube would otherwise read the file too, and send the line ending
+/// as part of the token. As in client-go, an inline token is used only if the file has no usable token.
 fn token_file(credentials: &mut AuthInfo) -> Result<Option<TokenFile>, TokenFileError> {
     let Some(path) = credentials.token_file.take() else { return Ok(None) };
     match TokenFile::open(path, std::time::Instant::now()) {

@@ -7,19 +7,21 @@ use kube::{Config, config::AuthInfo};
 
 use super::proxy::is_loopback;
 
-/// A TokenReview was not sent without TLS, because it contains the token of a client that called this process's secure port.
+/// A TokenReview was withheld because the connection has no TLS. A TokenReview contains a secret: the token of a client that called this
+/// process's secure port.
 #[derive(Debug, thiserror::Error)]
 #[error("tokens are not sent for review over plain HTTP to another host; use an https:// API server")]
 pub(super) struct TokenReviewWithheld;
 
-fn is_plain(config: &Config) -> bool {
+fn is_plain_http(config: &Config) -> bool {
     config.cluster_url.scheme_str() != Some("https")
 }
 
 /// Whether requests reach another host, which may be a proxy, without TLS.
-pub(super) fn is_exposed(config: &Config) -> bool {
+pub(super) fn is_remote_without_tls(config: &Config) -> bool {
     let is_remote = |url: &Uri| !is_loopback(url);
-    is_plain(config) && (is_remote(&config.cluster_url) || config.proxy_url.as_ref().is_some_and(is_remote))
+    is_plain_http(config)
+        && (is_remote(&config.cluster_url) || config.proxy_url.as_ref().is_some_and(is_remote))
 }
 
 /// Whether the user has credentials that are sent in a header. A client certificate is only ever used by TLS.
@@ -31,13 +33,13 @@ fn has_credentials(user: &AuthInfo) -> bool {
         || user.auth_provider.is_some()
 }
 
-/// Logs what happens to the credentials for a server without TLS.
+/// If the server uses plain HTTP and there are credentials, logs a warning that says whether they are sent or withheld.
 pub(super) fn warn_about_credentials(config: &Config) {
-    if !is_plain(config) || !has_credentials(&config.auth_info) {
+    if !is_plain_http(config) || !has_credentials(&config.auth_info) {
         return;
     }
     let host = config.cluster_url.host();
-    if is_exposed(config) {
+    if is_remote_without_tls(config) {
         tracing::warn!(
             host,
             "not sending credentials over plain HTTP to another host; use an https:// server"
@@ -50,10 +52,10 @@ pub(super) fn warn_about_credentials(config: &Config) {
     }
 }
 
-/// Removes the credentials if they would be exposed. The impersonation settings are kept: without them, requests through `kubectl proxy`
-/// would have all the permissions of that proxy's user.
+/// Removes the credentials if they would reach another host without TLS. The impersonation settings are kept: without them, requests
+/// through `kubectl proxy` would have all the permissions of that proxy's user.
 pub(super) fn withhold_credentials(config: &mut Config) {
-    if is_exposed(config) {
+    if is_remote_without_tls(config) {
         let user = std::mem::take(&mut config.auth_info);
         config.auth_info = AuthInfo {
             impersonate: user.impersonate,
@@ -84,10 +86,10 @@ mod tests {
     fn only_tls_or_loopback_protects_a_request(
         #[case] server: &str,
         #[case] proxy: Option<&str>,
-        #[case] exposed: bool,
+        #[case] expected: bool,
     ) {
         let mut config = Config::new(server.parse().unwrap());
         config.proxy_url = proxy.map(|url| url.parse().unwrap());
-        assert_eq!(is_exposed(&config), exposed);
+        assert_eq!(is_remote_without_tls(&config), expected);
     }
 }

@@ -1,6 +1,7 @@
 //! Runs the `exec` credential plugin of a kubeconfig, and keeps its token until it expires, as client-go does.
 //!
-//! kube's own support runs the plugin for every request in a token's last minute, and does not reveal the expiry.
+//! kube's support for plugins is not used, because it runs the plugin for every request during the last minute before a token expires, and
+//! does not expose the expiry time.
 
 use std::{
     io::{self, IsTerminal as _},
@@ -22,16 +23,17 @@ use crate::error::in_a_line;
 /// Why a plugin provided no credentials. Each message is worded to be printed after the name of the command.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PluginError {
-    #[error("cannot be started: {source}{}", detail(hint))]
+    #[error("cannot be started: {source}{}", colon_suffix(hint))]
     Start { source: io::Error, hint: String },
-    #[error("failed ({status}){}", detail(stderr))]
+    #[error("failed ({status}){}", colon_suffix(stderr))]
     Failed { status: ExitStatus, stderr: String },
-    // The parser's message could quote a secret.
+    // The parser's error is omitted, because it could quote a secret.
     #[error("did not print an ExecCredential with a valid token or a client certificate")]
     Output,
 }
 
-fn detail(text: &str) -> String {
+/// Formats `text` as a one-line suffix for a message, with a leading colon. Returns an empty string if `text` is blank.
+fn colon_suffix(text: &str) -> String {
     let line = in_a_line(text);
     if line.is_empty() { line } else { format!(": {line}") }
 }
@@ -46,7 +48,7 @@ struct ExecCredential {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Credentials {
     token: Option<String>,
-    #[serde(default, deserialize_with = "expiry")]
+    #[serde(default, deserialize_with = "deserialize_expiry")]
     expiration_timestamp: Option<Timestamp>,
     client_certificate_data: Option<String>,
     client_key_data: Option<String>,
@@ -54,7 +56,7 @@ pub(super) struct Credentials {
 
 /// Go accepts times that jiff does not, such as `9999-12-31T23:59:59Z`. Credentials with such an expiry time are used until the server
 /// rejects them.
-fn expiry<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Timestamp>, D::Error> {
+fn deserialize_expiry<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Timestamp>, D::Error> {
     let Some(text) = Option::<String>::deserialize(deserializer)? else { return Ok(None) };
     let has_date = text.split_once('T').is_some_and(|(date, _)| date.parse::<Date>().is_ok());
     match text.parse() {
@@ -154,6 +156,7 @@ mod tests {
 
     use super::*;
 
+    /// `expires` is whether the parsed credentials have an expiry time, or `None` if parsing must fail.
     #[rstest]
     #[case::ordinary(r#""expirationTimestamp": "2099-01-01T00:00:00Z""#, Some(true))]
     #[case::never(r#""expirationTimestamp": "9999-12-31T23:59:59Z""#, Some(false))]

@@ -1,6 +1,6 @@
 //! Selects the HTTP proxy for a server from the environment, by kubectl's rules (golang.org/x/net/http/httpproxy).
 //!
-//! hyper-util's matcher follows different rules; see decision 0010.
+//! hyper-util's proxy matcher is not used, because it follows different rules. See `docs/decisions/0010-api-connections.md`.
 
 use std::net::IpAddr;
 
@@ -69,8 +69,9 @@ pub(super) fn is_loopback(url: &Uri) -> bool {
         || host.parse().is_ok_and(|address: IpAddr| address.to_canonical().is_loopback())
 }
 
-/// Whether an entry of `NO_PROXY` matches a host. An entry is `*`, a CIDR, an address, a domain with its subdomains, or only the
-/// subdomains if it starts with a dot. Domains and addresses may have a port. Any other entry matches nothing.
+/// Whether an entry of `NO_PROXY` matches a host. An entry is `*`, a CIDR, an address or a domain. A domain matches itself and its
+/// subdomains, but a domain with a leading dot matches only its subdomains. Domains and addresses may have a port. Any other entry matches
+/// nothing.
 fn matches_host(entry: &str, host: &str, port: u16) -> bool {
     if entry == "*" {
         return true;
@@ -120,11 +121,11 @@ mod tests {
     }
 
     #[rstest]
-    #[case::kind("https://127.0.0.1:41234")]
+    #[case::loopback_v4("https://127.0.0.1:41234")]
     #[case::another_loopback("https://127.0.1.1")]
     #[case::loopback_v6("https://[::1]:6443")]
     #[case::by_name("https://localhost:6443")]
-    #[case::plain("http://localhost:8080")]
+    #[case::plain_http("http://localhost:8080")]
     fn a_server_on_this_machine_is_reached_directly(#[case] server: &str) {
         assert_eq!(proxy(server, ""), None);
     }

@@ -1,8 +1,8 @@
-//! Ends silent watches on the connections of a pool that was replaced.
+//! Closes a watch if its connection pool has been replaced and the watch receives no data. Each new pool has a higher generation number.
 //!
-//! An API server that has lost etcd still answers pings, and its watches look like the watches of a quiet cluster. Once other requests
-//! go to another server, nothing would reveal the fault: a leader would renew its Lease on the other server, but receive no events and so
-//! publish nothing.
+//! An API server that has lost etcd still answers pings, and its watches stay open without events, as they would in a quiet cluster. The
+//! new pool may connect to a healthy server. If the watches stayed on the old pool, nothing would reveal the fault: the leader would renew
+//! its Lease on the healthy server, but would receive no events and so publish no changes.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use http_body_util::{BodyExt as _, StreamBody};
 use kube::client::DynBody;
 use tokio::sync::watch;
 
-/// How long a watch may be silent once a newer pool works. The consumer then resumes it at its last version.
+/// How long a watch may be silent once a newer pool works. The consumer then resumes the watch at its last resource version.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Wraps the body of a watch that was opened on pool `generation`. `trusted_generation` is the generation of the oldest pool whose watches
@@ -28,7 +28,7 @@ pub(super) fn end_when_silent(
             let frame = tokio::select! {
                 biased;
                 frame = body.frame() => frame?,
-                () = superseded_for_a_while(generation, &mut trusted_generation) => {
+                () = wait_for_idle_timeout(generation, &mut trusted_generation) => {
                     on_silence();
                     return None;
                 }
@@ -38,7 +38,8 @@ pub(super) fn end_when_silent(
     Box::new(StreamBody::new(frames.fuse().boxed()))
 }
 
-async fn superseded_for_a_while(generation: u64, trusted_generation: &mut watch::Receiver<u64>) {
+/// Waits until a pool newer than `generation` works, and then for `IDLE_TIMEOUT`.
+async fn wait_for_idle_timeout(generation: u64, trusted_generation: &mut watch::Receiver<u64>) {
     if trusted_generation.wait_for(|oldest| *oldest > generation).await.is_err() {
         // The transport is gone, so no other pool will follow.
         std::future::pending::<()>().await;
@@ -55,7 +56,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_watch_ends_only_if_a_newer_pool_works_and_it_delivers_nothing() {
+    async fn a_watch_is_closed_only_if_it_is_idle_and_a_newer_pool_works() {
         let (events, frames) = futures::channel::mpsc::unbounded();
         let trusted_generation = watch::Sender::new(1);
         let (report, reported) = std::sync::mpsc::channel();

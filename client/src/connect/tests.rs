@@ -13,7 +13,7 @@ use tokio::{
 
 use super::{error::describe_in_cluster_error, *};
 
-/// Starts a server for one request. Its task returns the head of that request.
+/// Starts a server for one request. The server's task returns the request's head: its request line and headers.
 async fn serve(response: &'static str, credentials: AuthInfo) -> (Client, JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -33,8 +33,8 @@ async fn serve(response: &'static str, credentials: AuthInfo) -> (Client, JoinHa
 }
 
 #[rstest]
-#[case::of_its_own(Some("somebody"), "somebody")]
-#[case::of_the_process(None, connection::USER_AGENT)]
+#[case::custom_agent(Some("custom-agent"), "custom-agent")]
+#[case::default_agent(None, connection::USER_AGENT)]
 #[tokio::test]
 async fn a_request_has_one_user_agent(#[case] custom_agent: Option<&str>, #[case] expected: &str) {
     let (client, head) = serve("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}", AuthInfo::default()).await;
@@ -70,8 +70,8 @@ async fn startup_fails_only_if_the_server_keeps_returning_401(
 }
 
 #[rstest]
-#[case::alone(None)]
-#[case::beside_another("older".parse().ok())]
+#[case::without_an_inline_token(None)]
+#[case::with_an_inline_token("older".parse().ok())]
 #[tokio::test]
 async fn a_token_file_is_sent_without_its_line_ending(#[case] inline_token: Option<String>) {
     let dir = tempfile::tempdir().unwrap();
@@ -196,13 +196,13 @@ async fn is_accepted(client: &Client) -> bool {
 }
 
 /// Returns the user section of a kubeconfig: either an inline token, or a plugin in `dir` that prints the expected token.
-fn user(dir: &Path, use_plugin: bool, token: &str) -> String {
+fn kubeconfig_user(dir: &Path, use_plugin: bool, token: &str) -> String {
     if !use_plugin {
         return format!(r#"{{"token": "{token}"}}"#);
     }
     let program = dir.join("login");
     let credential = r#"'{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "status": {"token": "%s"}}'"#;
-    let script = format!("#!/bin/sh\nprintf {credential} \"$(cat {}/wanted)\"\n", dir.display());
+    let script = format!("#!/bin/sh\nprintf {credential} \"$(cat {}/accepted-token)\"\n", dir.display());
     std::fs::write(&program, script).unwrap();
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o700)).unwrap();
     r#"{"exec": {"apiVersion": "client.authentication.k8s.io/v1", "command": "./login", "interactiveMode": "Never"}}"#
@@ -215,15 +215,15 @@ fn user(dir: &Path, use_plugin: bool, token: &str) -> String {
 #[tokio::test]
 async fn credentials_are_reloaded_after_a_rejection(#[case] use_plugin: bool) {
     let dir = tempfile::tempdir().unwrap();
-    let (accepted_token_file, file) = (dir.path().join("wanted"), dir.path().join("kubeconfig"));
+    let (accepted_token_file, file) = (dir.path().join("accepted-token"), dir.path().join("kubeconfig"));
     std::fs::write(&accepted_token_file, "one").unwrap();
     let url = server_with_token(accepted_token_file.clone()).await;
-    write_kubeconfig(&file, &url, &user(dir.path(), use_plugin, "one"), "c");
+    write_kubeconfig(&file, &url, &kubeconfig_user(dir.path(), use_plugin, "one"), "c");
     let client = connect(Some(file.as_path()), Watched::default()).await.unwrap();
     std::fs::write(&accepted_token_file, "two").unwrap();
-    // The current context changes too, but the client must keep the one that it was started with.
-    write_kubeconfig(&file, &url, &user(dir.path(), use_plugin, "two"), "d");
-    assert!(!is_accepted(&client).await, "a command is not run for each request");
+    // The current context changes to `d` too, but the client must keep using the context `c`.
+    write_kubeconfig(&file, &url, &kubeconfig_user(dir.path(), use_plugin, "two"), "d");
+    assert!(!is_accepted(&client).await, "the credentials must not be reloaded before a rejection");
     let accepted = async { while !is_accepted(&client).await {} };
     tokio::time::timeout(Duration::from_mins(1), accepted).await.unwrap();
 }
@@ -279,8 +279,8 @@ async fn a_token_that_is_invalid_in_a_header_is_an_error() {
 async fn a_plugin_runs_again_only_when_its_token_has_expired(#[case] seconds_left: i64, #[case] runs: usize) {
     let dir = tempfile::tempdir().unwrap();
     let path_of = |name| dir.path().join(name);
-    std::fs::write(path_of("wanted"), "one").unwrap();
-    let url = server_with_token(path_of("wanted")).await;
+    std::fs::write(path_of("accepted-token"), "one").unwrap();
+    let url = server_with_token(path_of("accepted-token")).await;
     let expiry = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(seconds_left);
     // Later tokens have no expiry.
     let script = format!(
@@ -367,7 +367,7 @@ fn write_kubeconfig_with_certificate(file: &Path, server: &str, year: i32) {
 #[tokio::test]
 async fn a_rejection_names_the_file_and_the_date_of_an_expired_certificate() {
     let dir = tempfile::tempdir().unwrap();
-    let [accepted_token_file, file] = ["wanted", "kubeconfig"].map(|name| dir.path().join(name));
+    let [accepted_token_file, file] = ["accepted-token", "kubeconfig"].map(|name| dir.path().join(name));
     std::fs::write(&accepted_token_file, "another").unwrap();
     write_kubeconfig_with_certificate(&file, &server_with_token(accepted_token_file).await, 2020);
     let error = connect_as_kubectl(Some(file.as_path()), Watched::default()).await.err().unwrap().to_string();
@@ -413,16 +413,16 @@ async fn valid_credentials_are_replaced_only_by_ones_that_the_server_accepts() {
     use base64::prelude::*;
 
     let dir = tempfile::tempdir().unwrap();
-    let [accepted_token_file, file] = ["wanted", "kubeconfig"].map(|name| dir.path().join(name));
+    let [accepted_token_file, file] = ["accepted-token", "kubeconfig"].map(|name| dir.path().join(name));
     let [old, new] = [r#"{"exp": 8000000000}"#, r#"{"exp": 9000000000}"#]
         .map(|claims| format!("header.{}.signature", BASE64_URL_SAFE_NO_PAD.encode(claims)));
     std::fs::write(&accepted_token_file, &old).unwrap();
     let url = server_with_token(accepted_token_file.clone()).await;
-    write_kubeconfig(&file, &url, &user(dir.path(), false, &old), "c");
+    write_kubeconfig(&file, &url, &kubeconfig_user(dir.path(), false, &old), "c");
     let mut source = Source { files: vec![file.clone()], ..Source::default() };
     let _client = build(source.clone(), Watched::default()).await.unwrap();
 
-    write_kubeconfig(&file, &url, &user(dir.path(), false, &new), "c");
+    write_kubeconfig(&file, &url, &kubeconfig_user(dir.path(), false, &new), "c");
     let too_early = follow::needs_new_session(&mut source, Timestamp::now()).await;
     assert!(matches!(too_early, Err(ClusterError::Refused { .. })), "{too_early:?}");
     std::fs::write(&accepted_token_file, &new).unwrap();

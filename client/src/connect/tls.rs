@@ -32,7 +32,7 @@ pub(super) enum IdentityError {
     Mismatch,
 }
 
-/// Removes the client certificate from `user` and loads it. kube would reject an X.509 version 1 certificate.
+/// Loads the client certificate and removes it from `user`. kube must not load it, because kube rejects X.509 version 1 certificates.
 pub(super) fn take_identity(user: &mut AuthInfo) -> Result<Option<CertifiedKey>, IdentityError> {
     let key_data = user.client_key_data.take();
     let key_file = user.client_key.take();
@@ -47,7 +47,7 @@ pub(super) fn take_identity(user: &mut AuthInfo) -> Result<Option<CertifiedKey>,
 
 /// The client certificates of `user`, without reading the key.
 pub(super) fn client_chain(user: &AuthInfo) -> Option<Vec<CertificateDer<'static>>> {
-    // Reading a pipe here would leave nothing for the session.
+    // A pipe can be read only once, and `take_identity` needs its content.
     let file = user.client_certificate.clone().filter(|file| Path::new(file).is_file());
     let pem = load("client-certificate", user.client_certificate_data.as_deref(), file);
     CertificateDer::pem_slice_iter(&pem.ok()??).collect::<Result<_, _>>().ok()
@@ -99,15 +99,15 @@ pub(super) fn server_expiry(error: &kube::Error) -> Option<String> {
     Some(format!("; the server's certificate expired at {date}"))
 }
 
-/// Returns a suffix for an error message, which names the rustls limitation that can cause `error` although the same kubeconfig works with
-/// kubectl.
+/// Returns a suffix for an error message if `error` may be due to a limitation of rustls. The suffix explains why a kubeconfig can work
+/// with kubectl but fail here.
 pub(super) fn rustls_limitation(error: &kube::Error) -> &'static str {
     match cause(error) {
         Some(rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::Other(_),
         )) => {
             "; the server's certificate must have CA:FALSE, and certificate-authority must be its issuer \
-             (kubectl also accepts the server's own certificate there)"
+             (unlike kubectl, this program does not accept the server's own certificate as the CA)"
         }
         Some(
             rustls::Error::AlertReceived(AlertDescription::HandshakeFailure)

@@ -2,6 +2,10 @@
 //!
 //! Reads, watches, Leases and protobuf writes share one HTTP/2 connection, checked with pings. Other writes
 //! use a pool of HTTP/1.1 connections. All connections have TCP keepalive. See `docs/decisions/0010-api-connections.md`.
+//!
+//! When a request fails or hangs, the whole connection pool is replaced. Each new pool has a higher generation number. A replaced pool may
+//! lead to a broken server. `trusted_generation` is the oldest pool whose idle watches may stay open; idle watches on older pools are
+//! closed (see `superseded`).
 
 use std::{error::Error, sync::Arc, time::Duration};
 
@@ -46,22 +50,24 @@ const KEEPALIVE: Duration = Duration::from_secs(5);
 const KEEPALIVE_PROBES: u32 = 2;
 /// Idle time before an HTTP/2 ping, and the wait for its reply. Unlike keepalive probes, pings cross TCP load balancers.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
-/// Limit for the TCP handshake, short so that the kernel's SYN backoff does not outlast an outage.
+/// Limit for the TCP handshake. It is short, because the kernel's growing delay between SYN retries would postpone the reconnection after
+/// an outage.
 const TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit for name resolution and the TCP, proxy and TLS handshakes together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Limit for response headers. kube-apiserver gives up on a request after 60 s.
 const HEADERS_TIMEOUT: Duration = Duration::from_secs(65);
-/// A request that its caller abandons after this long is assumed to have been sent on a dead connection.
-const SUSPECT_AFTER: Duration = Duration::from_secs(2);
+/// If a caller abandons a request after waiting this long, the request counts as hung and its connection as dead.
+const HANG_THRESHOLD: Duration = Duration::from_secs(2);
 /// Minimum time between two warnings about lost connections.
-const WARN_EVERY: Duration = Duration::from_mins(1);
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 /// HTTP/2 receive window of one response, in bytes.
 const STREAM_WINDOW: u32 = 1 << 20;
-/// HTTP/2 receive window of the connection. It is large enough that watches which are not being read cannot block the other responses.
+/// HTTP/2 receive window of the connection. It is large, so that a watch with unread data cannot block the other responses.
 const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
-/// Concurrent writes on the HTTP/2 connection. A server may allow only 100 streams, and slow writes must not delay the Lease.
-const MULTIPLEXED_WRITES: usize = 32;
+/// The maximum number of concurrent writes on the HTTP/2 connection. A server may allow only 100 streams, and slow writes must not delay
+/// the renewal of the Lease.
+const MAX_MULTIPLEXED_WRITES: usize = 32;
 /// The maximum number of times that a request is resent because its connection closed before the server accepted it.
 const MAX_RESENDS: usize = 5;
 
@@ -94,14 +100,19 @@ pub(super) fn build(
         }
     };
     let generation = *trusted_generation.borrow() + 1;
-    let state = Mutex::new(State { pool: new_pool(), generation, first_trusted: 0, last_warning: None });
+    let state = Mutex::new(State {
+        pool: new_pool(),
+        generation,
+        first_generation_after_hang: 0,
+        last_warning: None,
+    });
     let connections = Arc::new(Connections {
         new_pool,
         state,
-        multiplexed_write_permits: Semaphore::new(MULTIPLEXED_WRITES),
+        multiplexed_write_permits: Semaphore::new(MAX_MULTIPLEXED_WRITES),
         trusted_generation,
         plugin,
-        is_exposed: plain_http::is_exposed(config),
+        is_remote_without_tls: plain_http::is_remote_without_tls(config),
     });
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
@@ -119,7 +130,7 @@ fn tcp() -> HttpConnector {
     tcp.set_keepalive(Some(KEEPALIVE));
     tcp.set_keepalive_interval(Some(KEEPALIVE));
     tcp.set_keepalive_retries(Some(KEEPALIVE_PROBES));
-    // Keepalive is suspended while sent data is unacknowledged.
+    // The kernel sends no keepalive probes while it waits for data to be acknowledged. This timeout covers that case.
     #[cfg(target_os = "linux")]
     tcp.set_tcp_user_timeout(Some(KEEPALIVE * (KEEPALIVE_PROBES + 1)));
     tcp
@@ -171,9 +182,9 @@ fn server_name(config: &Config) -> Result<NameResolver, kube::Error> {
 /// Sends a request on a pooled connection; the flag selects HTTP/2.
 type Pool = Box<dyn Fn(Request<Body>, bool) -> ResponseFuture + Send>;
 /// Creates an empty pool.
-type NewPool = Box<dyn Fn() -> Pool + Send + Sync>;
+type PoolFactory = Box<dyn Fn() -> Pool + Send + Sync>;
 
-fn pool_factory<C>(http1: ClientConfig, name: &NameResolver, connector: C) -> NewPool
+fn pool_factory<C>(http1: ClientConfig, name: &NameResolver, connector: C) -> PoolFactory
 where
     C: Service<Uri> + Clone + Send + Sync + 'static,
     C::Response: Connection + Read + Write + Send + Unpin + 'static,
@@ -201,7 +212,7 @@ where
             .http2_initial_stream_window_size(STREAM_WINDOW)
             .http2_initial_connection_window_size(CONNECTION_WINDOW);
         let writes = builder.build::<_, Body>(writes.clone());
-        // A connection that carries only watches looks idle to the pool.
+        // The idle timeout is disabled, because a connection that carries only watches looks idle to the pool.
         let reads = builder.pool_idle_timeout(None).build::<_, Body>(reads.clone());
         Box::new(
             move |request: Request<Body>, multiplexed: bool| {
@@ -211,30 +222,33 @@ where
     })
 }
 
-/// The connection pool. It is replaced when one connection fails, because the pool's idle connections lead to the same peer.
+/// The connection pool. When one connection fails, the whole pool is replaced, because the idle connections lead to the same server, which
+/// may be broken.
 struct Connections {
-    new_pool: NewPool,
+    new_pool: PoolFactory,
     state: Mutex<State>,
     multiplexed_write_permits: Semaphore,
     plugin: Option<PluginToken>,
     /// Whether requests reach another host without TLS.
-    is_exposed: bool,
+    is_remote_without_tls: bool,
     /// The generation of the oldest pool whose watches may stay open. It advances only after a successful response.
     trusted_generation: watch::Sender<u64>,
 }
 
 struct State {
     pool: Pool,
-    /// Counts replacements, so that many failures of one pool replace it once.
+    /// The generation of `pool`. It ensures that a pool is replaced only once, even if many of its requests fail.
     generation: u64,
-    /// One more than the generation of the newest pool on which a request hung. Older pools may lead to a server that has lost etcd.
-    first_trusted: u64,
+    /// When a request hangs on a pool, this is set to the next generation. Older pools may lead to a server that has lost etcd.
+    first_generation_after_hang: u64,
     last_warning: Option<Instant>,
 }
 
 impl Connections {
     async fn send(self: Arc<Self>, mut request: Request<Body>) -> Result<Response<Box<DynBody>>, BoxError> {
-        if self.is_exposed && request.uri().path().ends_with("/apis/authentication.k8s.io/v1/tokenreviews") {
+        if self.is_remote_without_tls
+            && request.uri().path().ends_with("/apis/authentication.k8s.io/v1/tokenreviews")
+        {
             return Err(plain_http::TokenReviewWithheld.into());
         }
         if let Some(plugin) = self.plugin.clone() {
@@ -247,27 +261,28 @@ impl Connections {
             .get(header::CONTENT_TYPE)
             .is_some_and(|media| media == ContentType::Protobuf.as_str());
         let write_permit = is_protobuf.then(|| self.multiplexed_write_permits.try_acquire().ok()).flatten();
-        // A renewal of the Lease is what shows that the watches' server still works.
+        // Lease requests share the connection of the watches, so that each renewal shows that the server behind the watches still works.
         let is_lease = request.uri().path().contains("/apis/coordination.k8s.io/");
         let multiplexed = write_permit.is_some() || is_lease || request.method() == Method::GET;
         let is_watch =
             request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "watch=true"));
-        let (generation, first_trusted) = {
+        let (generation, first_generation_after_hang) = {
             let state = self.state.lock();
-            (state.generation, state.first_trusted)
+            (state.generation, state.first_generation_after_hang)
         };
         let response = send_until_accepted(request, |request| (self.state.lock().pool)(request, multiplexed));
-        let mut pending = PendingRequest { connections: &self, generation, since: Some(Instant::now()) };
+        let mut pending = PendingRequest { connections: &self, generation, sent_at: Some(Instant::now()) };
         let Ok(response) = timeout(HEADERS_TIMEOUT, response).await else {
             return Err(format!("timed out after {HEADERS_TIMEOUT:?}").into());
         };
-        pending.since = None;
+        pending.sent_at = None;
         drop((pending, write_permit));
         let response = response.inspect_err(|_| self.replace_pool(generation))?;
         // Whatever the reason for a new HTTP/2 connection, Lease renewals use it from now on, so the watches must move to it too.
-        let first_trusted = if response.version() == Version::HTTP_2 { generation } else { first_trusted };
-        if response.status().is_success() && *self.trusted_generation.borrow() < first_trusted {
-            self.trusted_generation.send_modify(|oldest| *oldest = first_trusted.max(*oldest));
+        let first_generation_after_hang =
+            if response.version() == Version::HTTP_2 { generation } else { first_generation_after_hang };
+        if response.status().is_success() && *self.trusted_generation.borrow() < first_generation_after_hang {
+            self.trusted_generation.send_modify(|oldest| *oldest = first_generation_after_hang.max(*oldest));
         }
         let trusted_generation = self.trusted_generation.subscribe();
         Ok(response.map(|body| {
@@ -293,28 +308,28 @@ impl Connections {
         }
     }
 
-    /// Replaces a pool on which a request hung. Its watches end if they are silent while a newer pool works.
-    fn distrust_pool(&self, generation: u64) {
+    /// Replaces a pool on which a request hung. Once a newer pool works, the idle watches of the hung pool are closed.
+    fn replace_hung_pool(&self, generation: u64) {
         self.replace_pool(generation);
         let mut state = self.state.lock();
-        state.first_trusted = state.first_trusted.max(generation + 1);
+        state.first_generation_after_hang = state.first_generation_after_hang.max(generation + 1);
     }
 
-    /// Called when a silent watch on a replaced pool was ended. Reports a lost connection only if a request hung on that pool, and not if
-    /// the pool was replaced after a graceful `GOAWAY`.
+    /// Called after an idle watch on a replaced pool was closed. Reports a lost connection if a request hung on that pool. A pool that was
+    /// replaced after a graceful `GOAWAY` is not reported.
     fn report_silence(&self, generation: u64) {
-        let has_hung = generation < self.state.lock().first_trusted;
+        let has_hung = generation < self.state.lock().first_generation_after_hang;
         if has_hung {
-            self.report_lost_connection(generation, "a request timed out, and a watch delivers nothing");
+            self.report_lost_connection(generation, "a request timed out, and a watch receives no events");
         }
     }
 
-    fn report_lost_connection(&self, generation: u64, why: &str) {
+    fn report_lost_connection(&self, generation: u64, reason: &str) {
         self.replace_pool(generation);
         let mut state = self.state.lock();
-        if state.last_warning.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+        if state.last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             state.last_warning = Some(Instant::now());
-            tracing::warn!(why, "lost the connection to the API server; reconnecting");
+            tracing::warn!(why = reason, "lost the connection to the API server; reconnecting");
         }
     }
 }
@@ -343,17 +358,19 @@ fn is_unprocessed(error: &(dyn Error + 'static)) -> bool {
         .any(|error| error.is_go_away() && error.is_remote() && error.reason() == Some(h2::Reason::NO_ERROR))
 }
 
-/// A request that is waiting for its response. When a caller's own timeout expires, the only sign here is that this value is dropped.
+/// Detects a request that hangs. When a caller times out, it drops the request's future, which drops this guard. If the request had waited
+/// for at least `HANG_THRESHOLD`, the guard replaces the pool.
 struct PendingRequest<'a> {
     connections: &'a Connections,
     generation: u64,
-    since: Option<Instant>,
+    /// When the request was sent, or `None` once it has completed.
+    sent_at: Option<Instant>,
 }
 
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
-        if self.since.is_some_and(|since| since.elapsed() >= SUSPECT_AFTER) {
-            self.connections.distrust_pool(self.generation);
+        if self.sent_at.is_some_and(|sent_at| sent_at.elapsed() >= HANG_THRESHOLD) {
+            self.connections.replace_hung_pool(self.generation);
         }
     }
 }
@@ -374,6 +391,7 @@ mod tests {
         while !received.ends_with(b"object") {
             received.push(first.read_u8().await.unwrap());
         }
+        // Raw HTTP/2 frames: an empty SETTINGS frame, and a GOAWAY frame with the code NO_ERROR.
         let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
         let go_away = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, last_accepted_stream, 0, 0, 0, 0];
         first.write_all(&[&settings[..], &go_away[..]].concat()).await.unwrap();

@@ -10,7 +10,8 @@ use crate::error::in_a_line;
 
 /// A warning is logged once in this period.
 const PERIOD: Duration = Duration::from_hours(1);
-/// The maximum number of warnings that are logged in one period. A policy may word its warning differently for every object.
+/// The maximum number of warnings that are logged in one period. Without a limit, an admission policy that words its
+/// warning differently for every object could flood the log.
 const LIMIT: usize = 100;
 
 /// The start of the current period, and the warnings that were logged in it.
@@ -21,7 +22,7 @@ impl Warnings {
     /// Logs new warnings at info level, as client-go does. Since Kubernetes 1.33, every request for Endpoints gets a warning.
     pub(super) fn log(&self, url: &Uri, headers: &HeaderMap) {
         for value in headers.get_all(header::WARNING) {
-            if let Some(text) = text(&String::from_utf8_lossy(value.as_bytes()))
+            if let Some(text) = warning_text(&String::from_utf8_lossy(value.as_bytes()))
                 && self.is_new(&text)
             {
                 tracing::info!(url = url.path(), why = text, "the API server sent a warning");
@@ -37,8 +38,8 @@ impl Warnings {
     }
 }
 
-/// The text of a header such as `299 - "text"`. Other codes come from HTTP caches.
-fn text(header: &str) -> Option<String> {
+/// Returns the text of a header such as `299 - "text"`. Headers with a code other than 299 come from HTTP caches, and are ignored.
+fn warning_text(header: &str) -> Option<String> {
     let (_agent, quoted) = header.strip_prefix("299 ")?.split_once(' ')?;
     // kube-apiserver escapes only quotes and backslashes, in the same way as JSON.
     Some(in_a_line(serde_json::from_str::<String>(quoted).as_deref().unwrap_or(quoted)))
@@ -50,8 +51,11 @@ mod tests {
 
     #[test]
     fn only_code_299_is_a_warning() {
-        assert_eq!(text(r#"299 - "label \"team\" is missing""#).unwrap(), r#"label "team" is missing"#);
-        assert_eq!(text(r#"110 cache "Response is stale""#), None);
+        assert_eq!(
+            warning_text(r#"299 - "label \"team\" is missing""#).unwrap(),
+            r#"label "team" is missing"#
+        );
+        assert_eq!(warning_text(r#"110 cache "Response is stale""#), None);
     }
 
     #[tokio::test(start_paused = true)]

@@ -23,7 +23,7 @@ struct RequestLabels {
     host: Arc<str>,
 }
 
-type ByVerb = Family<RequestLabels, Histogram, fn() -> Histogram>;
+type HistogramsByVerb = Family<RequestLabels, Histogram, fn() -> Histogram>;
 
 /// Creates a histogram of request durations in seconds.
 fn duration_histogram() -> Histogram {
@@ -52,10 +52,10 @@ fn size_histogram() -> Histogram {
 pub struct RequestMetrics {
     host: Arc<OnceLock<Arc<str>>>,
     responses: Family<ResponseLabels, Counter>,
-    duration: ByVerb,
-    sent: ByVerb,
-    received: ByVerb,
-    rate_limiter_wait: ByVerb,
+    duration: HistogramsByVerb,
+    sent: HistogramsByVerb,
+    received: HistogramsByVerb,
+    rate_limiter_wait: HistogramsByVerb,
 }
 
 impl Default for RequestMetrics {
@@ -69,7 +69,7 @@ impl RequestMetrics {
     /// Creates the metrics and adds them to `registry`.
     #[must_use]
     pub fn register(registry: &mut Registry) -> Self {
-        let new = Self {
+        let metrics = Self {
             host: Arc::default(),
             responses: Family::default(),
             duration: Family::new_with_constructor(duration_histogram),
@@ -77,20 +77,20 @@ impl RequestMetrics {
             received: Family::new_with_constructor(size_histogram),
             rate_limiter_wait: Family::new_with_constructor(duration_histogram),
         };
-        registry.register("rest_client_requests", "Requests to the API server", new.responses.clone());
+        registry.register("rest_client_requests", "Requests to the API server", metrics.responses.clone());
         for (name, help, family) in [
-            ("request_duration_seconds", "Time from a request to its response headers", &new.duration),
-            ("request_size_bytes", "Request body size", &new.sent),
-            ("response_size_bytes", "Response body size, excluding watches", &new.received),
+            ("request_duration_seconds", "Time from a request to its response headers", &metrics.duration),
+            ("request_size_bytes", "Request body size", &metrics.sent),
+            ("response_size_bytes", "Response body size, excluding watches", &metrics.received),
             (
                 "rate_limiter_duration_seconds",
                 "Time spent waiting for the --kube-api-qps limit",
-                &new.rate_limiter_wait,
+                &metrics.rate_limiter_wait,
             ),
         ] {
             registry.register(format!("rest_client_{name}"), help, family.clone());
         }
-        new
+        metrics
     }
 
     /// Sets the API server's name for the `host` label. Only the first call has an effect.
@@ -98,7 +98,8 @@ impl RequestMetrics {
         let _ = self.host.set(host.into());
     }
 
-    /// Exports the counters of common failures at zero, so that `rate` shows the first failure. Call it after [`Self::name_host`].
+    /// Creates the counters of common failures with the value zero. Otherwise, Prometheus' `rate` function would miss the first failure.
+    /// Call this method after [`Self::name_host`].
     pub fn export_failures(&self) {
         for code in ["<error>", "401", "403", "404", "409", "422", "429", "500", "503", "504"] {
             for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] {
@@ -118,7 +119,7 @@ impl RequestMetrics {
     }
 
     /// Records that a request with a body of `size` bytes was sent.
-    #[allow(clippy::cast_precision_loss)] // sizes of bodies
+    #[allow(clippy::cast_precision_loss)] // Body sizes are far below 2^53.
     pub fn sent(&self, method: &Method, size: u64) {
         self.sent.get_or_create(&self.request_labels(method)).observe(size as f64);
     }
@@ -132,7 +133,7 @@ impl RequestMetrics {
     }
 
     /// Records that a response body had `size` bytes.
-    #[allow(clippy::cast_precision_loss)] // sizes of bodies
+    #[allow(clippy::cast_precision_loss)] // Body sizes are far below 2^53.
     pub fn received(&self, method: &Method, size: u64) {
         self.received.get_or_create(&self.request_labels(method)).observe(size as f64);
     }

@@ -1,7 +1,7 @@
 //! Encodes the registry in the format that Kubernetes components serve to scrapers (Prometheus text format 0.0.4).
 //!
-//! The library writes only OpenMetrics, in which a counter's name ends with `_total`. Some upstream counters lack that suffix, and
-//! dashboards query them by those names.
+//! `prometheus_client` writes only OpenMetrics, in which a counter's name ends with `_total`. Some upstream counters lack that suffix, and
+//! dashboards query them without it, so the library's output is converted.
 
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;

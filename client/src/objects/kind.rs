@@ -11,7 +11,7 @@ pub enum ObjectKind {
     Services,
     /// Pods.
     Pods,
-    /// Slices.
+    /// EndpointSlices.
     Slices,
     /// Endpoints.
     Endpoints,
@@ -40,7 +40,7 @@ pub struct CustomKind {
     pub version: &'static str,
     /// The value of the `kind` field in objects.
     pub kind: &'static str,
-    /// The resource, as paths, roles and metrics name it.
+    /// The plural resource name that URL paths, RBAC rules and metrics use.
     pub plural: &'static str,
 }
 
@@ -83,7 +83,7 @@ impl ObjectKind {
         }
     }
 
-    /// The resource, as paths, roles and metrics name it.
+    /// The plural resource name that URL paths, RBAC rules and metrics use.
     #[must_use]
     pub const fn resource(self) -> &'static str {
         match self {
@@ -101,10 +101,11 @@ impl ObjectKind {
         }
     }
 
-    /// For a kind that a supported server may lack: which feature is disabled without the kind, and the remedy.
+    /// Returns two messages for use when the server does not serve this kind. The first says which feature is disabled, and the second
+    /// gives the remedy. Returns `None` for a kind that every supported server has.
     #[must_use]
     pub const fn if_not_served(self) -> Option<(&'static str, &'static str)> {
-        const UPGRADE: &str = "it needs Kubernetes 1.33 or later";
+        const UPGRADE: &str = "this feature needs Kubernetes 1.33 or later";
         const INSTALL: &str = "install the CRDs with `kubectl apply -k manifests/crds`";
         match self {
             Self::Cidrs => Some(("ServiceCIDR support is off", UPGRADE)),

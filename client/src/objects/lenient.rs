@@ -1,8 +1,9 @@
-//! An object that a watch can always deliver, even if it cannot be decoded.
+//! A wrapper that lets a watch report every object, even an object that cannot be decoded.
 //!
 //! kube's watcher fails a whole list if one object is undecodable, and drops such an object from a watch. [`Lenient`] is normally decoded
-//! in one pass. After a failure, the watch's guard quotes each object as a string, from which decoding cannot fail: the object is
-//! [repaired](super::stored) if possible, and otherwise is delivered as its name and the decoding error.
+//! directly from the response. After a failure, the watch's HTTP layer ([`Guard`](crate::watch::guard::Guard)) wraps each object in a JSON
+//! string. Decoding a [`Lenient`] from a string cannot fail: the object is [repaired](super::stored) if possible, and otherwise the result
+//! contains the object's name and the decoding error.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -25,8 +26,8 @@ pub trait Watched: Clone + Debug + Send + Sync + for<'de> Deserialize<'de> + 'st
     /// The object's kind.
     const KIND: ObjectKind;
 
-    /// The names of a custom resource that [`ObjectKind`] lacks. They replace the names of [`KIND`](Self::KIND), which then only determines
-    /// how the watch behaves.
+    /// The group, version and names of a custom resource that has no variant in [`ObjectKind`]. If this is set, it identifies the
+    /// resource, and [`KIND`](Self::KIND) only selects the watch's settings, such as the page size.
     const CUSTOM: Option<CustomKind> = None;
 
     /// Whether lists and watches request `PartialObjectMetadata` instead of whole objects.
@@ -41,7 +42,7 @@ pub trait Watched: Clone + Debug + Send + Sync + for<'de> Deserialize<'de> + 'st
     /// Returns the object's name, namespace, UID and resource version.
     fn identity(&self) -> IdentityWire;
 
-    /// Takes the metadata if the object arrived as `PartialObjectMetadata`. Always `None` for a kind that is never watched that way.
+    /// If the object arrived as `PartialObjectMetadata`, moves its metadata out and returns it. The default implementation returns `None`.
     fn metadata_alone(&mut self) -> Option<MetaWire> {
         None
     }
@@ -168,8 +169,8 @@ impl<K: Watched> Lenient<K> {
         Self::of(read.unwrap_or_else(|error| unreadable(error.to_string())))
     }
 
-    /// Like [`Self::of_protobuf`], but `None` if a string is not UTF-8. The server stores such strings, and repairs them only when it
-    /// encodes JSON.
+    /// Like [`Self::of_protobuf`], but returns `None` if a string is not valid UTF-8. The caller must then switch to JSON, because
+    /// the server replaces invalid bytes in JSON responses, but not in protobuf responses.
     pub(crate) fn of_protobuf_if_utf8(raw: &[u8], partial: bool) -> Option<Self> {
         let object = Self::of_protobuf(raw, partial);
         // prost exposes the kind of an error only in its message.

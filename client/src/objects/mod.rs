@@ -1,7 +1,7 @@
-//! The fields of each kind that the controllers read, decoded directly from the response.
+//! Types that are decoded directly from API responses. Each type has only the fields that the controllers read.
 //!
-//! A pod is about 5 KB of JSON, of which an endpoint needs a twentieth. The parser skips everything else without allocating. These types
-//! live for one event, and the caches keep smaller types.
+//! A pod is about 5 KB of JSON, and only a twentieth of that is needed to build an endpoint. The parser skips everything else without
+//! allocating. The `…Wire` types exist only while one watch event is processed; the caches convert them to smaller types.
 
 pub mod kind;
 pub(crate) mod lenient;
@@ -205,8 +205,10 @@ impl<'de> Deserialize<'de> for KindWire {
     }
 }
 
+/// Implements [`Watched`]. Each entry is `type: kind by protobuf decoder`. If a type can arrive as `PartialObjectMetadata`, its entry
+/// ends with `metadata_alone`, and the macro also generates the method of that name.
 macro_rules! watched {
-    ($($wire:ty: $kind:ident by $decoder:expr $(, $alone:ident)?);* $(;)?) => {
+    ($($wire:ty: $kind:ident by $decoder:expr $(, $metadata_method:ident)?);* $(;)?) => {
         $(impl Watched for $wire {
             const KIND: ObjectKind = ObjectKind::$kind;
             const PROTOBUF: Option<Decoder<Self>> = Some($decoder);
@@ -225,7 +227,7 @@ macro_rules! watched {
                 }
             }
 
-            $(fn $alone(&mut self) -> Option<MetaWire> {
+            $(fn $metadata_method(&mut self) -> Option<MetaWire> {
                 self.kind.is_partial.then(|| std::mem::take(&mut self.metadata))
             })?
         })*

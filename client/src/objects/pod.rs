@@ -1,4 +1,4 @@
-//! Pods and nodes on the wire.
+//! The fields of pods and nodes that are decoded from API responses.
 
 use serde::Deserialize;
 

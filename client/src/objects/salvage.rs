@@ -1,7 +1,7 @@
 //! Reads the usable part of a Service that does not decode as a whole.
 //!
-//! A process that starts without knowing a Service would give that Service's load balancer address to another Service, or stop announcing
-//! the address.
+//! Skipping the Service would be unsafe. After a restart, its load balancer address would look unused, so the address would no longer be
+//! announced or would be allocated to another Service.
 
 use k8s_openapi::api::core::v1::Service;
 use serde::Deserialize as _;
@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 const REQUIRED: [&str; 6] =
     ["name", "namespace", "resourceVersion", "type", "loadBalancerClass", "loadBalancer"];
 
-/// The Service without the fields and list items that do not decode, and the names of the affected fields.
+/// Decodes a Service, dropping the fields and list items that are invalid. Also returns the paths of the affected fields.
 pub(super) fn service(mut object: Value) -> Option<(Service, Vec<String>)> {
     let mut affected = Vec::new();
     for section in ["metadata", "spec", "status"] {

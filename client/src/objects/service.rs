@@ -1,4 +1,4 @@
-//! Services and IPAddresses on the wire.
+//! The fields of Services and IPAddresses that are decoded from API responses.
 
 use std::fmt;
 
@@ -67,8 +67,8 @@ pub enum IntOrText {
 
 impl<'de> Deserialize<'de> for IntOrText {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Either;
-        impl Visitor<'_> for Either {
+        struct IntOrTextVisitor;
+        impl Visitor<'_> for IntOrTextVisitor {
             type Value = IntOrText;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a port number or a port name")
@@ -83,7 +83,7 @@ impl<'de> Deserialize<'de> for IntOrText {
                 Ok(IntOrText::Text(value.to_owned()))
             }
         }
-        deserializer.deserialize_any(Either)
+        deserializer.deserialize_any(IntOrTextVisitor)
     }
 }
 

@@ -1,4 +1,4 @@
-//! EndpointSlices and Endpoints on the wire.
+//! The fields of EndpointSlices and Endpoints that are decoded from API responses.
 
 use serde::Deserialize;
 

@@ -1,4 +1,4 @@
-//! Decodes whatever kube-apiserver stores, although k8s-openapi's types are stricter than kube-apiserver's validation.
+//! Repairs and decodes objects that kube-apiserver accepts and stores, but that k8s-openapi's stricter types reject.
 //!
 //! | kube-apiserver stores | It is read as |
 //! | --- | --- |
@@ -54,7 +54,7 @@ pub fn from_slice<K: DeserializeOwned>(json: &[u8]) -> Result<K, Error> {
     serde_json::from_slice(json).or_else(|error| from_repaired(json).map_err(|_| error))
 }
 
-/// Like [`from_slice`], for a caller whose own attempt has already failed.
+/// Like [`from_slice`], but always repairs the object first. Use it when decoding the original text has already failed.
 ///
 /// # Errors
 /// If the object does not decode after its repair.
@@ -72,7 +72,8 @@ pub fn parse(json: &[u8]) -> Result<Value, Error> {
     serde_json::from_slice(json).or_else(|_| Ok(truncate_nesting(serde_json::from_slice(json)?, KEPT_LEVELS)))
 }
 
-/// The value, with `{}` in place of each part that is still too deep after `levels` levels.
+/// Parses `raw`, and replaces each part that is too deeply nested to parse with `{}`. `levels` is the number of upper levels that are
+/// always kept.
 fn truncate_nesting(raw: &RawValue, levels: usize) -> Value {
     if let Ok(whole) = serde_json::from_str(raw.get()) {
         return whole;
@@ -123,8 +124,8 @@ fn for_each_at(value: &mut Value, path: &[&str], change: &impl Fn(&mut Value)) {
     }
 }
 
-/// Returns a valid time to use instead of `time`. Returns `None` if `time` is valid, or if it is text that kube-apiserver would not store
-/// either.
+/// Returns a valid time to use instead of `time`. Returns `None` if `time` is already valid, or is so malformed that even kube-apiserver
+/// would reject it.
 fn replacement_for(time: &str) -> Option<String> {
     if time.parse::<Timestamp>().is_ok() {
         return None;

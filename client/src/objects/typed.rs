@@ -1,4 +1,4 @@
-//! [`Watched`] for kinds that are decoded whole.
+//! Implements [`Watched`] for the k8s-openapi types and the custom resource types. These types contain all fields of an object.
 
 use k8s_openapi::api::core::v1::{Namespace, Node, Service, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -28,6 +28,8 @@ pub fn identity(meta: &ObjectMeta) -> IdentityWire {
     }
 }
 
+/// Implements [`Watched`]. Each entry is `type: kind`. A custom resource without its own `ObjectKind` uses the watch settings of another
+/// kind, and gives its real names after `as`.
 macro_rules! watched {
     ($($object:ty: $kind:ident $(as $custom:expr)?),* $(,)?) => {
         $(impl Watched for $object {
@@ -75,7 +77,8 @@ impl Watched for Service {
         identity(&self.metadata)
     }
 
-    /// Repairs the status in the first pass, because conditions without a time are common, and a decoding failure restarts the watch.
+    /// Always repairs the timestamps in the status before decoding it. A condition without a `lastTransitionTime` is common and would
+    /// otherwise fail to decode, which would restart the watch.
     fn decode_inline<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Default, Deserialize)]
         #[serde(default)]
@@ -85,9 +88,9 @@ impl Watched for Service {
             status: Value,
         }
         let Parts { metadata, spec, status } = Parts::deserialize(deserializer)?;
-        let mut rest = json!({"status": status});
-        stored::repair(&mut rest);
-        let status = Option::deserialize(rest["status"].take()).map_err(D::Error::custom)?;
+        let mut status_only = json!({"status": status});
+        stored::repair(&mut status_only);
+        let status = Option::deserialize(status_only["status"].take()).map_err(D::Error::custom)?;
         Ok(Self { metadata, spec, status })
     }
 
@@ -100,7 +103,7 @@ impl Watched for Service {
                 kind = Self::KIND.resource(),
                 object = service.identity().key(),
                 %error,
-                "ignoring the parts of an object that cannot be decoded, in {}",
+                "ignoring the parts of an object that cannot be decoded; affected fields: {}",
                 fields.join(", ")
             );
             Ok(service)

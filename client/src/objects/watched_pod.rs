@@ -1,4 +1,4 @@
-//! A pod as the endpoint controllers watch it.
+//! The type into which the endpoint controllers decode the pods that they watch.
 
 use serde::Deserialize;
 
@@ -8,14 +8,14 @@ use crate::protobuf::Decoder;
 
 const READY: &str = "Ready";
 
-/// Every field of a pod that the endpoint controllers read.
+/// A pod, reduced to the fields that the endpoint controllers read.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(from = "PodParts")]
 #[non_exhaustive]
 pub struct WatchedPod {
     /// The pod, with only its `Ready` condition.
     pub pod: PodWire,
-    /// The remaining fields.
+    /// Whether the pod has failed, and the reasons for its status.
     pub details: PodDetails,
 }
 

@@ -34,8 +34,8 @@ impl ContentType {
         }
     }
 
-    /// The encoding of a request or response body. A watch body does not start with the magic number, so check its `Content-Type` header
-    /// instead.
+    /// Detects the encoding of a body from the magic number with which protobuf bodies start. The body of a watch lacks that number, so
+    /// check its `Content-Type` header instead.
     pub fn of(body: &[u8]) -> Self {
         if body.starts_with(MAGIC) { Self::Protobuf } else { Self::Json }
     }
@@ -49,12 +49,12 @@ impl FromStr for ContentType {
         let media = text.split(';').next().unwrap_or_default().trim();
         [Self::Protobuf, Self::Json]
             .into_iter()
-            .find(|known| text.is_empty() || known.as_str().eq_ignore_ascii_case(media))
+            .find(|candidate| text.is_empty() || candidate.as_str().eq_ignore_ascii_case(media))
             .ok_or(UnknownContentType)
     }
 }
 
-/// Extends an `Accept` header for JSON so that it prefers the protobuf form of its first choice.
+/// Takes an `Accept` header that lists JSON media types, and prepends the protobuf equivalent of the first type.
 pub(crate) fn accept_both(json: &str) -> String {
     let first = json.split(',').next().unwrap_or(json);
     format!("{},{json}", first.replace(ContentType::Json.as_str(), ContentType::Protobuf.as_str()))
@@ -62,12 +62,12 @@ pub(crate) fn accept_both(json: &str) -> String {
 
 /// Reverses [`accept_both`].
 pub(crate) fn accept_json_only(headers: &mut HeaderMap) {
-    let rest = |accept: &HeaderValue| {
+    let without_protobuf = |accept: &HeaderValue| {
         let (_, json) =
             accept.to_str().ok()?.strip_prefix(ContentType::Protobuf.as_str())?.split_once(',')?;
         HeaderValue::from_str(json).ok()
     };
-    if let Some(json) = headers.get(header::ACCEPT).and_then(rest) {
+    if let Some(json) = headers.get(header::ACCEPT).and_then(without_protobuf) {
         headers.insert(header::ACCEPT, json);
     }
 }

@@ -1,13 +1,13 @@
 //! The frames of a watch: a 32-bit big-endian length, then an event.
 //!
-//! tokio-util's `LengthDelimitedCodec` is not used because it allocates memory for whatever length that a frame claims.
+//! tokio-util's `LengthDelimitedCodec` is not used because it allocates memory for a whole frame before the frame's data has arrived.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use prost::Message;
 
 use super::DecodeError;
 
-const HEADER: usize = size_of::<u32>();
+const HEADER_BYTES: usize = size_of::<u32>();
 /// The maximum size of an event, which is far above etcd's default limit of 1.5 MiB for an object.
 pub(crate) const LONGEST_EVENT: usize = 64 << 20;
 
@@ -29,15 +29,15 @@ pub(crate) struct RawExtension {
 
 /// Removes the first frame from `data`, if it is complete, and returns its encoded [`Event`].
 pub(crate) fn pop_frame(data: &mut BytesMut) -> Result<Option<Bytes>, DecodeError> {
-    let Some(header) = data.first_chunk::<HEADER>() else { return Ok(None) };
+    let Some(header) = data.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
     let length = u32::from_be_bytes(*header) as usize;
     if length > LONGEST_EVENT {
         return Err(DecodeError::Oversized);
     }
-    if data.len() < HEADER + length {
+    if data.len() < HEADER_BYTES + length {
         return Ok(None);
     }
-    data.advance(HEADER);
+    data.advance(HEADER_BYTES);
     Ok(Some(data.split_to(length).freeze()))
 }
 

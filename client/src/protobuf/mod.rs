@@ -1,6 +1,6 @@
 //! Kubernetes' protobuf encoding, for the built-in kinds that have many objects.
 //!
-//! This module has the envelope and the framing; [`crate::objects::messages`] has the kinds.
+//! This module handles the envelope around each object and the frames of a watch. [`crate::objects::messages`] defines the objects.
 //!
 //! Requests accept both encodings, and each response is decoded in the encoding that the server chose. See
 //! `docs/decisions/0018-protobuf.md`.
@@ -17,7 +17,7 @@ pub(crate) use envelope::{Envelope, MAGIC};
 pub(crate) use frames::{Event, LONGEST_EVENT, pop_frame};
 pub(crate) use list::List;
 
-#[allow(deprecated, reason = "its released path")]
+#[allow(deprecated, reason = "`Writer` was released under this path")]
 pub use crate::compat::writer::Writer;
 
 /// The prefix of the error message for a protobuf write that got status 415. Such a write is retried in JSON.

@@ -1,5 +1,5 @@
 //! The last step of reading input. It decides whether each document is a Kubernetes object, is unrelated or is damaged, and passes the
-//! objects to the sink in input order.
+//! objects to the caller's callback (the sink) in input order.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub struct Item<'a> {
 }
 
 impl Item<'_> {
-    /// The line on which the next object starts, if no `---` separates it from this one.
+    /// If the `---` after this object is missing, returns the line on which the next object starts. kubectl would merge the two objects.
     #[must_use]
     pub fn merged_at(&self) -> Option<usize> {
         self.merged_at
@@ -87,7 +87,7 @@ impl OwnedItem {
 /// Receives objects. An error from deserializing [`Item::json`] is reported with its file, line and field.
 pub type Sink<'a> = dyn FnMut(Item<'_>) -> Result<(), serde_json::Error> + 'a;
 
-/// The fields that show what a document is meant to be.
+/// The fields that reveal whether a document is meant to be a Kubernetes object.
 #[derive(Debug, Default, Deserialize)]
 struct Outline {
     metadata: Option<Metadata>,
@@ -101,7 +101,8 @@ struct Metadata {
     next_page: Option<String>,
 }
 
-/// Whether no API server can have this kind. The group of a custom resource always has a dot.
+/// Whether the kind is certainly a typo: it is not a capitalized name, or it is a core kind with the wrong capitalization or API group.
+/// Returns `false` if the group contains a dot, because the object may then be a custom resource.
 fn is_misspelled(group: &str, kind: &str) -> bool {
     let resembles = |core: &&str| core.eq_ignore_ascii_case(kind) && (*core != kind || !group.is_empty());
     let is_name =
@@ -115,7 +116,9 @@ fn missing_quotes_message(text: &[u8], field: &str, error: &str) -> Option<Strin
         return None;
     }
     let written = locate::scalar_at(&String::from_utf8_lossy(text), field)?;
-    Some(format!("{field}: expected a string, but {written} is not one; put it in quotes: \"{written}\""))
+    Some(format!(
+        "{field}: expected a string, but {written} is not a string; put it in quotes: \"{written}\""
+    ))
 }
 
 fn metadata(json: &[u8]) -> Metadata {
@@ -149,6 +152,7 @@ impl Collector {
         Ok(())
     }
 
+    /// Like `process`, but returns every error, even with `keep_going`.
     fn process_strictly(&mut self, entry: Entry, sink: &mut Sink<'_>) -> Result<(), DumpError> {
         match entry {
             Entry::Start(origin) => {
@@ -156,7 +160,7 @@ impl Collector {
             }
             Entry::Item(item) if item.head.is_complete() => {
                 self.has_items = true;
-                self.deliver(&item, sink)?;
+                self.emit(&item, sink)?;
             }
             Entry::Item(mut item) => {
                 item.json.shrink_to_fit();
@@ -168,7 +172,7 @@ impl Collector {
                 self.untyped.push(Object { yaml: None, ..item });
             }
             Entry::Document(object) => {
-                if !self.deliver_if_object(&object, sink)? {
+                if !self.emit_if_object(&object, sink)? {
                     self.summary.skipped_documents += 1;
                 }
             }
@@ -198,22 +202,22 @@ impl Collector {
 
     fn end_list(&mut self, list: &Object, sink: &mut Sink<'_>) -> Result<(), DumpError> {
         if list.yaml.is_some() && list.head.kind.is_empty() && !list.head.api_version.is_empty() {
-            // YAML has no closing bracket: the `kind` after the items is the only sign of a complete list.
+            // A YAML list has no closing bracket. Only the `kind`, which kubectl prints after the items, shows that the list is complete.
             return Err(Problem::Truncated.at(&self.origin.name, list.line));
         }
-        let of_items = list.head.of_items();
-        if let Some(head) = &of_items {
+        let item_head = list.head.of_items();
+        if let Some(head) = &item_head {
             self.summary.record_kind(head.group_version().0, &head.kind);
         }
         let mut is_unrelated = !std::mem::take(&mut self.has_items) && list.head.kind.is_empty();
         self.untyped_bytes = 0;
         for mut item in std::mem::take(&mut self.untyped) {
-            item.head = of_items.clone().unwrap_or(item.head);
+            item.head = item_head.clone().unwrap_or(item.head);
             if list.head.kind == "List" && item.head.kind.is_empty() {
                 self.outline(&item)?;
                 return Err(Problem::Missing("kind").at(&self.origin.name, item.line));
             }
-            is_unrelated |= !self.deliver_if_object(&item, sink)?;
+            is_unrelated |= !self.emit_if_object(&item, sink)?;
         }
         self.summary.skipped_documents += usize::from(is_unrelated);
         self.next_page = metadata(&list.json).next_page.filter(|token| !token.is_empty());
@@ -228,12 +232,13 @@ impl Collector {
     }
 
     /// Passes a document to the sink if it is a Kubernetes object. Returns whether the document was passed on.
-    fn deliver_if_object(&mut self, object: &Object, sink: &mut Sink<'_>) -> Result<bool, DumpError> {
+    fn emit_if_object(&mut self, object: &Object, sink: &mut Sink<'_>) -> Result<bool, DumpError> {
         let head = &object.head;
         if !head.is_complete() {
             let Outline { metadata, spec } = self.outline(object)?;
             let has_type = !head.kind.is_empty() || !head.api_version.is_empty();
-            // Chart.yaml has an apiVersion, and values.yaml may have a kind.
+            // The test is stricter for files that were found in a directory or archive, because many of them are not manifests. For
+            // example, Helm's Chart.yaml has an apiVersion, and values.yaml may have a kind.
             let is_object = if self.origin.discovered {
                 has_type && metadata.is_some()
             } else {
@@ -252,7 +257,7 @@ impl Collector {
                 &format!("{missing}, which kubectl requires; assuming v1"),
             );
         }
-        self.deliver(object, sink).map(|()| true)
+        self.emit(object, sink).map(|()| true)
     }
 
     fn outline(&self, object: &Object) -> Result<Outline, DumpError> {
@@ -271,7 +276,8 @@ impl Collector {
         problem.at(&self.origin.name, object.line + line_offset)
     }
 
-    fn deliver(&mut self, object: &Object, sink: &mut Sink<'_>) -> Result<(), DumpError> {
+    /// Passes an object to the sink. If the sink fails, the error gets the file, line and field of the failure.
+    fn emit(&mut self, object: &Object, sink: &mut Sink<'_>) -> Result<(), DumpError> {
         let Object { head, json, line, .. } = object;
         let (group, version) = head.group_version();
         self.summary.objects += 1;

@@ -64,7 +64,7 @@ pub(super) enum Problem {
     TreeTooLarge,
     #[error("nesting exceeds the limit of {} levels", limits::DEPTH)]
     TooDeep,
-    #[error("the document exceeds the limit of {} values, counting those of aliases", limits::NODES)]
+    #[error("the document exceeds the limit of {} values once its YAML aliases are expanded", limits::NODES)]
     TooManyNodes,
     #[error("YAML aliases expand beyond the limit of {} MiB", limits::ALIAS_BYTES >> 20)]
     Aliases,
@@ -75,7 +75,8 @@ pub(super) enum Problem {
 }
 
 impl Problem {
-    /// Whether the text took long to reject, so that reading must not continue with more text that could be equally slow.
+    /// Whether this problem is found only after a lot of parsing. Reading always stops at such a problem, because each later document
+    /// could take just as long to reject.
     pub(super) const fn was_slow_to_reject(&self) -> bool {
         matches!(self, Self::Aliases | Self::TooManyNodes | Self::TreeTooLarge)
     }
@@ -85,14 +86,14 @@ impl Problem {
     }
 }
 
-/// The message of a JSON error without its position, which is not a position in the user's file.
+/// Returns the message of a JSON error without its position. The position refers to the JSON of one object, not to the user's file.
 pub(super) fn without_position(error: &serde_json::Error) -> String {
     let message = error.to_string();
     let position = format!(" at line {} column {}", error.line(), error.column());
     without_type_names(message.strip_suffix(&position).unwrap_or(&message))
 }
 
-/// Replaces the Rust types in a message of serde with the terms of JSON.
+/// Replaces the Rust type names in a serde error message with plain words, such as "an integer" for `i64`.
 fn without_type_names(message: &str) -> String {
     let Some((found, expected)) = message.rsplit_once(", expected ") else {
         return message
@@ -117,7 +118,7 @@ fn without_type_names(message: &str) -> String {
     )
 }
 
-/// Escapes control characters, including line breaks and bidirectional overrides, for a terminal.
+/// Makes text safe to print on a terminal, by escaping control characters, including line breaks and bidirectional overrides.
 #[must_use]
 pub fn printable(text: &str) -> Cow<'_, str> {
     let is_unsafe =

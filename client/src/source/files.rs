@@ -1,4 +1,7 @@
-//! Finds the text in paths: walks directories, streams gzip and tar, and decodes UTF-16. Never writes to disk.
+//! Reads the input paths: walks directories, unpacks gzip and tar without writing to disk, and decodes UTF-16.
+//!
+//! The text is split into pieces, each of which is one document or list item. Worker threads parse the pieces, and the `Collector` passes
+//! the resulting objects to the caller.
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -21,14 +24,14 @@ use super::{limits, stream};
 
 /// Pieces are collected until they have this many bytes, and are then sent to a worker as one batch.
 const BATCH_BYTES: usize = 256 << 10;
-/// Bytes that count as one job in the queue.
+/// A batch takes one slot in the workers' queue for every `JOB_BYTES` of its size.
 const JOB_BYTES: usize = 2 << 20;
 /// Files in directories and archives are read if they end with one of these, optionally followed by `.gz`.
 const EXTENSIONS: [&str; 7] = ["yaml", "yml", "json", "jsonl", "ndjson", "tar", "tgz"];
-const GZIP: &[u8] = b"\x1f\x8b";
+const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 /// Where a tar header has its magic number.
 const TAR_MAGIC_AT: usize = 257;
-const UNSUPPORTED: [(&str, &[u8]); 4] =
+const UNSUPPORTED_FORMATS: [(&str, &[u8]); 4] =
     [("zip", b"PK\x03\x04"), ("zstd", b"\x28\xb5\x2f\xfd"), ("xz", b"\xfd7zXZ"), ("bzip2", b"BZh9")];
 
 /// How to read paths.
@@ -37,10 +40,11 @@ const UNSUPPORTED: [(&str, &[u8]); 4] =
 pub struct Options<'a> {
     /// Whether to leave out a file, a directory or a member of an archive.
     pub is_excluded: &'a (dyn Fn(&Path) -> bool + Sync),
-    /// Whether the caller renders the kustomization in a directory. If so, the directory is not skipped, and its files are read unless they
-    /// are excluded.
+    /// Whether the caller renders the kustomization in the given directory. A directory whose kustomization needs rendering is normally
+    /// skipped. If this returns `true`, the directory's files are read, except for the excluded files.
     pub is_rendered: &'a (dyn Fn(&Path) -> bool + Sync),
-    /// Lists damaged files and documents in [`Summary::unread`] instead of failing, unless the input is one plain file.
+    /// Whether to list damaged files and documents in [`Summary::unread`] instead of failing. This has no effect if the input is a single
+    /// file that is not an archive.
     pub keep_going: bool,
 }
 
@@ -58,7 +62,7 @@ impl std::fmt::Debug for Options<'_> {
 
 /// Passes every object in files, directories and archives to `sink`, in order; `-` is standard input.
 ///
-/// Fails on a damaged object, and if there are paths but they hold no Kubernetes object.
+/// Fails on a damaged object. Also fails if the paths hold no Kubernetes object, but an empty list of paths is not an error.
 pub fn read(paths: &[PathBuf], sink: &mut Sink<'_>) -> Result<Summary, DumpError> {
     read_with(paths, Options::default(), sink)
 }
@@ -73,7 +77,7 @@ pub fn read_with(paths: &[PathBuf], options: Options<'_>, sink: &mut Sink<'_>) -
     run(
         names.join(", "),
         options,
-        &|walker| paths.iter().try_for_each(|path| walker.path(path, keep_going)),
+        &|walker| paths.iter().try_for_each(|path| walker.read_path(path, keep_going)),
         sink,
     )
 }
@@ -81,13 +85,17 @@ pub fn read_with(paths: &[PathBuf], options: Options<'_>, sink: &mut Sink<'_>) -
 /// Like [`read`], for the content of one file.
 pub fn read_bytes(name: &str, bytes: &[u8], sink: &mut Sink<'_>) -> Result<Summary, DumpError> {
     let origin = Arc::new(Origin { name: printable(name).into_owned(), ..Origin::default() });
-    run(origin.name.clone(), Options::default(), &|walker| walker.file(&mut &*bytes, &origin), sink)
+    run(origin.name.clone(), Options::default(), &|walker| walker.read_file(&mut &*bytes, &origin), sink)
 }
 
 /// Opens a text file, or standard input for `-`, as a stream of UTF-8. It may be gzipped or in UTF-16.
 pub fn open_text(path: &Path) -> io::Result<Box<dyn Read>> {
-    let (start, reader) = sniff(open(path)?, GZIP.len())?;
-    Ok(if start == GZIP { Box::new(utf8(MultiGzDecoder::new(reader))) } else { Box::new(utf8(reader)) })
+    let (start, reader) = peek(open(path)?, GZIP_MAGIC.len())?;
+    Ok(if start == GZIP_MAGIC {
+        Box::new(decode_to_utf8(MultiGzDecoder::new(reader)))
+    } else {
+        Box::new(decode_to_utf8(reader))
+    })
 }
 
 type Walk<'a> = dyn Fn(&mut Walker<'_, '_>) -> Result<(), DumpError> + Sync + 'a;
@@ -114,8 +122,8 @@ fn run(
     // If both failed, report the collector's error, because it occurred earlier in the input.
     collected.and(walked)?;
     let summary = collector.summary;
-    let lists_unread = options.keep_going && !summary.unread.is_empty();
-    if summary.is_empty() && !lists_unread {
+    let has_unread_to_report = options.keep_going && !summary.unread.is_empty();
+    if summary.is_empty() && !has_unread_to_report {
         Err(DumpError::Empty { files, notes: summary.notes() })
     } else {
         Ok(summary)
@@ -132,7 +140,7 @@ struct Walker<'a, 'b> {
 }
 
 impl Walker<'_, '_> {
-    fn path(&mut self, root: &Path, keep_going: bool) -> Result<(), DumpError> {
+    fn read_path(&mut self, root: &Path, keep_going: bool) -> Result<(), DumpError> {
         if root != Path::new("-") && self.skip_if_excluded(root) {
             return Ok(());
         }
@@ -143,24 +151,24 @@ impl Walker<'_, '_> {
         while let Some(entry) = entries.next() {
             let outcome = match entry {
                 Ok(entry) if entry.file_type().is_dir() => {
-                    if is_hidden(entry.path()) || self.skip_if_excluded(entry.path()) {
+                    if is_tool_metadata(entry.path()) || self.skip_if_excluded(entry.path()) {
                         entries.skip_current_dir();
                     }
-                    if is_hidden(entry.path()) { self.record_skipped_file(root) } else { Ok(()) }
+                    if is_tool_metadata(entry.path()) { self.record_skipped_file(root) } else { Ok(()) }
                 }
                 Ok(entry) if (self.options.is_excluded)(entry.path()) => Ok(()),
                 Ok(entry)
                     if entry.file_type().is_file()
                         && self.should_read(entry.path(), &name_of(entry.path())) =>
                 {
-                    self.open(entry.path(), self.discovered(name_of(entry.path())))
+                    self.open(entry.path(), self.discovered_origin(name_of(entry.path())))
                 }
                 Ok(_) => self.record_skipped_file(root),
                 Err(error) => {
                     let path = error.path().unwrap_or(root).to_owned();
-                    // Link loops and dangling links to logs hide no objects.
-                    let is_relevant =
-                        (path.is_dir() || has_extension(&path)) && !(self.options.is_excluded)(&path);
+                    // No object is lost by skipping a symlink loop, or a dangling symlink to an irrelevant file such as a log.
+                    let is_relevant = (path.is_dir() || has_supported_extension(&path))
+                        && !(self.options.is_excluded)(&path);
                     match error.into_io_error().filter(|_| is_relevant) {
                         Some(source) => Err(DumpError::Read { file: name_of(&path), source }),
                         None => self.record_skipped_file(root),
@@ -168,7 +176,7 @@ impl Walker<'_, '_> {
                 }
             };
             match outcome {
-                Err(error) if self.options.keep_going && !has_stopped(&error) => {
+                Err(error) if self.options.keep_going && !is_collector_stopped(&error) => {
                     self.record_unread(Unread::of_error(error)?);
                 }
                 outcome => outcome?,
@@ -177,7 +185,8 @@ impl Walker<'_, '_> {
         Ok(())
     }
 
-    /// Whether a path is excluded, or is a kustomization that has to be rendered first. Such a kustomization is recorded as unread.
+    /// Returns whether to skip a path: it is excluded, or it is a kustomization that has to be rendered first. A skipped kustomization is
+    /// recorded as unread.
     fn skip_if_excluded(&mut self, path: &Path) -> bool {
         if (self.options.is_excluded)(path) {
             return true;
@@ -198,12 +207,13 @@ impl Walker<'_, '_> {
             self.templates.insert(path.with_file_name("templates"));
             self.record_unread(Unread::chart(name.to_owned()));
         }
-        has_extension(path)
-            && !is_hidden(path)
+        has_supported_extension(path)
+            && !is_tool_metadata(path)
             && !path.ancestors().any(|parent| self.templates.contains(parent))
     }
 
-    fn discovered(&self, name: String) -> Origin {
+    /// Returns the origin of a file that was found in a directory or archive, rather than named by the user.
+    fn discovered_origin(&self, name: String) -> Origin {
         Origin { name, discovered: true, keep_going: self.options.keep_going }
     }
 
@@ -218,10 +228,10 @@ impl Walker<'_, '_> {
 
     fn open(&mut self, path: &Path, origin: Origin) -> Result<(), DumpError> {
         let mut reader = open(path).map_err(|source| DumpError::Read { file: name_of(path), source })?;
-        self.file(&mut reader, &Arc::new(origin))
+        self.read_file(&mut reader, &Arc::new(origin))
     }
 
-    fn file(&mut self, reader: &mut dyn Read, origin: &Arc<Origin>) -> Result<(), DumpError> {
+    fn read_file(&mut self, reader: &mut dyn Read, origin: &Arc<Origin>) -> Result<(), DumpError> {
         let byte_counts = ByteCounts::default();
         self.unpack(
             &mut CountingReader { reader, count: &byte_counts.read_from_file, byte_counts: &byte_counts },
@@ -246,13 +256,13 @@ impl Walker<'_, '_> {
                 limits::LAYERS
             )));
         }
-        let (start, mut reader) = sniff(reader, TAR_MAGIC_AT + 8)?;
-        if let Some((format, _)) = UNSUPPORTED.iter().find(|(_, magic)| start.starts_with(magic)) {
+        let (start, mut reader) = peek(reader, TAR_MAGIC_AT + 8)?;
+        if let Some((format, _)) = UNSUPPORTED_FORMATS.iter().find(|(_, magic)| start.starts_with(magic)) {
             return Err(io::Error::other(format!(
                 "{format} is not supported; extract the file first, or use gzip or tar"
             )));
         }
-        if start.starts_with(GZIP) {
+        if start.starts_with(GZIP_MAGIC) {
             let mut inflated = CountingReader {
                 reader: &mut MultiGzDecoder::new(reader),
                 count: &byte_counts.inflated,
@@ -262,7 +272,7 @@ impl Walker<'_, '_> {
         }
         if !matches!(start.get(TAR_MAGIC_AT..), Some(b"ustar\x0000" | b"ustar  \0")) {
             self.add(Piece::Entry(Entry::Start(Arc::clone(origin))))?;
-            return stream::split(&mut utf8(reader), &mut |pieces| {
+            return stream::split(&mut decode_to_utf8(reader), &mut |pieces| {
                 pieces.drain(..).try_for_each(|piece| self.add(piece))
             });
         }
@@ -275,12 +285,11 @@ impl Walker<'_, '_> {
             }
             if is_kustomization_file(&path) {
                 // The kustomization cannot be skipped, because its files may have been read from the archive already.
-                let message =
-                    "the files of this kustomization are read unrendered; extract it for `kubectl kustomize`";
-                self.add(Piece::Entry(Entry::Start(Arc::new(self.discovered(name)))))?;
+                let message = "the files of this kustomization are read without rendering; extract the archive and run `kubectl kustomize`";
+                self.add(Piece::Entry(Entry::Start(Arc::new(self.discovered_origin(name)))))?;
                 self.add(Piece::Entry(Entry::Warning { line: 1, message: message.to_owned() }))?;
             } else if kind.is_file() && self.should_read(&path, &name) {
-                let origin = Arc::new(self.discovered(name));
+                let origin = Arc::new(self.discovered_origin(name));
                 self.unpack(&mut member, &origin, byte_counts, layers + 1)?;
             } else if !kind.is_dir() {
                 self.add(Piece::Entry(Entry::SkippedFile))?;
@@ -295,7 +304,8 @@ impl Walker<'_, '_> {
         self.batch_bytes += piece.size_in_bytes();
         self.batch.push(piece);
         if self.batch_bytes >= BATCH_BYTES {
-            // The queue limits the number of jobs, not bytes. So a large batch is followed by empty jobs, which fill more of the queue.
+            // The queue limits the number of jobs, not their size. To bound memory use, a large batch is followed by empty jobs, so that it
+            // takes several slots of the queue.
             let jobs = std::mem::take(&mut self.batch_bytes).div_ceil(JOB_BYTES);
             if !(0..jobs).all(|_| (self.submit)(std::mem::take(&mut self.batch))) {
                 return Err(io::ErrorKind::BrokenPipe.into());
@@ -305,7 +315,7 @@ impl Walker<'_, '_> {
     }
 }
 
-/// Bytes read from one file, and bytes decompressed from them in all layers.
+/// Counts the bytes that were read from one file, and the bytes that were produced by decompressing it, in all gzip layers together.
 #[derive(Default)]
 struct ByteCounts {
     read_from_file: Cell<u64>,
@@ -328,7 +338,7 @@ impl Read for CountingReader<'_> {
             > allowed.clamp(limits::INFLATION_ALLOWANCE, limits::INFLATED_BYTES)
         {
             return Err(io::Error::other(format!(
-                "the decompressed size exceeds the limit of {} GiB or {} times the file; decompress it first",
+                "the decompressed size exceeds the limit of {} GiB or {} times the file's size; decompress the file first",
                 limits::INFLATED_BYTES >> 30,
                 limits::INFLATION_RATIO
             )));
@@ -338,7 +348,7 @@ impl Read for CountingReader<'_> {
 }
 
 /// Whether the error only means that the collector accepts no more pieces.
-fn has_stopped(error: &DumpError) -> bool {
+fn is_collector_stopped(error: &DumpError) -> bool {
     matches!(error, DumpError::Read { source, .. } if source.kind() == io::ErrorKind::BrokenPipe)
 }
 
@@ -347,13 +357,13 @@ fn open(path: &Path) -> io::Result<Box<dyn Read>> {
 }
 
 /// The first bytes of a reader, and a new reader that starts again at the first byte.
-fn sniff(mut reader: impl Read, length: usize) -> io::Result<(Vec<u8>, impl Read)> {
+fn peek(mut reader: impl Read, length: usize) -> io::Result<(Vec<u8>, impl Read)> {
     let mut start = Vec::with_capacity(length);
     reader.by_ref().take(length as u64).read_to_end(&mut start)?;
     Ok((start.clone(), Cursor::new(start).chain(reader)))
 }
 
-fn utf8(reader: impl Read) -> impl Read {
+fn decode_to_utf8(reader: impl Read) -> impl Read {
     DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(reader)
 }
 
@@ -366,11 +376,11 @@ fn name_of(path: &Path) -> String {
 }
 
 /// Matches `.git`, and the `._name` files that macOS adds to archives.
-fn is_hidden(path: &Path) -> bool {
+fn is_tool_metadata(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name == ".git" || name.as_encoded_bytes().starts_with(b"._"))
 }
 
-fn has_extension(path: &Path) -> bool {
+fn has_supported_extension(path: &Path) -> bool {
     let name = path.to_string_lossy().to_ascii_lowercase();
     name.trim_end_matches(".gz")
         .rsplit_once('.')

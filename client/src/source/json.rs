@@ -1,13 +1,14 @@
-//! Splits one JSON value into pieces by counting brackets: the whole document, or each item of a list or array.
+//! Splits one JSON value into pieces by counting brackets. Each item of a Kubernetes list or a top-level array becomes a piece. Any other
+//! document is a single piece.
 
 use super::error::Problem;
 use super::head::Head;
 use super::limits;
 use super::piece::{Piece, Role, Text};
 
-/// The length of the run at the start of `text` that has no quote or bracket.
+/// The number of bytes before the first quote or bracket in `text`.
 fn length_before_delimiter(text: &[u8]) -> usize {
-    /// Most of kubectl's output is indentation.
+    /// Spaces are skipped eight at a time, because most of kubectl's output is indentation.
     const SPACES: &[u8; 8] = b"        ";
     let mut at = 0;
     while at < text.len() && !matches!(text[at], b'"' | b'{' | b'}' | b'[' | b']') {
@@ -44,10 +45,12 @@ pub(super) struct JsonSplitter {
     /// The depth inside the array of items, while it is open.
     items_depth: Option<usize>,
     is_list: bool,
+    /// The `apiVersion` and `kind` of the items, if the list's own kind reveals them.
     item_head: Option<Head>,
-    /// Whether managed fields were found in the text. kube-apiserver stores them however deeply they are nested, so the levels beyond the
-    /// depth limit are dropped instead of causing an error.
+    /// Whether the text contains `managedFields`. If so, levels that are nested too deeply are dropped instead of causing an error, because
+    /// kube-apiserver accepts managed fields of any depth.
     has_managed_fields: bool,
+    /// Whether the current position is inside such a dropped level.
     is_dropping: bool,
 }
 
@@ -63,7 +66,7 @@ impl JsonSplitter {
         })
     }
 
-    /// Gives up on the value.
+    /// Stops splitting, and adds the unfinished text to `pieces` as a damaged piece.
     pub(super) fn fail(&mut self, problem: Problem, pieces: &mut Vec<Piece>) {
         let mut text = std::mem::take(&mut self.outer);
         if let Some(item) = self.item.take() {

@@ -25,15 +25,16 @@ pub(super) fn is_kustomization_file(path: &Path) -> bool {
 }
 
 impl Kustomization {
-    /// The kustomization of a directory, or the kustomization that a file defines.
+    /// Reads the kustomization at `path`, which is either a kustomization file or the directory that contains it.
     #[must_use]
     pub fn at(path: &Path) -> Option<Self> {
         let mut files = FILE_NAMES.iter().map(|name| path.join(name)).chain([path.to_owned()]);
         let file = files.find(|file| is_kustomization_file(file) && file.is_file())?;
-        let fits = file.metadata().is_ok_and(|metadata| metadata.len() <= limits::OBJECT_BYTES as u64);
-        let text = fits.then(|| std::fs::read_to_string(&file).ok()).flatten();
+        let is_small_enough =
+            file.metadata().is_ok_and(|metadata| metadata.len() <= limits::OBJECT_BYTES as u64);
+        let text = is_small_enough.then(|| std::fs::read_to_string(&file).ok()).flatten();
         let content = text.and_then(|text| library::parse(&text).ok()).unwrap_or_default();
-        // Flux has a custom resource of this kind, which is often in a file of this name.
+        // Flux has an unrelated custom resource called `Kustomization`, which is often stored in a `kustomization.yaml` too.
         let is_flux = content["apiVersion"].as_str().is_some_and(|version| version.contains("fluxcd.io"));
         (!is_flux).then_some(Self { file, content })
     }
@@ -50,14 +51,14 @@ impl Kustomization {
         self.file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
     }
 
-    /// Whether the kustomization only lists files and directories below its own directory, so that reading them directly gives the same
-    /// Services as rendering it.
+    /// Whether the kustomization only lists files and directories below its own directory. If so, reading those files gives the same
+    /// Services as rendering the kustomization.
     #[must_use]
     pub fn is_plain(&self) -> bool {
-        let is_neutral = |field: &String| {
+        let leaves_services_unchanged = |field: &String| {
             ["apiVersion", "kind", "metadata", "resources", "images"].contains(&field.as_str())
         };
-        self.content.as_object().is_some_and(|fields| fields.keys().all(is_neutral))
+        self.content.as_object().is_some_and(|fields| fields.keys().all(leaves_services_unchanged))
             && self.inputs().all(|input| !input.contains("..") && self.directory().join(input).exists())
     }
 
@@ -67,12 +68,12 @@ impl Kustomization {
         self.content["kind"] == "Component"
     }
 
-    /// The canonical paths of its local resources and components.
+    /// The canonical paths of the local resources and components that this kustomization builds on.
     pub fn bases(&self) -> impl Iterator<Item = PathBuf> {
         self.inputs().filter_map(|input| self.directory().join(input).canonicalize().ok())
     }
 
-    /// The canonical paths of its own file, and of every file that it names: resources, patches, values and so on.
+    /// The canonical paths of the kustomization file, and of every file that it names: resources, patches, values and so on.
     #[must_use]
     pub fn files(&self) -> Vec<PathBuf> {
         let mut paths = vec![self.file.clone()];
@@ -100,7 +101,7 @@ impl Kustomization {
     }
 }
 
-/// The kustomizations at and below `root` that no other kustomization builds on, in name order.
+/// Returns the [top-level](top_level) kustomizations at and below `root`, in name order.
 pub fn kustomizations(root: &Path, is_excluded: &dyn Fn(&Path) -> bool) -> io::Result<Vec<Kustomization>> {
     Ok(top_level(&all_kustomizations(root, is_excluded)?))
 }
@@ -123,7 +124,7 @@ pub fn all_kustomizations(
     Ok(all)
 }
 
-/// The kustomizations that none of the others builds on.
+/// Returns the top-level kustomizations, by leaving out components and every kustomization that is a base of another.
 #[must_use]
 pub fn top_level(all: &[Kustomization]) -> Vec<Kustomization> {
     let bases: HashSet<PathBuf> = all.iter().flat_map(Kustomization::bases).collect();

@@ -9,7 +9,7 @@ use serde_saphyr::{
 use super::error::Problem;
 use super::limits;
 
-/// Parses one document. An error comes with the number of lines above it.
+/// Parses one document. On failure, returns the zero-based line of the problem, and the problem.
 pub(super) fn parse(text: &str) -> Result<Value, (usize, Problem)> {
     let options = serde_saphyr::options! {
         budget: serde_saphyr::budget! {
@@ -68,7 +68,7 @@ fn with_integers(mut value: Value) -> Value {
     value
 }
 
-/// Whether a line has a no-break space in its indentation or after a key, as text copied from a web page can.
+/// Whether a line has a no-break space in its indentation or after a key. This can happen when text is copied from a web page.
 fn has_misplaced_no_break_space(line: &str) -> bool {
     line.trim_start_matches([' ', '-']).starts_with('\u{a0}')
         || line.split_once(':').is_some_and(|(_, value)| value.starts_with('\u{a0}'))

@@ -17,7 +17,7 @@ use crate::error::{in_a_line, with_causes};
 /// Objects per request, as in kubectl.
 const PAGE_SIZE: usize = 500;
 /// The maximum number of bytes that are read from an error response.
-const STATUS_BYTES: usize = 1 << 20;
+const MAX_STATUS_BYTES: usize = 1 << 20;
 
 /// What to read.
 #[derive(Debug, Clone)]
@@ -60,7 +60,7 @@ impl Query {
         self.extent == Extent::One
     }
 
-    /// Adds a `labelSelector` or `fieldSelector`.
+    /// Adds a selector. `by` is the name of the query parameter: `labelSelector` or `fieldSelector`.
     #[must_use]
     pub fn selected(mut self, by: &str, selector: &str) -> Self {
         self.parameters.push(parameter(by, selector));
@@ -106,7 +106,7 @@ fn parameter(name: &str, value: &str) -> String {
 /// The outcome of a query.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Fetched {
-    /// Every requested object reached the sink.
+    /// Every requested object was passed to the `sink` callback of [`fetch`].
     Whole,
     /// The server has no such object or kind.
     NotFound,
@@ -151,7 +151,7 @@ where
     S: FnMut(Item<'_>) -> Result<(), serde_json::Error> + ?Sized,
 {
     let path = || query.path.clone();
-    let (mut token, mut resumed) = (None::<String>, false);
+    let (mut token, mut is_resuming_after_compaction) = (None::<String>, false);
     loop {
         let response = query.send(client, token.as_deref()).await;
         let response = response.map_err(|source| FetchError::Request { path: path(), source })?;
@@ -167,7 +167,7 @@ where
                     reason: "the continue token repeats".to_owned(),
                 });
             }
-            (token, resumed) = (next, false);
+            (token, is_resuming_after_compaction) = (next, false);
             continue;
         }
         let status = read_status(response.into_body()).await;
@@ -176,8 +176,11 @@ where
         match (code.as_u16(), status["metadata"]["continue"].as_str()) {
             (404, _) if token.is_none() => return Ok(Fetched::NotFound),
             (401 | 403, _) if token.is_none() => return Ok(Fetched::Refused(message)),
-            // After a compaction the server offers the rest of the list at a newer revision. Starting over would repeat objects.
-            (410, Some(next)) if !resumed => (token, resumed) = (Some(next.to_owned()), true),
+            // If etcd has compacted the list's revision, the server returns a token for the rest of the list at a newer revision. That
+            // token is used, because restarting the list would pass objects to the sink twice.
+            (410, Some(next)) if !is_resuming_after_compaction => {
+                (token, is_resuming_after_compaction) = (Some(next.to_owned()), true);
+            }
             (code, _) => return Err(FetchError::Status { path: path(), code, message }),
         }
     }
@@ -185,7 +188,7 @@ where
 
 /// The `Status` of an error response; null if it has none.
 async fn read_status(body: Body) -> Value {
-    let Ok(body) = Limited::new(body, STATUS_BYTES).collect().await else { return Value::Null };
+    let Ok(body) = Limited::new(body, MAX_STATUS_BYTES).collect().await else { return Value::Null };
     serde_json::from_slice(&body.to_bytes()).unwrap_or_default()
 }
 
@@ -227,7 +230,7 @@ mod tests {
     use super::*;
 
     fn page(name: &str, next: &str) -> (u16, Value) {
-        // The key order of custom resources: the token follows the items.
+        // The continue token follows the items, as it does in a list of custom resources.
         (
             200,
             json!({"apiVersion": "v1", "items": [{"metadata": {"name": name}}], "kind": "PodList", "metadata": {"continue": next}}),
@@ -251,7 +254,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_list_is_paged_with_its_selector_across_a_compaction() {
+    async fn paging_keeps_the_selector_and_continues_after_an_etcd_compaction() {
         let query = Query::list("/pods").selected("labelSelector", "a=b");
         let listed =
             list(query, |query| match query.strip_prefix("labelSelector=a%3Db&limit=500").unwrap() {

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use serde_saphyr::granit_parser::{Event, Parser};
 
-/// A line, from 1, and a column in characters, from 0.
+/// A one-based line number and a zero-based column, counted in characters.
 type Position = (usize, usize);
 
 /// An open mapping or sequence.
@@ -16,13 +16,13 @@ struct Level {
     children: usize,
 }
 
-/// Visits every field and element where it starts, and every collection again where it ends.
+/// Calls `visit` with the path and the start position of every field and element. Also calls it at the end of every mapping and sequence.
 fn walk(text: &str, visit: &mut dyn FnMut(&str, Position)) {
     walk_values(text, visit, &mut |_, _| {});
 }
 
-/// Like [`walk`], and also visits every scalar value with its path.
-fn walk_values(text: &str, visit: &mut dyn FnMut(&str, Position), value: &mut dyn FnMut(&str, &str)) {
+/// Like [`walk`], and also calls `visit_scalar` with the path and the text of every scalar value.
+fn walk_values(text: &str, visit: &mut dyn FnMut(&str, Position), visit_scalar: &mut dyn FnMut(&str, &str)) {
     let (mut path, mut open) = (String::new(), Vec::<Level>::new());
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
         let (line, column) = (span.start.line(), span.start.col());
@@ -50,7 +50,7 @@ fn walk_values(text: &str, visit: &mut dyn FnMut(&str, Position), value: &mut dy
             if matches!(event, Event::Scalar(..))
                 && (!parent.is_mapping || !parent.children.is_multiple_of(2))
             {
-                value(&path, key);
+                visit_scalar(&path, key);
             }
             parent.children += 1;
         }
@@ -76,12 +76,12 @@ pub(super) fn field_of(json: &[u8], error: &serde_json::Error) -> String {
 
 /// The number of lines above a field, or above the field's closest ancestor if the text lacks the field.
 pub(super) fn lines_above(text: &str, field: &str) -> usize {
-    let (mut longest, mut line_offset) = (0, 0);
+    let (mut longest_match, mut line_offset) = (0, 0);
     walk(text, &mut |path, (line, _)| {
         let is_on_path =
             field.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']));
-        if is_on_path && path.len() > longest {
-            (longest, line_offset) = (path.len(), line - 1);
+        if is_on_path && path.len() > longest_match {
+            (longest_match, line_offset) = (path.len(), line - 1);
         }
     });
     line_offset

@@ -1,13 +1,15 @@
 //! Kubernetes objects for one-off commands, from files or from an API server.
 //!
-//! Objects reach the caller one at a time, as JSON, so memory does not grow with the input:
+//! Objects reach the caller's callback (the sink) one at a time, as JSON, so memory does not grow with the input. The data flows through
+//! these modules:
 //!
 //! ```text
 //! files -> stream -> {json, yaml} -> piece -> {block, library} -> collect -> sink
 //! |---- one thread splits -------|   |--- all cores parse ----|   |- the caller -|
 //! ```
 //!
-//! `live` feeds the pages of a list through the same steps. Nothing here defaults or validates an object.
+//! The `live` module reads lists from an API server, and passes their pages through the same steps. Nothing here applies defaults to an
+//! object or validates it.
 
 mod block;
 mod collect;

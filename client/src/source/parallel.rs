@@ -6,7 +6,7 @@ use std::{io, thread};
 
 use parking_lot::Mutex;
 
-/// One thread produces and one consumes, so more workers would only wait.
+/// Additional workers would be idle, because a single thread produces the jobs and a single thread consumes the results.
 const MAX_WORKERS: usize = 8;
 /// The YAML library recurses once per level of nesting, with large frames in a debug build.
 const STACK_BYTES: usize = 16 << 20;
@@ -14,7 +14,7 @@ const STACK_BYTES: usize = 16 << 20;
 /// Submits a job; returns false once the consumer has failed.
 pub(super) type Submit<'a, T> = dyn FnMut(T) -> bool + 'a;
 
-/// Runs `produce` on one thread, `work` on several, and `consume` on the calling thread, in the order of the jobs.
+/// Runs `produce` on one thread, `work` on several, and `consume` on the calling thread. `consume` gets the results in job order.
 /// Returns the results of `produce` and `consume`, or an error if a thread cannot start.
 pub(super) fn in_order<T: Send, R: Send, G: Send, E>(
     produce: impl FnOnce(&mut Submit<'_, T>) -> G + Send,
@@ -22,8 +22,9 @@ pub(super) fn in_order<T: Send, R: Send, G: Send, E>(
     consume: impl FnMut(R) -> Result<(), E>,
 ) -> io::Result<(G, Result<(), E>)> {
     let workers = thread::available_parallelism().map_or(1, NonZeroUsize::get).min(MAX_WORKERS);
-    let (jobs, queue) = sync_channel::<(T, SyncSender<R>)>(workers);
-    let (order, results) = sync_channel::<Receiver<R>>(2 * workers);
+    let (job_sender, queue) = sync_channel::<(T, SyncSender<R>)>(workers);
+    // Each job has its own result channel. The receivers are queued in job order, so the results are consumed in that order.
+    let (pending_sender, pending_results) = sync_channel::<Receiver<R>>(2 * workers);
     let (queue, work) = (Mutex::new(queue), &work);
     thread::scope(|scope| {
         for _ in 0..workers {
@@ -31,20 +32,21 @@ pub(super) fn in_order<T: Send, R: Send, G: Send, E>(
                 loop {
                     // A separate statement, so that the lock is released before the work starts.
                     let job = queue.lock().recv();
-                    let Ok((job, done)) = job else { return };
+                    let Ok((job, result_sender)) = job else { return };
                     // The receiver is gone if the consumer has failed.
-                    let _ = done.send(work(job));
+                    let _ = result_sender.send(work(job));
                 }
             })?;
         }
         let producer = thread::Builder::new().spawn_scoped(scope, move || {
             produce(&mut |job| {
-                let (done, result) = sync_channel(1);
-                order.send(result).is_ok() && jobs.send((job, done)).is_ok()
+                let (result_sender, result_receiver) = sync_channel(1);
+                pending_sender.send(result_receiver).is_ok() && job_sender.send((job, result_sender)).is_ok()
             })
         })?;
-        let consumed = results.iter().map_while(|result| result.recv().ok()).try_for_each(consume);
-        drop(results);
+        let consumed =
+            pending_results.iter().map_while(|receiver| receiver.recv().ok()).try_for_each(consume);
+        drop(pending_results);
         let output = producer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         Ok((output, consumed))
     })

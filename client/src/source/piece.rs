@@ -1,4 +1,5 @@
-//! A piece of input, and its conversion to JSON objects. Pieces are independent, so all cores convert them.
+//! Converts pieces of input to JSON objects. A piece is one document or list item, as cut out by the JSON or YAML splitter. Pieces are
+//! independent, so they are converted in parallel.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,9 +17,9 @@ const REDACTED: &str = "***HIDDEN***";
 /// A file, an archive member or a response.
 #[derive(Debug, Default)]
 pub(super) struct Origin {
-    /// Printable; empty for a response.
+    /// The name of the file, safe to print. It is empty for a response of the API server.
     pub(super) name: String,
-    /// Whether the file was found in a directory or archive, so it may have nothing to do with Kubernetes.
+    /// Whether the file was found in a directory or archive. Such a file may have nothing to do with Kubernetes.
     pub(super) discovered: bool,
     /// Whether reading continues after damaged input, which is then recorded in the summary.
     pub(super) keep_going: bool,
@@ -37,7 +38,7 @@ pub(super) enum Role {
     Document,
     /// A list item, with its type if the list has already declared it.
     Item(Option<Head>),
-    /// The fields of a list other than its items.
+    /// The text that remains of a list after its items were split off, such as its `kind` and `metadata`.
     ListEnd,
     /// Text that could not be split.
     Damaged(Problem),
@@ -68,7 +69,7 @@ pub(super) enum Entry {
         line: usize,
         message: String,
     },
-    /// The next document is followed by another document that starts on this line, with no `---` between them.
+    /// A `---` is missing before this line. The next entry is the document that ends there.
     MergedAt(usize),
     Unread(Unread),
     SkippedFile,
@@ -111,8 +112,9 @@ impl Piece {
 /// Converts pieces.
 #[derive(Debug, Default)]
 pub(super) struct Converter {
-    /// Bytes that aliases have added. The limit covers the whole input, since small documents add up.
-    expanded: AtomicUsize,
+    /// The number of bytes that expanding YAML aliases has added. The limit applies to the whole input, because many small documents could
+    /// otherwise use a lot of memory together.
+    alias_bytes: AtomicUsize,
 }
 
 impl Converter {
@@ -145,11 +147,11 @@ impl Converter {
             Ok(Some(json)) => (json, Some(text.bytes)),
             Ok(None) => (without_indentation(text.bytes), None),
             Err((line_offset, problem)) => {
-                let has = |word: &str| memchr::memmem::find(&text.bytes, word.as_bytes()).is_some();
+                let contains = |word: &str| memchr::memmem::find(&text.bytes, word.as_bytes()).is_some();
                 // Match these names only as keys. They are also ordinary words, which occur in the comments of a tsconfig.json.
-                let has_key = |key: &str| has(&format!("{key}:")) || has(&format!("\"{key}\""));
-                let resembles_object =
-                    has("apiVersion") || (has_key("metadata") && (has_key("kind") || has_key("namespace")));
+                let has_key = |key: &str| contains(&format!("{key}:")) || contains(&format!("\"{key}\""));
+                let resembles_object = contains("apiVersion")
+                    || (has_key("metadata") && (has_key("kind") || has_key("namespace")));
                 let (line_offset, problem) = report_comment_instead(&text.bytes, line_offset, problem);
                 return entries.push(Entry::Damaged { line: line + line_offset, problem, resembles_object });
             }
@@ -163,19 +165,19 @@ impl Converter {
         }
     }
 
-    /// `None` if the text is JSON already. An error comes with the number of lines above it.
+    /// Converts the text to JSON, or returns `None` if it is JSON already. An error includes its zero-based line in the text.
     fn to_json(&self, role: &Role, text: &Text) -> Result<Option<Vec<u8>>, (usize, Problem)> {
         match role {
             Role::Damaged(problem) => Err((0, problem.clone())),
             _ if !text.is_json => self.yaml_to_json(&text.bytes).map(Some),
-            // Items are the bulk of a dump, and the sink parses those that it needs.
+            // List items make up most of the input, so their syntax is not checked here. The caller parses the items that it needs.
             Role::Item(_) => Ok(None),
             _ => match serde_json::from_slice::<IgnoredAny>(&text.bytes) {
                 Ok(_) => Ok(None),
                 Err(error) => {
                     let problem = Problem::Json(without_position(&error));
                     match report_comment_instead(&text.bytes, error.line().saturating_sub(1), problem) {
-                        // YAML would take the comment for a part of the next key.
+                        // Do not retry as YAML, which would read the comment as part of the next key.
                         comment @ (_, Problem::Comment) => Err(comment),
                         // Flow-style YAML can start like JSON.
                         other => self.yaml_to_json(&text.bytes).map(Some).map_err(|_| other),
@@ -196,14 +198,14 @@ impl Converter {
             return Err(encoding_error(at));
         }
         let parsed = match library::parse(text) {
-            // Support bundles redact without adding quotes, and a leading `*` makes an alias.
+            // Support bundles replace secrets with an unquoted `***HIDDEN***`, which YAML reads as an alias because of the leading `*`.
             Err(_) if text.contains(REDACTED) => library::parse(&text.replace(REDACTED, "___HIDDEN___")),
             parsed => parsed,
         };
         let json = parsed?.to_string().into_bytes();
-        // Quotes and escapes alone can double the length.
+        // Quotes and escapes alone can double the length, so only further growth is attributed to aliases.
         let added = json.len().saturating_sub(2 * text.len());
-        if added > 0 && self.expanded.fetch_add(added, Ordering::Relaxed) + added > limits::ALIAS_BYTES {
+        if added > 0 && self.alias_bytes.fetch_add(added, Ordering::Relaxed) + added > limits::ALIAS_BYTES {
             return Err((0, Problem::Aliases));
         }
         Ok(json)
@@ -231,29 +233,29 @@ pub(super) fn report_comment_instead(text: &[u8], line: usize, problem: Problem)
 
 /// Removes the indentation from JSON.
 ///
-/// Two thirds of kubectl's JSON is indentation, which every later parse would skip byte by byte on one thread. Line breaks are kept, so
-/// that line numbers stay correct. No value changes, because a JSON string cannot span lines.
+/// Two thirds of kubectl's JSON is indentation. The later steps run on one thread, and would have to skip it byte by byte. Line breaks are
+/// kept, so that line numbers stay correct. String values are not affected, because a JSON string cannot span lines.
 fn without_indentation(mut json: Vec<u8>) -> Vec<u8> {
     const INDENT: &[u8; 4] = b"    ";
-    let (mut from, mut to) = (0, 0);
-    while from < json.len() {
-        while json[from..].first_chunk() == Some(INDENT) {
-            from += INDENT.len();
+    let (mut read_at, mut write_at) = (0, 0);
+    while read_at < json.len() {
+        while json[read_at..].first_chunk() == Some(INDENT) {
+            read_at += INDENT.len();
         }
-        let end = memchr::memchr(b'\n', &json[from..]).map_or(json.len(), |at| from + at + 1);
-        json.copy_within(from..end, to);
-        (from, to) = (end, to + end - from);
+        let end = memchr::memchr(b'\n', &json[read_at..]).map_or(json.len(), |at| read_at + at + 1);
+        json.copy_within(read_at..end, write_at);
+        (read_at, write_at) = (end, write_at + end - read_at);
     }
-    json.truncate(to);
+    json.truncate(write_at);
     json
 }
 
 /// Whether JSON stays within [`limits::TREE_BYTES`] when it is parsed.
 fn fits_as_tree(json: &[u8]) -> bool {
-    /// Estimated sizes in bytes. `MAP` is the first node of a map. `VALUE` is one value, including spare capacity in its vector.
-    const MAP: usize = 700;
-    const VALUE: usize = 128;
-    if json.len() < limits::TREE_BYTES / MAP {
+    /// Estimated sizes. `MAP_BYTES` is the first node of a map. `VALUE_BYTES` is one value, including spare capacity in its vector.
+    const MAP_BYTES: usize = 700;
+    const VALUE_BYTES: usize = 128;
+    if json.len() < limits::TREE_BYTES / MAP_BYTES {
         return true;
     }
     let (mut bytes, mut in_string, mut escaped) = (json.len(), false, false);
@@ -262,15 +264,15 @@ fn fits_as_tree(json: &[u8]) -> bool {
             _ if escaped => escaped = false,
             b'\\' => escaped = true,
             b'"' => in_string = !in_string,
-            b'{' if !in_string => bytes = bytes.saturating_add(MAP),
-            b',' | b'[' if !in_string => bytes = bytes.saturating_add(VALUE),
+            b'{' if !in_string => bytes = bytes.saturating_add(MAP_BYTES),
+            b',' | b'[' if !in_string => bytes = bytes.saturating_add(VALUE_BYTES),
             _ => {}
         }
     }
     bytes <= limits::TREE_BYTES
 }
 
-/// Adds an object, or its items if it is a list that the splitters left whole.
+/// Adds `object` to `entries`. If the object is a list that was not split into pieces, its items are added instead.
 fn flatten(object: Object, entry: fn(Object) -> Entry, entries: &mut Vec<Entry>) {
     if object.json == b"null" {
         return;

@@ -1,4 +1,4 @@
-//! Separates a text stream into JSON values, YAML documents and the output of tools around them.
+//! Splits a text stream into JSON values and YAML documents, and skips the messages and logs that kubectl and Helm print between them.
 
 use std::io::{self, Read};
 
@@ -9,7 +9,7 @@ use super::piece::{Entry, Piece};
 use super::yaml::YamlSplitter;
 
 /// Bytes per read.
-const CHUNK: u64 = 64 << 10;
+const CHUNK_BYTES: u64 = 64 << 10;
 /// Bytes examined to tell JSON from YAML.
 const LOOKAHEAD: usize = 256;
 /// In concatenated files, a byte order mark can appear at the start of each file.
@@ -29,13 +29,13 @@ const MESSAGE_PREFIXES: [&str; 9] = [
 /// The prefixes of error messages, which mean that objects are missing from the input.
 const ERROR_PREFIXES: [&str; 3] = ["Error from server", "Error: ", "error: "];
 
-/// Takes pieces out of the vector. An error stops the reading.
+/// A callback that removes the finished pieces (documents and list items) from the vector and processes them. An error stops the reading.
 pub(super) type Emit<'a> = dyn FnMut(&mut Vec<Piece>) -> io::Result<()> + 'a;
 
-/// Splits all of `reader`, or up to the first text that cannot be split.
+/// Splits the text of `reader` into pieces and passes them to `emit`. Stops early at text that cannot be split.
 pub(super) fn split(reader: &mut dyn Read, emit: &mut Emit<'_>) -> io::Result<()> {
     let mut input = Input { reader, buffer: Vec::new(), at: 0, line: 1, ended: false };
-    let (mut yaml, mut pieces, mut in_notes) = (YamlSplitter::default(), Vec::new(), false);
+    let (mut yaml, mut pieces, mut in_helm_notes) = (YamlSplitter::default(), Vec::new(), false);
     loop {
         if !pieces.is_empty() {
             emit(&mut pieces)?;
@@ -48,7 +48,7 @@ pub(super) fn split(reader: &mut dyn Read, emit: &mut Emit<'_>) -> io::Result<()
         if input.peek(LOOKAHEAD)?.starts_with(BYTE_ORDER_MARK) {
             input.at += BYTE_ORDER_MARK.len();
         }
-        if yaml.is_idle() && !in_notes && starts_json(input.peek(LOOKAHEAD)?) {
+        if yaml.is_idle() && !in_helm_notes && starts_json(input.peek(LOOKAHEAD)?) {
             if split_json(&mut input, emit)? {
                 continue;
             }
@@ -59,7 +59,7 @@ pub(super) fn split(reader: &mut dyn Read, emit: &mut Emit<'_>) -> io::Result<()
         let content = match classify(line) {
             Line::Separator(rest) => {
                 yaml.finish(&mut pieces);
-                in_notes = false;
+                in_helm_notes = false;
                 rest
             }
             Line::LogStart(subject) => {
@@ -68,15 +68,15 @@ pub(super) fn split(reader: &mut dyn Read, emit: &mut Emit<'_>) -> io::Result<()
                 pieces.push(Piece::Entry(skip_log(&mut input, &end, line_number)?));
                 continue;
             }
-            Line::Content if !in_notes => line,
+            Line::Content if !in_helm_notes => line,
             Line::Directive => &[],
-            Line::Failure => {
+            Line::ErrorMessage => {
                 let message = format!("the input may be incomplete: {}", String::from_utf8_lossy(line));
                 pieces.push(Piece::Entry(Entry::Warning { line: line_number, message }));
                 &[]
             }
-            kind @ (Line::Content | Line::Message | Line::Notes) => {
-                in_notes |= kind == Line::Notes;
+            kind @ (Line::Content | Line::Message | Line::HelmNotes) => {
+                in_helm_notes |= kind == Line::HelmNotes;
                 pieces.push(Piece::Entry(Entry::SkippedLine));
                 &[]
             }
@@ -95,16 +95,16 @@ enum Line<'a> {
     /// `---` or `...`, and the rest of the line.
     Separator(&'a [u8]),
     Directive,
-    /// A log section starts; its last line names the same container.
+    /// The start of a log section of `kubectl cluster-info dump`. Holds the rest of the line, which is repeated in the end marker.
     LogStart(&'a [u8]),
     /// Helm's release notes follow, as free text.
-    Notes,
+    HelmNotes,
     Message,
-    Failure,
+    ErrorMessage,
 }
 
 fn classify(line: &[u8]) -> Line<'_> {
-    let starts = |prefixes: &[&str]| prefixes.iter().any(|prefix| line.starts_with(prefix.as_bytes()));
+    let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| line.starts_with(prefix.as_bytes()));
     match line {
         [] | [b' ' | b'#', ..] => Line::Content,
         [b'-', b'-', b'-', rest @ ..] | [b'.', b'.', b'.', rest @ ..]
@@ -112,10 +112,10 @@ fn classify(line: &[u8]) -> Line<'_> {
         {
             Line::Separator(rest.trim_ascii_start())
         }
-        b"NOTES:" => Line::Notes,
-        _ if starts(&["%YAML "]) => Line::Directive,
-        _ if starts(&ERROR_PREFIXES) => Line::Failure,
-        _ if starts(&MESSAGE_PREFIXES) || is_go_log(line) => Line::Message,
+        b"NOTES:" => Line::HelmNotes,
+        _ if has_prefix(&["%YAML "]) => Line::Directive,
+        _ if has_prefix(&ERROR_PREFIXES) => Line::ErrorMessage,
+        _ if has_prefix(&MESSAGE_PREFIXES) || is_go_log(line) => Line::Message,
         _ => line.strip_prefix(b"==== START logs ").map_or(Line::Content, Line::LogStart),
     }
 }
@@ -128,7 +128,7 @@ fn is_go_log(line: &[u8]) -> bool {
     }
 }
 
-/// Whether the line opens a bracket whose first key is quoted. Other brackets are flow-style YAML.
+/// Whether the text looks like JSON: it starts with a bracket, and its first key, if any, is quoted. An unquoted key means flow-style YAML.
 fn starts_json(text: &[u8]) -> bool {
     let mut bytes = text.iter().take(LOOKAHEAD).skip_while(|byte| matches!(byte, b' ' | b'\t'));
     matches!(bytes.next(), Some(b'{' | b'['))
@@ -161,7 +161,7 @@ fn split_json(input: &mut Input<'_>, emit: &mut Emit<'_>) -> io::Result<bool> {
 
 fn skip_log(input: &mut Input<'_>, end: &[u8], start: usize) -> io::Result<Entry> {
     while let Some(line) = input.next_line()? {
-        // A log need not end with a line break.
+        // The end marker may share a line with the log, because a log need not end with a line break.
         if line.ends_with(end) {
             return Ok(Entry::SkippedLog);
         }
@@ -186,7 +186,8 @@ impl Input<'_> {
     fn peek(&mut self, wanted: usize) -> io::Result<&[u8]> {
         while self.buffer.len() - self.at < wanted && !self.ended {
             self.buffer.drain(..std::mem::take(&mut self.at));
-            self.ended = ((&mut self.reader).take(CHUNK).read_to_end(&mut self.buffer)? as u64) < CHUNK;
+            self.ended =
+                ((&mut self.reader).take(CHUNK_BYTES).read_to_end(&mut self.buffer)? as u64) < CHUNK_BYTES;
         }
         Ok(&self.buffer[self.at..])
     }
@@ -195,10 +196,10 @@ impl Input<'_> {
     fn next_line(&mut self) -> io::Result<Option<&[u8]>> {
         let mut length = 0;
         let has_break = loop {
-            let fresh = &self.peek(length + 1)?[length..];
-            let found = memchr::memchr(b'\n', fresh);
-            length += found.unwrap_or(fresh.len());
-            if found.is_some() || fresh.is_empty() || length > limits::OBJECT_BYTES {
+            let unsearched = &self.peek(length + 1)?[length..];
+            let found = memchr::memchr(b'\n', unsearched);
+            length += found.unwrap_or(unsearched.len());
+            if found.is_some() || unsearched.is_empty() || length > limits::OBJECT_BYTES {
                 break found.is_some();
             }
         };

@@ -19,7 +19,7 @@ pub struct Unread {
     pub line: Option<usize>,
     /// Why the input was not read, and what to do about it.
     pub message: String,
-    /// The kind of reason.
+    /// The category of the problem.
     pub cause: UnreadCause,
 }
 
@@ -68,9 +68,9 @@ impl fmt::Display for Unread {
 /// What was read and what was skipped.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Objects passed to the sink.
+    /// Objects that were passed to the caller.
     pub objects: usize,
-    /// Files in directories and archives that are not YAML or JSON, or are chart templates.
+    /// Files that were found in a directory or archive and skipped, such as chart templates and files that are neither YAML nor JSON.
     pub skipped_files: usize,
     /// YAML or JSON documents that are not Kubernetes objects.
     pub skipped_documents: usize,
@@ -78,7 +78,7 @@ pub struct Summary {
     pub skipped_logs: usize,
     /// Messages of kubectl and Helm between objects.
     pub skipped_lines: usize,
-    /// Charts, kustomizations and, with [`super::Options::keep_going`], damaged input.
+    /// The charts and kustomizations that were not read. With [`super::Options::keep_going`], damaged input is listed here too.
     pub unread: Vec<Unread>,
     /// Kinds by API group.
     kinds: BTreeMap<String, BTreeSet<String>>,
@@ -87,16 +87,16 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Whether the input covers a kind: it has such an object, or a list of that kind, even an empty list.
+    /// Whether the input has an object or a list of this kind. An empty list counts.
     #[must_use]
     pub fn has(&self, group: &str, kind: &str) -> bool {
         self.kinds.get(group).is_some_and(|kinds| kinds.contains(kind))
     }
 
-    /// Signs of partial or mistaken input, one line each.
+    /// Returns the warnings about incomplete or incorrect input, one line each.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        self.warnings.iter().cloned().chain(counted((self.hidden_warnings, "more warning"))).collect()
+        self.warnings.iter().cloned().chain(format_count((self.hidden_warnings, "more warning"))).collect()
     }
 
     /// Warnings, unread input and a count of everything skipped, one line each.
@@ -109,7 +109,7 @@ impl Summary {
             (self.skipped_logs, "log section"),
             (self.skipped_lines, "message line"),
         ];
-        let skipped: Vec<String> = skipped.into_iter().filter_map(counted).collect();
+        let skipped: Vec<String> = skipped.into_iter().filter_map(format_count).collect();
         let mut notes = self.warnings();
         notes.extend(self.unread.iter().take(SHOWN_WARNINGS).map(ToString::to_string));
         if !skipped.is_empty() {
@@ -137,6 +137,6 @@ impl Summary {
     }
 }
 
-fn counted((count, noun): (usize, &str)) -> Option<String> {
+fn format_count((count, noun): (usize, &str)) -> Option<String> {
     (count > 0).then(|| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }))
 }

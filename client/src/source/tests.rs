@@ -1,4 +1,4 @@
-//! The reader from end to end: bytes and paths in, objects and errors out.
+//! End-to-end tests of reading objects from bytes, files, directories and archives.
 
 use std::io::Write as _;
 
@@ -17,7 +17,7 @@ fn expand(text: &str) -> String {
         .replace("$J", r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}}"#)
 }
 
-/// The objects as `kind/name@line`, followed by the notes; or the error.
+/// Runs `read`, and returns each object as `kind/name@line`, followed by the summary's notes. If reading fails, returns the error message.
 fn outcome(read: impl FnOnce(&mut Sink<'_>) -> Result<Summary, DumpError>) -> String {
     let mut found = Vec::new();
     let summary = read(&mut |item| {
@@ -36,7 +36,7 @@ fn outcome(read: impl FnOnce(&mut Sink<'_>) -> Result<Summary, DumpError>) -> St
     summary.map_or_else(|error| error.to_string(), |summary| [found, summary.notes()].concat().join(" "))
 }
 
-fn of_bytes(bytes: impl AsRef<[u8]>) -> String {
+fn outcome_of_bytes(bytes: impl AsRef<[u8]>) -> String {
     outcome(|sink| read_bytes("f", bytes.as_ref(), sink))
 }
 
@@ -130,17 +130,17 @@ fn directory(files: &[(&str, &str)]) -> tempfile::TempDir {
 #[case::other_group("apiVersion: serving.knative.dev/v1\nkind: Service\nspec: 7\n", "Service/-@1")]
 fn every_layout_is_read_in_every_encoding(#[case] text: &str, #[case] expected: &str) {
     let text = expand(text);
-    let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
-    let utf16_little_endian: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let utf16_big_endian = windows.encode_utf16().flat_map(u16::to_be_bytes).collect();
+    let windows_text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    let utf16_little_endian: Vec<u8> = windows_text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let utf16_big_endian = windows_text.encode_utf16().flat_map(u16::to_be_bytes).collect();
     for bytes in [
         text.into_bytes(),
-        windows.into_bytes(),
+        windows_text.into_bytes(),
         gzip(&utf16_little_endian),
         utf16_little_endian,
         utf16_big_endian,
     ] {
-        assert_eq!(of_bytes(bytes), expected);
+        assert_eq!(outcome_of_bytes(bytes), expected);
     }
 }
 
@@ -154,8 +154,8 @@ fn every_layout_is_read_in_every_encoding(#[case] text: &str, #[case] expected: 
     "f:3: invalid JSON: expected `:`"
 )]
 #[case::template("$Yspec:\n  a: {{ .Values.a }}\n", "f:5: this looks like an unrendered template")]
-#[case::cut_yaml("apiVersion: v1\nitems:\n- $F\n", "f:1: the input is truncated")]
-#[case::cut_json("{\"items\": [$J,\n{\"a", "f:2: the input is truncated")]
+#[case::truncated_yaml("apiVersion: v1\nitems:\n- $F\n", "f:1: the input is truncated")]
+#[case::truncated_json("{\"items\": [$J,\n{\"a", "f:2: the input is truncated")]
 #[case::no_kind("$Y---\nspec: {}\n", "f:5: the object has no kind")]
 #[case::no_version("kind: Deployment\nmetadata: {}\n", "f:1: the object has no apiVersion")]
 #[case::mapping(
@@ -171,12 +171,12 @@ fn every_layout_is_read_in_every_encoding(#[case] text: &str, #[case] expected: 
 #[case::comment_in_json("{\"a\": \"http://b\",\n\"kind\": \"Pod\", /* c */\n\"d\": 1}", "f:2: found a `//`")]
 #[case::unquoted(
     "apiVersion: v1\nkind: Service\nspec:\n  selector: {a.b/version: 1.0}\n",
-    "f:4: Service \"\": spec.selector.a.b/version: expected a string, but 1.0 is not one; put it in quotes: \"1.0\""
+    "f:4: Service \"\": spec.selector.a.b/version: expected a string, but 1.0 is not a string; put it in quotes: \"1.0\""
 )]
 #[case::zip("PK\x03\x04", "f: zip is not supported")]
 #[case::binary("a\0b\0", "f:1: the text is not UTF-8")]
 fn errors_name_the_line_and_the_cause(#[case] text: &str, #[case] expected: &str) {
-    let error = of_bytes(expand(text));
+    let error = outcome_of_bytes(expand(text));
     assert!(error.starts_with(expected), "{error}");
 }
 
@@ -212,21 +212,22 @@ fn a_bundle_reads_the_same_as_a_directory_and_as_an_archive() {
     let directory = directory(&files);
     let expected = "Pod/a@1 skipped 2 unrelated files, 5 non-Kubernetes documents";
     assert_eq!(outcome(|sink| read(&[directory.path().to_owned()], sink)), expected);
-    assert_eq!(of_bytes(archive(&files)), expected);
+    assert_eq!(outcome_of_bytes(archive(&files)), expected);
     let packed = gzip(&archive(&files));
-    assert_eq!(of_bytes(&packed), expected);
-    assert!(of_bytes(&packed[..packed.len() - 4]).starts_with("f: "));
+    assert_eq!(outcome_of_bytes(&packed), expected);
+    assert!(outcome_of_bytes(&packed[..packed.len() - 4]).starts_with("f: "));
 }
 
 #[test]
 fn a_damaged_object_in_a_bundle_is_an_error() {
-    let error = of_bytes(archive(&[("a.json", "$J"), ("b\x1b.yaml", "$Ya: b: c\n")]));
+    let error = outcome_of_bytes(archive(&[("a.json", "$J"), ("b\x1b.yaml", "$Ya: b: c\n")]));
     assert!(error.starts_with("f:b\\u{1b}.yaml:4: invalid YAML"), "{error}");
 }
 
 #[test]
 fn the_templates_of_a_chart_are_skipped() {
-    let error = of_bytes(archive(&[("c/Chart.yaml", "apiVersion: v2\n"), ("c/templates/a.yaml", "$Y")]));
+    let error =
+        outcome_of_bytes(archive(&[("c/Chart.yaml", "apiVersion: v2\n"), ("c/templates/a.yaml", "$Y")]));
     assert!(error.contains("no Kubernetes objects") && error.contains("helm template"), "{error}");
 }
 
@@ -274,10 +275,10 @@ fn input_past_a_limit_is_rejected() {
         |count| expand(&format!("$Ya: &a {}\nb: [{}]\n---\n", "x".repeat(100_000), "*a,".repeat(count)));
     let nested = |depth| format!("{}1{}", "{\"a\": ".repeat(depth), "}".repeat(depth));
     let megabytes = |count| gzip(&vec![b'x'; 1 << 20]).repeat(count);
-    assert_eq!(of_bytes(expand(&format!("$Ya: {}", nested(95)))), "Pod/a@1");
+    assert_eq!(outcome_of_bytes(expand(&format!("$Ya: {}", nested(95)))), "Pod/a@1");
     let metadata = format!(r#"{{"managedFields": [{{"fieldsV1": {}}}], "name": "a"}}"#, nested(500));
     assert_eq!(
-        of_bytes(format!(r#"{{"apiVersion": "v1", "kind": "Pod", "metadata": {metadata}}}"#)),
+        outcome_of_bytes(format!(r#"{{"apiVersion": "v1", "kind": "Pod", "metadata": {metadata}}}"#)),
         "Pod/a@1"
     );
     for (bytes, expected) in [
@@ -290,7 +291,7 @@ fn input_past_a_limit_is_rejected() {
         ([gzip(b"==== START logs x\n"), megabytes(1000)].concat(), "decompressed size exceeds"),
         ((0..7).fold(Vec::new(), |bytes, _| gzip(&bytes)), "nested archives exceed"),
     ] {
-        let error = of_bytes(bytes);
+        let error = outcome_of_bytes(bytes);
         assert!(error.contains(expected), "{expected}: {error}");
     }
 }

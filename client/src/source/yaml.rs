@@ -1,4 +1,5 @@
-//! Splits the lines of one YAML document into pieces by indentation: the whole document, or each item of a list.
+//! Splits one YAML document into pieces by indentation. Each item of a Kubernetes list becomes a piece. Any other document is a single
+//! piece.
 
 use super::error::Problem;
 use super::piece::{Entry, Piece, Role, Text};
@@ -13,11 +14,11 @@ enum State {
     Document,
     /// After the line `items:`.
     BeforeItems,
-    /// Among items whose dashes have this indentation.
+    /// Inside the list of items. Holds the indentation of the dash that starts each item.
     Items(usize),
     AfterItems,
     /// The rest of the document is not split, because later items may refer to an anchor.
-    Whole,
+    Unsplit,
 }
 
 #[derive(Debug, Default)]
@@ -27,6 +28,7 @@ pub(super) struct YamlSplitter {
     item: Text,
     state: State,
     seen_type_keys: [bool; TYPE_KEYS.len()],
+    /// Whether the document has `metadata` or `items`. After that, a repeated `apiVersion` or `kind` starts another object.
     has_body: bool,
 }
 
@@ -39,7 +41,7 @@ impl YamlSplitter {
     /// Takes a line without its line break. Returns false if the document is too large.
     pub(super) fn push(&mut self, line: &[u8], line_number: usize, pieces: &mut Vec<Piece>) -> bool {
         let content = line.trim_ascii_start();
-        if !is_blank(content) {
+        if !is_blank_or_comment(content) {
             self.advance(content, line.len() - content.len(), line_number, pieces);
         } else if self.is_idle() {
             return true;
@@ -69,14 +71,14 @@ impl YamlSplitter {
         }
     }
 
-    /// Decides which piece a line with content belongs to.
+    /// Decides which piece a line belongs to. It is not called for blank lines and comments.
     fn advance(&mut self, content: &[u8], indent: usize, line_number: usize, pieces: &mut Vec<Piece>) {
         let is_dash = matches!(content, [b'-'] | [b'-', b' ', ..]);
         match self.state {
             State::BeforeItems if is_dash && !locate::has_anchor(&self.outer.bytes) => {
                 self.state = State::Items(indent);
             }
-            State::BeforeItems => self.state = State::Whole,
+            State::BeforeItems => self.state = State::Unsplit,
             State::Items(item_indent) if is_dash && item_indent == indent => {
                 self.end_item(self.state, pieces);
             }
@@ -91,7 +93,7 @@ impl YamlSplitter {
         }
         if let Some(key) = TYPE_KEYS.iter().position(|key| content.starts_with(key)) {
             if self.seen_type_keys[key] && self.has_body {
-                // `kubectl get -o yaml >> file` writes no separator; in a manifest, a missing separator is a mistake.
+                // A missing `---` is not reported after a list, because `kubectl get -o yaml >> file` appends lists without a separator.
                 if self.state == State::Document {
                     pieces.push(Piece::Entry(Entry::MergedAt(line_number)));
                 }
@@ -102,7 +104,11 @@ impl YamlSplitter {
         let items = content.strip_prefix(b"items:");
         self.has_body |= items.is_some() || content.starts_with(b"metadata:");
         if let Some(rest) = items.filter(|_| self.state == State::Document) {
-            self.state = if is_blank(rest.trim_ascii_start()) { State::BeforeItems } else { State::Whole };
+            self.state = if is_blank_or_comment(rest.trim_ascii_start()) {
+                State::BeforeItems
+            } else {
+                State::Unsplit
+            };
         }
     }
 
@@ -112,7 +118,7 @@ impl YamlSplitter {
         if locate::has_anchor(&item.bytes) {
             self.continue_outer_at(item.line);
             self.outer.bytes.extend(item.bytes);
-            self.state = State::Whole;
+            self.state = State::Unsplit;
         } else {
             // Without its dash, the item is a document.
             item.bytes[indent] = b' ';
@@ -121,12 +127,12 @@ impl YamlSplitter {
         }
     }
 
-    /// Renumbers the outer text so that its next line has its real number, although items were taken out above it.
+    /// Corrects the line numbers of `outer` after items were split off, so that the next line added to `outer` counts as `line_number`.
     fn continue_outer_at(&mut self, line_number: usize) {
         self.outer.line = line_number.saturating_sub(memchr::memchr_iter(b'\n', &self.outer.bytes).count());
     }
 }
 
-fn is_blank(content: &[u8]) -> bool {
+fn is_blank_or_comment(content: &[u8]) -> bool {
     matches!(content, [] | [b'#', ..])
 }

@@ -9,7 +9,7 @@ use crate::objects::ObjectKind;
 /// Longest backoff while the server is unreachable. It is short, because such attempts cost the server nothing, and the watch cannot
 /// recover before the next attempt.
 const MAX_UNREACHABLE_BACKOFF: Duration = Duration::from_secs(3);
-/// Longest backoff before a watch is reopened, or after 401 or 403, which cost the server almost nothing.
+/// Longest backoff before a watch is reopened, and before any request after a 401 or 403. These requests cost the server almost nothing.
 const MAX_REOPEN_BACKOFF: Duration = Duration::from_secs(6);
 /// Longest backoff before a list, which is expensive.
 pub(super) const MAX_RELIST_BACKOFF: Duration = Duration::from_secs(30);
@@ -18,7 +18,7 @@ const MISSING_CRD_INTERVAL: Duration = Duration::from_secs(5);
 /// How often to check whether an upgrade added a built-in kind. Every node's proxy does this.
 const MISSING_BUILT_IN_INTERVAL: Duration = Duration::from_secs(30);
 
-/// One backoff per class of failure, so that a long outage does not slow the retries of a server that is starting.
+/// One backoff per class of failure. After a long outage, the errors of a restarting server are therefore retried quickly.
 #[derive(Debug, Default)]
 pub(super) struct Backoffs {
     unreachable: Backoff,
@@ -26,12 +26,13 @@ pub(super) struct Backoffs {
     rejected: Backoff,
     /// Responses that end prematurely or cannot be decoded.
     broken: Backoff,
-    /// Expired versions.
+    /// Expired resource versions and restores from a backup, which both require a relist.
     relists: Backoff,
 }
 
 impl Backoffs {
-    /// Resets the backoffs whose failure has ended.
+    /// Resets the `unreachable` backoff if the server has responded, and all backoffs if a watch has been healthy. The argument is the
+    /// result of `Guard::take_progress`.
     pub(super) fn reset_after_progress(&mut self, (responded, healthy): (bool, bool)) {
         if responded {
             self.unreachable.reset();
@@ -52,7 +53,8 @@ impl Backoffs {
         self.unreachable.is_stuck()
     }
 
-    /// The wait after `error`. `listing` is true if the error came from a list request.
+    /// The wait after `error`. `listing` is true if the error came from a list request. `WatchError::Back` means that the server was
+    /// restored from a backup.
     pub(super) fn after(&mut self, kind: ObjectKind, error: &WatchError, listing: bool) -> Duration {
         if error.is_not_served(kind) {
             return if kind.group() == service_api::crds::GROUP {

@@ -1,7 +1,7 @@
 //! Carries protobuf objects past kube's watcher, which parses only JSON.
 //!
-//! The watcher needs nothing but event types, resource versions and continue tokens. It gets those as JSON, with a
-//! placeholder for each event or page. The objects wait in the guard, still encoded, until the watcher yields the placeholder.
+//! The watcher needs only event types, resource versions and continue tokens. It receives them as JSON, with a placeholder instead of the
+//! objects of each event or page. The encoded objects are stored in the watch's state (`Guard`) until the watcher yields the placeholder.
 
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
@@ -35,7 +35,7 @@ pub(crate) struct Batch {
     pub(super) partial: bool,
 }
 
-/// Moves the items of a page to `batch`, and returns the page for the watcher.
+/// Moves the items of a page to `batch`, and returns a JSON page with a placeholder for the watcher.
 pub(super) fn page(body: &Bytes, batch: &mut Batch) -> Result<Bytes, DecodeError> {
     let envelope = Envelope::open(body)?;
     let partial = envelope.is_partial();
@@ -45,7 +45,7 @@ pub(super) fn page(body: &Bytes, batch: &mut Batch) -> Result<Bytes, DecodeError
     Ok(json!({"metadata": metadata, "items": [[""]]}).to_string().into())
 }
 
-/// Moves the object of an event to `batch`, and returns the event for the watcher.
+/// Moves the object of an event to `batch`, and returns the event as JSON for the watcher.
 pub(super) fn event(frame: Bytes, batch: &mut Batch) -> Result<Line, DecodeError> {
     let event = Event::decode(frame)?;
     let envelope = Envelope::open(&event.object.raw)?;
@@ -69,7 +69,10 @@ pub(super) fn event(frame: Bytes, batch: &mut Batch) -> Result<Line, DecodeError
 
 /// What kube's watcher decodes.
 #[derive(Clone, Debug)]
-#[allow(clippy::large_enum_variant, reason = "an object holds metadata too")]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "`Object` also contains an `ObjectMeta`, so the variants are similar in size"
+)]
 pub(super) enum Item<O> {
     /// An object of a JSON response.
     Object(O),

@@ -1,4 +1,4 @@
-//! A cache of the objects of one kind, which keeps only what its consumer reads and reports only real changes.
+//! A cache of the objects of one kind. It keeps only the data that its consumer needs, and reports only changes to that data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -38,11 +38,11 @@ impl fmt::Display for ObjectName {
     }
 }
 
-/// One value for each object that matters to the consumer.
+/// Maps the name of each relevant object to the value that the consumer derived from it.
 #[derive(Debug)]
 pub struct Cache<V> {
     values: BTreeMap<ObjectName, V>,
-    /// The cached objects that the list in progress has not delivered yet.
+    /// The cached objects that have not appeared in the current list yet. They are removed when the list ends.
     unlisted: BTreeSet<ObjectName>,
 }
 
@@ -61,7 +61,7 @@ impl<V> std::ops::Deref for Cache<V> {
 }
 
 impl<V: PartialEq> Cache<V> {
-    /// Applies an event. `keep` returns what to cache of an object, or `None` to treat it as absent.
+    /// Applies an event. `keep` returns the value to cache for an object, or `None` to treat the object as absent.
     ///
     /// Returns the objects whose value changed, each with its previous value. An object that cannot be decoded
     /// keeps its cached value.

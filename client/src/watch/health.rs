@@ -35,6 +35,7 @@ struct Watch {
     resource: &'static str,
     guard: Weak<Guard>,
     has_data: bool,
+    /// While the watch is failing: the time of the first error, and the latest error.
     failure: Option<(Instant, WatchError)>,
 }
 
@@ -45,13 +46,13 @@ struct Watch {
 pub struct WatchFailure {
     /// The kind. Several custom resources share the same `ObjectKind`.
     pub kind: ObjectKind,
-    /// The resource, as paths, roles and metrics name it.
+    /// The plural resource name that URL paths, RBAC rules and metrics use.
     pub resource: &'static str,
     /// The latest error.
     pub error: WatchError,
     /// Time since the first error.
     pub duration: Duration,
-    /// Whether the consumer has received objects, which may now be out of date.
+    /// Whether the consumer has already received objects. If so, they may now be out of date.
     pub stale: bool,
 }
 
@@ -126,8 +127,8 @@ impl WatchHealth {
             .collect()
     }
 
-    /// Waits until a watch is rejected outright or has been failing for `patience`. This is meant for one-off commands, which must not wait
-    /// forever.
+    /// Waits until a watch has failed with a 403 or a 404, or has been failing for the duration `patience`, and returns that failure.
+    /// One-off commands use this to give up instead of waiting forever.
     pub async fn gives_up(&self, patience: Duration) -> WatchFailure {
         let is_final = |failure: &WatchFailure| {
             failure.duration >= patience
@@ -216,15 +217,15 @@ struct Tracker {
 
 impl Tracker {
     fn log_not_served(&self, kind: ObjectKind, is_expected: bool) {
-        let CustomKind { group, version, kind: name, plural: watch } = self.names;
+        let CustomKind { group, version, kind: name, plural } = self.names;
         let missing = format!("the API server does not serve {name} ({group}/{version})");
-        match kind.if_not_served().filter(|_| watch == kind.resource()) {
+        match kind.if_not_served().filter(|_| plural == kind.resource()) {
             Some((effect, remedy)) if is_expected => {
-                tracing::info!(watch, "{missing}, so {effect}; {remedy}");
+                tracing::info!(watch = plural, "{missing}, so {effect}; {remedy}");
             }
-            Some((effect, remedy)) => tracing::warn!(watch, "{missing}, so {effect}; {remedy}"),
-            // A load balancer needs only one kind of pool.
-            None => tracing::info!(watch, "{missing}; continuing without it"),
+            Some((effect, remedy)) => tracing::warn!(watch = plural, "{missing}, so {effect}; {remedy}"),
+            // This is one of the custom resources that configure load balancer addresses. They are alternatives, so some may be missing.
+            None => tracing::info!(watch = plural, "{missing}; continuing without it"),
         }
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! A component starts its watches in a [`set`], which supervises their tasks.
 //! [`stream`] drives kube's watcher and retries after its errors. [`guard`] is a layer under that watcher, and handles
-//! what the watcher overlooks. [`health`] records which caches are stale and which kinds are not served. [`outage`] ends
+//! the cases that the watcher misses. [`health`] records which caches are stale and which kinds are not served. [`outage`] ends
 //! backoffs early when the server returns.
 
 mod backoffs;

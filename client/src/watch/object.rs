@@ -1,4 +1,4 @@
-//! A watch of one object, which lets a periodic task react sooner.
+//! Watches a single object. This lets a polling task react to a change without waiting for its next poll.
 
 use std::time::Duration;
 
@@ -6,18 +6,18 @@ use futures::StreamExt as _;
 use kube::api::{WatchEvent, WatchParams};
 use kube::{Api, Client};
 
-/// The pause before a watch that failed or closed is opened again.
+/// How long to wait before reopening a watch that has failed or closed.
 const REOPEN_DELAY: Duration = Duration::from_secs(3);
 
 /// Returns when the cluster-scoped object `name` satisfies `condition`.
 ///
-/// Failures are retried but not reported, so the caller needs a timer and requests of its own to notice persistent failures.
+/// Failures are retried but not reported. To notice a persistent failure, the caller must also poll the object.
 pub async fn until<K>(client: &Client, name: &str, condition: impl Fn(K) -> bool)
 where
     K: kube::Resource<DynamicType = ()> + Clone + serde::de::DeserializeOwned + std::fmt::Debug,
 {
     let api = Api::<K>::all(client.clone());
-    // With bookmarks, Kubernetes 1.34 takes this for a streaming list, which fails on older versions of etcd.
+    // If bookmarks are enabled, Kubernetes 1.34 treats this watch as a streaming list, which fails on older versions of etcd.
     let params = WatchParams::default().fields(&format!("metadata.name={name}")).disable_bookmarks();
     loop {
         // A watch from version 0 begins with the current state, so no change is missed between two watches.

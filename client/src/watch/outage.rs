@@ -7,12 +7,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-/// A response ends an outage only after this long without any response. Otherwise one client's successes would cancel the backoff
+/// The shortest gap between two responses that counts as an outage. Without this minimum, one client's successes would cancel the backoff
 /// of another client whose requests keep failing.
 const MIN_OUTAGE_DURATION: Duration = Duration::from_secs(5);
 
-/// For this long after an outage, a 403 is not taken for a missing permission: kube-apiserver denies requests until it has loaded
-/// the RBAC rules.
+/// For this long after an outage, a 403 is not reported as a missing permission, because a restarted kube-apiserver denies requests until
+/// it has loaded the RBAC rules.
 pub const SERVER_START: Duration = Duration::from_secs(10);
 
 /// How often an unreachable server is probed.
@@ -88,17 +88,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_unreachable_server_is_probed_every_two_seconds() {
-        let (outage, probes, begun) = (Outage::default(), AtomicUsize::new(0), Instant::now());
+        let (outage, probes, started_at) = (Outage::default(), AtomicUsize::new(0), Instant::now());
         let send_probe = || {
-            let after = probes.fetch_add(1, Relaxed);
-            async move { after == 29 }
+            // The 30th probe succeeds, one minute into the outage.
+            let earlier_probes = probes.fetch_add(1, Relaxed);
+            async move { earlier_probes == 29 }
         };
         let waits = async {
             sleep(Duration::from_mins(1)).await;
             assert_eq!(probes.load(Relaxed), 0, "a server that responds is not probed");
             outage.unanswered();
             outage.wait(Duration::from_mins(10)).await;
-            assert_eq!(begun.elapsed(), Duration::from_mins(2));
+            assert_eq!(started_at.elapsed(), Duration::from_mins(2));
             sleep(Duration::from_mins(1)).await;
         };
         tokio::select! {
@@ -110,7 +111,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_first_response_after_an_outage_ends_all_waits() {
-        let (outage, begun) = (Outage::default(), Instant::now());
+        let (outage, started_at) = (Outage::default(), Instant::now());
         assert!(outage.answered());
         let responses = async {
             for (after, ends_outage) in [(1, false), (4, false), (5, true), (5, true), (1, false)] {
@@ -120,11 +121,11 @@ mod tests {
         };
         let waits = async {
             outage.wait(Duration::from_mins(1)).await;
-            assert_eq!(begun.elapsed(), Duration::from_secs(10));
+            assert_eq!(started_at.elapsed(), Duration::from_secs(10));
             outage.wait(Duration::from_secs(2)).await;
-            assert_eq!(begun.elapsed(), Duration::from_secs(12));
+            assert_eq!(started_at.elapsed(), Duration::from_secs(12));
             outage.wait(Duration::from_mins(1)).await;
-            assert_eq!(begun.elapsed(), Duration::from_secs(15));
+            assert_eq!(started_at.elapsed(), Duration::from_secs(15));
         };
         tokio::join!(responses, waits);
     }

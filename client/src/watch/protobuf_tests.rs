@@ -1,4 +1,5 @@
-//! Lists and watches against a scripted protobuf server. The messages are built without our own definitions.
+//! Tests lists and watches against a scripted protobuf server. The responses are encoded field by field, so that the tests do not depend on
+//! this crate's message definitions.
 
 use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
 
@@ -32,11 +33,12 @@ fn varint(number: usize) -> Vec<u8> {
     bytes
 }
 
+/// Encodes a length-delimited field: a string, bytes or a nested message.
 fn field(tag: usize, content: impl AsRef<[u8]>) -> Vec<u8> {
     [&varint(tag << 3 | 2), &varint(content.as_ref().len()), content.as_ref()].concat()
 }
 
-fn number(tag: usize, value: usize) -> Vec<u8> {
+fn number_field(tag: usize, value: usize) -> Vec<u8> {
     [varint(tag << 3), varint(value)].concat()
 }
 
@@ -47,14 +49,21 @@ fn envelope(kind: &str, raw: &[u8]) -> Vec<u8> {
 
 /// Unknown fields of every wire type.
 fn unknown_fields() -> Vec<u8> {
-    [field(900, [0xff]), number(901, 7), varint(902 << 3 | 1), vec![0; 8], varint(903 << 3 | 5), vec![0; 4]]
-        .concat()
+    [
+        field(900, [0xff]),
+        number_field(901, 7),
+        varint(902 << 3 | 1),
+        vec![0; 8],
+        varint(903 << 3 | 5),
+        vec![0; 4],
+    ]
+    .concat()
 }
 
 fn pod(version: &str) -> Vec<u8> {
     let metadata =
         [field(1, format!("p{version}")), unknown_fields(), field(3, "n"), field(6, version)].concat();
-    [field(1, metadata), unknown_fields(), field(3, field(2, field(4, number(1, 1 << 30))))].concat()
+    [field(1, metadata), unknown_fields(), field(3, field(2, field(4, number_field(1, 1 << 30))))].concat()
 }
 
 fn list(version: &str, token: &str, items: &[Vec<u8>]) -> (u16, Vec<u8>) {
@@ -74,7 +83,7 @@ fn event(kind: &str, version: &str) -> Vec<u8> {
 }
 
 fn status(code: usize, details: &[u8]) -> Vec<u8> {
-    envelope("Status", &[field(3, "no"), field(5, details), number(6, code)].concat())
+    envelope("Status", &[field(3, "no"), field(5, details), number_field(6, code)].concat())
 }
 
 #[derive(Default)]
@@ -90,7 +99,8 @@ impl Observer for Log {
     }
 }
 
-/// The events, the errors, and the last parameter of each request.
+/// Serves `responses` (status code and body) in chunks of `chunk` bytes, and returns one line for each request, event and error. A request
+/// appears as `list`, `continue=TOKEN` or `watch VERSION`, preceded by the line `JSON` if it does not accept protobuf.
 fn transcript(responses: &[(u16, Vec<u8>)], chunk: usize) -> Vec<String> {
     follow_responses(responses, chunk).0
 }
@@ -101,16 +111,17 @@ async fn follow_responses(responses: &[(u16, Vec<u8>)], chunk: usize) -> (Vec<St
     let (log, done) = (Arc::new(Log::default()), Arc::new(Notify::new()));
     let (requests, finished, mut responses) = (log.clone(), done.clone(), VecDeque::from(responses.to_vec()));
     let server = tower::service_fn(move |request: Request<Body>| {
-        let last = request.uri().query().unwrap().rsplit('&').next().unwrap();
-        let response = if last == "limit=1" && request.headers()[header::ACCEPT] == "application/json" {
-            Some((200, br#"{"metadata":{"resourceVersion":"999"}}"#.to_vec()))
-        } else {
-            if request.headers()[header::ACCEPT] == "application/json" {
-                requests.0.lock().push("JSON".to_owned());
-            }
-            requests.0.lock().push(last.replace("resourceVersion=", "watch "));
-            responses.pop_front()
-        };
+        let last_parameter = request.uri().query().unwrap().rsplit('&').next().unwrap();
+        let response =
+            if last_parameter == "limit=1" && request.headers()[header::ACCEPT] == "application/json" {
+                Some((200, br#"{"metadata":{"resourceVersion":"999"}}"#.to_vec()))
+            } else {
+                if request.headers()[header::ACCEPT] == "application/json" {
+                    requests.0.lock().push("JSON".to_owned());
+                }
+                requests.0.lock().push(last_parameter.replace("resourceVersion=", "watch "));
+                responses.pop_front()
+            };
         let finished = finished.clone();
         async move {
             let Some((code, body)) = response else {
@@ -133,14 +144,14 @@ async fn follow_responses(responses: &[(u16, Vec<u8>)], chunk: usize) -> (Vec<St
     let (guard, mut versions) = (Guard::new(ObjectKind::Pods, log.clone(), None), Vec::new());
     let on_event = |event: WatchEvent<Lenient<PodWire>>| {
         versions.push(guard.resource_version());
-        let (word, pod) = match &event {
+        let (label, pod) = match &event {
             WatchEvent::Seen(pod @ Lenient { read: Read::Unreadable(_), .. }) => ("skipped", pod),
             WatchEvent::Seen(pod @ Lenient { read: Read::Partial(_), .. }) => ("partial", pod),
             WatchEvent::Seen(pod) => ("seen", pod),
             WatchEvent::Gone(pod) => ("gone", pod),
             _ => return,
         };
-        log.0.lock().push(format!("{word} {}", pod.identity().key()));
+        log.0.lock().push(format!("{label} {}", pod.identity().key()));
     };
     let (client, outage) = (kube::Client::new(server, "n"), Outage::default());
     tokio::select! {
@@ -154,7 +165,8 @@ async fn follow_responses(responses: &[(u16, Vec<u8>)], chunk: usize) -> (Vec<St
     )
 }
 
-fn session() -> [(u16, Vec<u8>); 5] {
+/// The responses for a list of two pages, a watch with four events, a watch that has expired, and a relist.
+fn standard_responses() -> [(u16, Vec<u8>); 5] {
     let partial = frame("MODIFIED", &envelope("PartialObjectMetadata", &pod("7")));
     [
         list("5", "x", &[pod("1"), pod("2")]),
@@ -169,7 +181,7 @@ fn session() -> [(u16, Vec<u8>); 5] {
 fn a_list_and_watch_give_the_same_events_for_every_chunk_size() {
     for chunk in [1, 2, 3, 5, 64, 4096] {
         assert_eq!(
-            transcript(&session(), chunk).join(", "),
+            transcript(&standard_responses(), chunk).join(", "),
             "list, seen n/p1, seen n/p2, continue=x, seen n/p3, watch 5, seen n/p6, partial n/p7, gone n/p8, watch 9, \
              resource version expired: no, list, seen n/p11, watch 12"
         );
@@ -184,7 +196,7 @@ fn each_response_may_have_another_encoding() {
 }
 
 #[rstest]
-#[case::wrong_type(number(2, 7))]
+#[case::wrong_type(number_field(2, 7))]
 #[case::length_beyond_the_end([vec![0x12], varint(1 << 40)].concat())]
 #[case::deep_groups(vec![0x7b; 100_000])]
 fn an_undecodable_object_is_named_and_skipped(#[case] damage: Vec<u8>) {
@@ -210,7 +222,7 @@ fn a_bad_frame_restarts_the_watch_at_the_last_event(#[case] rest: Vec<u8>, #[cas
 }
 
 #[test]
-fn a_truncated_list_is_never_taken_for_a_shorter_one() {
+fn a_truncated_list_is_always_an_error() {
     let (code, body) = list("5", "", &[pod("1"), pod("2")]);
     for length in 0..body.len() {
         let log = transcript(&[(code, body[..length].to_vec())], 4096);
@@ -241,7 +253,7 @@ fn pod_with(version: &str, [metadata, spec, status]: [&[u8]; 3]) -> Vec<u8> {
 
 #[test]
 fn the_resource_version_is_unknown_during_a_list_and_never_ahead_of_the_consumer() {
-    let (_, versions) = follow_responses(&session(), 4096);
+    let (_, versions) = follow_responses(&standard_responses(), 4096);
     // The first list, three events, and the second list.
     let expected = [None, None, None, None, Some(5), Some(5), Some(6), Some(7), None, None, Some(12)];
     assert_eq!(versions, expected);
@@ -269,8 +281,8 @@ fn error_responses_keep_their_details() {
         request_error(code.try_into().unwrap(), None, &status(code.into(), details))
     };
     let busy = |after| RequestError::Busy { message: "no".to_owned(), after };
-    assert_eq!(error(429, &number(5, 3)), busy(Some(Duration::from_secs(3))));
-    assert_eq!(error(503, &number(5, 0)), busy(None));
+    assert_eq!(error(429, &number_field(5, 3)), busy(Some(Duration::from_secs(3))));
+    assert_eq!(error(503, &number_field(5, 0)), busy(None));
     assert_eq!(error(403, &field(4, field(1, "NamespaceTerminating"))), RequestError::NamespaceTerminating);
 }
 
@@ -278,7 +290,7 @@ fn error_responses_keep_their_details() {
 fn message() -> impl Strategy<Value = Vec<u8>> {
     let leaf = prop_oneof![
         vec(any::<u8>(), 0..6),
-        (1..8_usize, any::<usize>()).prop_map(|(tag, value)| number(tag, value))
+        (1..8_usize, any::<usize>()).prop_map(|(tag, value)| number_field(tag, value))
     ];
     leaf.prop_recursive(5, 64, 4, |inner| {
         let tag = prop_oneof![1..5_usize, 1..25_usize];
@@ -290,7 +302,7 @@ fn message() -> impl Strategy<Value = Vec<u8>> {
 proptest! {
     #[test]
     fn fuzzed_responses_give_the_same_result_for_every_chunk_size(edits in vec(any::<(Index, Index, Option<u8>)>(), 1..6), chunk in 1..200_usize) {
-        let mut responses = session();
+        let mut responses = standard_responses();
         for (response, at, byte) in edits {
             let body = &mut response.get_mut(&mut responses).1;
             match byte {
@@ -321,7 +333,7 @@ proptest! {
 #[test]
 fn an_endpoint_pod_has_only_its_ready_condition() {
     let condition =
-        |kind| field(2, [field(1, kind), field(2, "True"), field(4, number(1, 1 << 30))].concat());
+        |kind| field(2, [field(1, kind), field(2, "True"), field(4, number_field(1, 1 << 30))].concat());
     let raw = pod_with("1", [&[], &[], &["ContainersReady", "Ready", "ReadyToo"].map(condition).concat()]);
     let (whole, endpoint_pod) =
         (PodWire::PROTOBUF.unwrap()(&raw).unwrap(), EndpointPodWire::PROTOBUF.unwrap()(&raw).unwrap());

@@ -1,4 +1,4 @@
-//! Decides when a list that the consumer has requested replaces the running watch.
+//! Decides when a relist may start. After a call of `Guard::request_list`, the relist waits until the server accepts list requests.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use super::request::current_version;
 
 /// Returns when a list has been requested and the server has responded to a test list of `path` with `limit=1`.
 ///
-/// An overloaded server throttles lists while its watches still work. Closing the watch then would freeze the cache.
+/// The test is needed because a relist closes the open watch. An overloaded server throttles lists but keeps serving watches, so closing
+/// the watch would leave the cache without updates until a list succeeded.
 pub(super) async fn wait_until_due(
     client: kube::Client,
     guard: Arc<Guard>,

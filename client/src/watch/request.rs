@@ -55,8 +55,8 @@ pub(super) fn is_protobuf(response: &Response<Body>) -> bool {
 
 /// The server's current version, from a list of at most one object.
 ///
-/// The watch's field selector is kept because RBAC may allow only one name. A label selector would make the server scan the collection for
-/// a match.
+/// The request uses the watch's field selector, because RBAC may allow access to only one named object. The watch's label selector is left
+/// out, because it would make the server scan the collection for a match.
 pub(super) async fn current_version(
     client: &kube::Client,
     path: &str,

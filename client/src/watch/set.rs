@@ -11,7 +11,8 @@ use super::stream::{Followed, Selectors, WatchEvent, follow_with};
 
 /// The watches of one component, and the tasks that belong to them. Dropping the set stops them.
 ///
-/// A watch retries every error, but a panic ends it and freezes its cache. So the owner must await [`panicked`](Self::panicked).
+/// A watch retries after every error, but a panic ends the watch, and its cache is then no longer updated. So the owner of the set must
+/// await [`panicked`](Self::panicked).
 #[must_use = "dropping the set stops its watches"]
 pub struct WatchSet {
     client: kube::Client,
@@ -48,8 +49,8 @@ impl WatchSet {
         let shutdown = self.shutdown.clone();
         self.spawn(async move {
             prerequisite.await;
-            // Check for shutdown first. The lab's API server stops together with its controllers and closes their watches, which should not
-            // be logged as a warning.
+            // Check for shutdown first. In the lab (the local test cluster), the API server stops together with the controllers and closes
+            // their watches. Those closed watches should not be logged as failures.
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => {}
@@ -63,7 +64,7 @@ impl WatchSet {
         self.tasks.spawn(task);
     }
 
-    /// Waits until a task has panicked. Cancelling the wait loses no panic.
+    /// Waits until a task has panicked. This method is cancel safe.
     pub async fn panicked(&mut self) -> JoinError {
         loop {
             match self.tasks.join_next().await {

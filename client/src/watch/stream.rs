@@ -1,4 +1,4 @@
-//! Follows a kind across all failures: kube's watcher, with a backoff after each error.
+//! Lists and watches a kind indefinitely. This module runs kube's watcher, and retries with a backoff after each error.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use crate::status::request_error_of;
 pub enum WatchEvent<O> {
     /// A list begins.
     ListBegins,
-    /// The server was restored from a backup, and its versions are lower than before. Precedes the objects of a list.
+    /// The server was restored from a backup, so its resource versions are lower than before. This event precedes the objects of a list.
     Restored,
     /// The current state of an object.
     Seen(O),
@@ -48,7 +48,7 @@ pub struct Selectors {
     pub fields: Option<String>,
 }
 
-/// An object that can be watched, because it can be decoded whatever the server sends.
+/// An object type that can be watched. Its decoding must tolerate anything that the server sends.
 pub trait Followed:
     kube::Resource<DynamicType = (), Scope = ClusterResourceScope>
     + Clone
@@ -69,7 +69,7 @@ pub trait Followed:
 
 /// Decodes an object that has no envelope. `partial` is true for a `PartialObjectMetadata`.
 ///
-/// `None` means that only the object's JSON form can be decoded, and switches the watch to JSON.
+/// Returns `None` if the object can be decoded only from JSON. The watch then switches to JSON.
 pub type FromProtobuf<O> = fn(raw: &[u8], partial: bool) -> Option<O>;
 
 impl<K: Watched> Followed for Lenient<K> {
@@ -133,17 +133,17 @@ struct Follower<O> {
     client: kube::Client,
     guard: Arc<Guard>,
     selectors: Selectors,
-    /// `None` starts a new watcher, which lists.
+    /// If this is `None`, the next read starts a new watcher, which begins with a list.
     watcher: Option<Watcher<O>>,
     /// Completes when a requested list is due. `None` after a list has begun.
     relist: Option<BoxFuture<'static, ()>>,
     backoffs: Backoffs,
-    /// An event that is held back until [`WatchEvent::Restored`] has been delivered.
+    /// An event that is held back until [`WatchEvent::Restored`] has been returned.
     held_back: Option<Event<O>>,
     /// The version of the event that the consumer is processing.
     version_being_processed: Option<String>,
     /// The time of the last attempt that failed during an outage.
-    last_outage: Option<Instant>,
+    last_outage_at: Option<Instant>,
 }
 
 impl<O: Followed> Follower<O> {
@@ -158,7 +158,7 @@ impl<O: Followed> Follower<O> {
             backoffs: Backoffs::default(),
             held_back: None,
             version_being_processed: None,
-            last_outage: None,
+            last_outage_at: None,
         }
     }
 
@@ -167,7 +167,7 @@ impl<O: Followed> Follower<O> {
             self.guard.saw(&version);
         }
         if let Some(event) = self.held_back.take() {
-            return self.deliver(event);
+            return self.process_event(event);
         }
         let mut relist = self.relist.take().unwrap_or_else(|| {
             let (path, fields) = (O::url_path(&(), None), self.selectors.fields.clone());
@@ -189,7 +189,7 @@ impl<O: Followed> Follower<O> {
         } else {
             self.relist = Some(relist);
         }
-        self.deliver(event)
+        self.process_event(event)
     }
 
     /// The watcher's next event. The first event of a new watcher is always [`Event::Init`].
@@ -206,7 +206,7 @@ impl<O: Followed> Follower<O> {
         }
     }
 
-    fn deliver(&mut self, event: Event<O>) -> WatchEvent<O> {
+    fn process_event(&mut self, event: Event<O>) -> WatchEvent<O> {
         if let Event::Apply(object) | Event::Delete(object) = &event {
             self.guard.works();
             self.version_being_processed.clone_from(&object.meta().resource_version);
@@ -238,9 +238,9 @@ impl<O: Followed> Follower<O> {
 
     async fn switch_to_json(&mut self) {
         self.watcher = None;
-        let accepted = std::mem::take(&mut self.guard.state.lock().format.accepts_protobuf);
-        if !accepted {
-            // The server ignores `Accept`.
+        let was_accepting_protobuf = std::mem::take(&mut self.guard.state.lock().format.accepts_protobuf);
+        if !was_accepting_protobuf {
+            // The server sent protobuf although the request accepted only JSON. An immediate relist would fail in the same way.
             sleep(MAX_RELIST_BACKOFF).await;
         }
     }
@@ -252,33 +252,39 @@ impl<O: Followed> Follower<O> {
         self.backoffs.reset_after_progress(guard.take_progress());
         // As in client-go, repeated lists keep the cache nearly current while the server serves lists but rejects watches.
         let lists_may_work = std::mem::take(&mut guard.state.lock().lists_may_work);
-        let falls_back = lists_may_work && self.backoffs.keeps_being_rejected();
-        let listing = falls_back || matches!(error, watcher::Error::InitialListFailed(_));
-        // One object may be at fault, and quoting isolates it.
-        let retry_quoted = is_undecodable(&error) && guard.quote_objects();
-        let is_starting = self.last_outage.is_some_and(|at| at.elapsed() < SERVER_START);
+        let falls_back_to_lists = lists_may_work && self.backoffs.keeps_being_rejected();
+        let listing = falls_back_to_lists || matches!(error, watcher::Error::InitialListFailed(_));
+        // A single undecodable object may have caused the error. If so, decoding each object separately lets the next attempt succeed.
+        let retry_decoding_separately = is_undecodable(&error) && guard.quote_objects();
+        let is_server_starting = self.last_outage_at.is_some_and(|at| at.elapsed() < SERVER_START);
         let error = match classify(error) {
-            WatchError::Refused(RequestError::Rejected { code: 403, .. }) if is_starting => {
-                let message = "it denies the request, as it does while it starts".to_owned();
+            WatchError::Refused(RequestError::Rejected { code: 403, .. }) if is_server_starting => {
+                let message =
+                    "the request was denied, probably because the server is still starting".to_owned();
                 RequestError::Busy { message, after: None }.into()
             }
             error => error,
         };
         if matches!(error, WatchError::Unreadable(_)) {
+            // Closes the watch, so that the next watch resumes before the unreadable event.
             guard.cut();
         }
-        // If a missing kind is served again, it is a new collection, so it has to be listed.
+        // A kind that is not served must be listed when it comes back, because its old objects no longer exist.
         let must_list =
             matches!(error, WatchError::Expired(_) | WatchError::Back { .. }) || error.is_not_served(kind);
-        if must_list || falls_back {
+        if must_list || falls_back_to_lists {
             self.watcher = None;
         }
-        let wait = if retry_quoted { Duration::ZERO } else { self.backoffs.after(kind, &error, listing) };
+        let wait = if retry_decoding_separately {
+            Duration::ZERO
+        } else {
+            self.backoffs.after(kind, &error, listing)
+        };
         guard.observer().failed(kind, &error, wait);
         match error {
             WatchError::Refused(RequestError::Unreachable(_)) => {
                 if self.backoffs.is_outage() {
-                    self.last_outage = Some(Instant::now());
+                    self.last_outage_at = Some(Instant::now());
                 }
                 outage.unanswered();
                 outage.wait(wait).await;

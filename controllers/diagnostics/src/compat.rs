@@ -89,7 +89,7 @@ impl Finding {
     /// The usual fix of its code. [`finding::Finding`] has the fix for the particular cause.
     #[must_use]
     pub fn fix(&self) -> Option<&'static str> {
-        Code::named(self.reason).map(Code::fix).filter(|fix| !fix.is_empty())
+        Code::from_name(self.reason).map(Code::fix).filter(|fix| !fix.is_empty())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Checks, explains and simulates Services from a snapshot of a cluster.
 //!
-//! Calls the same plans as the controllers and does no I/O: the caller supplies the objects and prints the reports.
+//! The crate uses the same planning code as the controllers. It does no I/O: the caller supplies the objects and prints the reports.
 //!
 //! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 

@@ -1,5 +1,7 @@
-//! Delays a reconcile by the backoff of `repairs.rs` if another client keeps changing the same objects. Emits an Event that names that
-//! client.
+//! Handles another client that keeps changing the objects that a controller manages.
+//!
+//! A repair is a write that undoes such a change. This module delays repeated repairs by the backoff in `repairs.rs`, and emits an Event
+//! that names the other client.
 
 use std::time::Duration;
 
@@ -19,19 +21,19 @@ use crate::context::Context;
 const WRITER_LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
-struct Managed {
-    metadata: ManagedMeta,
+struct ObjectWithManagedFields {
+    metadata: ManagedFieldsMeta,
 }
 
 #[derive(Deserialize)]
-struct ManagedMeta {
+struct ManagedFieldsMeta {
     #[serde(default, rename = "managedFields", deserialize_with = "list")]
-    managed_fields: Vec<Manager>,
+    managed_fields: Vec<ManagedFieldsEntry>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Manager {
+struct ManagedFieldsEntry {
     manager: String,
     /// An RFC 3339 timestamp in UTC, so comparing the strings compares the times.
     time: Option<String>,
@@ -76,7 +78,7 @@ impl Context {
             Controller::Endpoints => (ObjectKind::Endpoints, "Endpoints object"),
             _ => (ObjectKind::Slices, "EndpointSlices"),
         };
-        let found = timeout(WRITER_LOOKUP_TIMEOUT, self.list::<Managed>(attempt, kind)).await;
+        let found = timeout(WRITER_LOOKUP_TIMEOUT, self.list::<ObjectWithManagedFields>(attempt, kind)).await;
         let found = found.ok().and_then(Result::ok).unwrap_or_default();
         // A client that only deletes objects or removes fields leaves no entry in `managedFields`.
         let writer = last_other_manager(found).map_or_else(
@@ -84,8 +86,8 @@ impl Context {
             |name| format!("The field manager {:?}", in_a_line(&name)),
         );
         let message = format!(
-            "{writer} keeps changing the {objects} of this Service, so repairs are slowed down; stop that client, or have it \
-             change the Service instead"
+            "{writer} keeps changing the {objects} of this Service, so repairs are slowed down; stop that client, or make \
+             it change the Service instead"
         );
         if let Some(service) = self.state.lock().index.service(&key.namespace, &key.name) {
             attempt.emit(Note::on(service, key.controller, "ConflictingWriter", message));
@@ -94,7 +96,7 @@ impl Context {
 }
 
 /// Returns the field manager that wrote most recently, other than ours. The API server names our field manager after our user agent.
-fn last_other_manager(objects: Vec<Managed>) -> Option<String> {
+fn last_other_manager(objects: Vec<ObjectWithManagedFields>) -> Option<String> {
     let entries = objects.into_iter().flat_map(|object| object.metadata.managed_fields);
     let others = entries.filter(|entry| entry.manager != USER_AGENT);
     others.max_by_key(|entry| entry.time.clone()).map(|entry| entry.manager)

@@ -1,4 +1,4 @@
-//! What the reconcilers of the three controllers share: their state, their queues and the API server.
+//! The state, the queues and the API client that the EndpointSlice, Endpoints and mirroring controllers share.
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -19,7 +19,7 @@ use crate::state::State;
 /// Encodes a write.
 pub(crate) type Encode<'a> = &'a (dyn Fn(ContentType) -> Result<Write, serde_json::Error> + Sync);
 
-/// The requests that the controllers send. Unit tests replace the API server here.
+/// Sends the controllers' requests to the API server. Unit tests implement this trait with a fake server.
 pub(crate) trait Server: ApiServer {
     /// Sends a write, and returns the stored metadata.
     fn store<'a>(&'a self, encode: Encode<'a>) -> BoxFuture<'a, Answer<MetaWire>>;
@@ -68,11 +68,12 @@ impl Context {
         result
     }
 
-    /// Postpones a reconcile if a cache that it reads awaits a relist.
+    /// Postpones a reconcile if one of its caches is outdated and waiting for a relist.
     ///
-    /// That happens if the reconcile was enqueued before the relist began, or has just read objects that are newer than the cached pods.
+    /// A running reconcile can find such a cache in two cases: the reconcile was enqueued before the relist began, or the reconcile has
+    /// just read objects that are newer than the cached pods.
     pub(crate) fn require_usable_caches(&self, attempt: &Attempt) -> Result<(), Error> {
-        // The reconcile may remove an endpoint, so the short time limit for removals applies.
+        // The reconcile may remove an endpoint, so it waits for the relist only as long as a removal may wait (`Urgency::Out`).
         self.state.lock().blocker(attempt.key(), Urgency::Out).map_or(Ok(()), |_| Err(Error::Postponed))
     }
 
@@ -114,13 +115,14 @@ impl Context {
 
 /// Whether the objects must be read again after a write failed with this error.
 ///
-/// A server that is overloaded or denies the request has stored nothing. `lone_update` means that the plan's only write was an update. Such
-/// an update can be repeated if its result is unknown: if the first attempt was stored, the second has an outdated resource version and
-/// conflicts.
-pub(crate) fn requires_read(error: &RequestError, lone_update: bool) -> bool {
+/// A server that is overloaded or denies the request has stored nothing, so no read is needed.
+///
+/// `is_single_update` means that the plan's only write was an update. It is safe to repeat such an update even if its result is unknown.
+/// If the first attempt was stored, the second attempt has an outdated resource version and conflicts.
+pub(crate) fn requires_read(error: &RequestError, is_single_update: bool) -> bool {
     match error {
         RequestError::Busy { .. } | RequestError::Rejected { code: 401 | 403, .. } => false,
-        error if error.is_uncertain() => !lone_update,
+        error if error.is_uncertain() => !is_single_update,
         _ => true,
     }
 }

@@ -1,9 +1,11 @@
 //! Recognises the intended differences from upstream's controllers, and finds the row of the table in `docs/differences.md` that describes
 //! each difference. This module does no I/O.
 //!
-//! A row is returned only if it explains the whole difference, because it would otherwise hide the unexplained part. The caller reads the
-//! objects that [`name`] requests. A requested list covers a whole namespace, so that all differences in that namespace can use the same
-//! list.
+//! In shadow mode, our controllers run alongside upstream's and withhold their writes. Each withheld write is a difference. A row is
+//! returned only if it explains the whole difference, because the row would otherwise hide the unexplained part.
+//!
+//! If [`name`] needs more objects to decide, it returns their API path, and the caller reads them. Lists are requested for a whole
+//! namespace, so that all differences in that namespace can use the same list.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +13,14 @@ use serde_json::Value;
 
 use crate::keys;
 
-/// Rows that can be recognised from a cluster's state, each as its stable ID and title. The array's length is part of the released API and
-/// cannot change, so [`name`] can also return newer rows that are not listed here.
+/// The rows that can be recognised from a cluster's state. Each string has the row's stable ID and its title. The array's length is part of
+/// the released API and cannot change, so [`name`] can also return newer rows that are not listed here.
 pub const ROWS: [&str; 11] = [
     NO_NODE,
     UNKNOWN_NODE,
-    PHASE,
-    NODE_LATER,
-    ZONE_LATER,
+    TERMINAL_PHASE,
+    NODE_BOUND_LATE,
+    ZONE_SET_LATE,
     NO_SELECTOR,
     EXTERNAL_NAME,
     TERMINATING_SLICE,
@@ -29,9 +31,9 @@ pub const ROWS: [&str; 11] = [
 
 const NO_NODE: &str = "C1: Pod has an IP but no Node";
 const UNKNOWN_NODE: &str = "C2: Pod's Node does not exist";
-const PHASE: &str = "C9: Pod becomes Failed or Succeeded with unchanged readiness";
-const NODE_LATER: &str = "C10: Pod with an IP is bound to its Node later";
-const ZONE_LATER: &str = "C11: Node gets its zone or CPU late";
+const TERMINAL_PHASE: &str = "C9: Pod becomes Failed or Succeeded with unchanged readiness";
+const NODE_BOUND_LATE: &str = "C10: Pod with an IP is bound to its Node later";
+const ZONE_SET_LATE: &str = "C11: Node gets its zone or CPU late";
 const NO_SELECTOR: &str = "C3: Service loses its selector";
 const EXTERNAL_NAME: &str = "C4: Service becomes an ExternalName";
 const TERMINATING_SLICE: &str = "C7: Finalizer holds a deleted slice";
@@ -70,27 +72,27 @@ pub enum Named {
 /// The objects that have been read, by API path. `None` means that the object does not exist.
 pub type Around = BTreeMap<String, Option<Value>>;
 
-/// Finds the row that explains a difference. If the result is [`Named::Read`], the caller reads that path, adds the result to `around` and
+/// Finds the row that explains a difference. If the result is [`Named::Read`], the caller reads that path, adds the result to `fetched` and
 /// calls this function again.
-pub fn name(difference: &Difference<'_>, around: &Around) -> Named {
+pub fn name(difference: &Difference<'_>, fetched: &Around) -> Named {
     let segments: Vec<&str> = difference.path.trim_matches('/').split('/').collect();
-    let named = match segments[..] {
+    let row = match segments[..] {
         [.., "namespaces", namespace, "endpointslices"]
         | [.., "namespaces", namespace, "endpointslices", _] => {
-            Classifier { difference, around, namespace }.explain_slice()
+            Classifier { difference, fetched, namespace }.explain_slice()
         }
         [.., "namespaces", namespace, "endpoints"] => {
-            Classifier { difference, around, namespace }.explain_endpoints("")
+            Classifier { difference, fetched, namespace }.explain_endpoints("")
         }
         [.., "namespaces", namespace, "endpoints", name] => {
-            Classifier { difference, around, namespace }.explain_endpoints(name)
+            Classifier { difference, fetched, namespace }.explain_endpoints(name)
         }
         [.., "servicecidrs", _, "status"] => {
             Ok(only_extends_messages(difference).then_some(TERMINATING_CIDR))
         }
         _ => Ok(None),
     };
-    match named {
+    match row {
         Ok(Some(row)) => Named::Known(row),
         Ok(None) => Named::New,
         Err(path) => Named::Read(path),
@@ -102,13 +104,13 @@ type PathToRead = String;
 
 struct Classifier<'a> {
     difference: &'a Difference<'a>,
-    around: &'a Around,
+    fetched: &'a Around,
     namespace: &'a str,
 }
 
 impl<'a> Classifier<'a> {
     fn read(&self, path: String) -> Result<Option<&'a Value>, PathToRead> {
-        self.around.get(&path).map(Option::as_ref).ok_or(path)
+        self.fetched.get(&path).map(Option::as_ref).ok_or(path)
     }
 
     fn read_namespaced(&self, plural: &str, name: &str) -> Result<Option<&'a Value>, PathToRead> {
@@ -119,8 +121,8 @@ impl<'a> Classifier<'a> {
     fn explain_by_service(&self, service: &str) -> Result<Option<&'static str>, PathToRead> {
         let Some(service) = self.read_namespaced("services", service)? else { return Ok(None) };
         let spec = &service["spec"];
-        let selects = spec["selector"].as_object().is_some_and(|selector| !selector.is_empty());
-        Ok(match (spec["type"] == "ExternalName", selects) {
+        let has_selector = spec["selector"].as_object().is_some_and(|selector| !selector.is_empty());
+        Ok(match (spec["type"] == "ExternalName", has_selector) {
             (true, _) => Some(EXTERNAL_NAME),
             (false, false) => Some(NO_SELECTOR),
             (false, true) => None,
@@ -171,7 +173,7 @@ impl<'a> Classifier<'a> {
         Ok(is_edited_by_others.then_some(EDITED))
     }
 
-    /// Explains a missing `Endpoints` object: the API server rejects the object from upstream's controller if a selected pod has no Node.
+    /// Explains a missing `Endpoints` object. If a selected pod has no Node, the API server rejects the write of upstream's controller.
     fn explain_missing_endpoints(&self) -> Result<Option<&'static str>, PathToRead> {
         let name = self.difference.body["metadata"]["name"].as_str().unwrap_or_default();
         let path = format!("/api/v1/namespaces/{}/pods?fieldSelector=spec.nodeName%3D", self.namespace);
@@ -186,8 +188,8 @@ impl<'a> Classifier<'a> {
         Ok(None)
     }
 
-    /// If a row explains each removed or changed endpoint, returns the first such row. Returns `None` if an endpoint is unexplained or was
-    /// added.
+    /// Looks for a row that explains each removed or changed endpoint, and returns the row of the first endpoint. Returns `None` if any of
+    /// these endpoints is unexplained, or if an endpoint was added.
     fn explain_endpoint_changes(
         &self,
         before: &Endpoints<'_>,
@@ -216,7 +218,7 @@ impl<'a> Classifier<'a> {
         let Some(name) = endpoint["targetRef"]["name"].as_str() else { return Ok(None) };
         let Some(pod) = self.read_namespaced("pods", name)? else { return Ok(None) };
         if matches!(pod["status"]["phase"].as_str(), Some("Failed" | "Succeeded")) {
-            return Ok(Some(PHASE));
+            return Ok(Some(TERMINAL_PHASE));
         }
         let Some(node) = pod["spec"]["nodeName"].as_str().filter(|node| !node.is_empty()) else {
             return Ok(Some(NO_NODE));
@@ -286,10 +288,10 @@ fn explain_change(old: &Value, new: &Value) -> Option<&'static str> {
         return None;
     }
     if old["nodeName"].is_null() && new["nodeName"].is_string() {
-        return Some(NODE_LATER);
+        return Some(NODE_BOUND_LATE);
     }
     let zone_arrived = old["zone"] != new["zone"] || old["hints"].is_null();
-    (old["nodeName"] == new["nodeName"] && zone_arrived).then_some(ZONE_LATER)
+    (old["nodeName"] == new["nodeName"] && zone_arrived).then_some(ZONE_SET_LATE)
 }
 
 /// Whether the patch of a ServiceCIDR only appends text to the messages of its conditions.
@@ -323,7 +325,7 @@ mod tests {
     #[test]
     fn changed_or_removed_hints_are_unexplained_if_the_zone_is_unchanged() {
         let hinted = |zone: &str| json!({"zone": "a", "hints": {"forZones": [{"name": zone}]}});
-        assert_eq!(explain_change(&json!({"zone": "a"}), &hinted("a")), Some(ZONE_LATER));
+        assert_eq!(explain_change(&json!({"zone": "a"}), &hinted("a")), Some(ZONE_SET_LATE));
         assert_eq!(explain_change(&hinted("b"), &hinted("a")), None);
         assert_eq!(explain_change(&hinted("a"), &json!({"zone": "a"})), None);
     }
@@ -335,14 +337,14 @@ mod tests {
                 "message": message}]}})
         };
         let path = "/apis/networking.k8s.io/v1/servicecidrs/more/status";
-        let named = |live: &Value, body: &Value| {
+        let classify = |live: &Value, body: &Value| {
             name(&Difference { method: "PATCH", path, body, live: Some(live) }, &Around::new())
         };
         let (short, long) =
             (condition("There are still IPs"), condition("There are still IPs: 2, of shop/web"));
-        assert_eq!(named(&short, &long), Named::Known(TERMINATING_CIDR));
-        assert_eq!(named(&long, &short), Named::New);
-        assert_eq!(named(&json!({}), &long), Named::New);
+        assert_eq!(classify(&short, &long), Named::Known(TERMINATING_CIDR));
+        assert_eq!(classify(&long, &short), Named::New);
+        assert_eq!(classify(&json!({}), &long), Named::New);
     }
 
     #[test]
@@ -351,20 +353,23 @@ mod tests {
         let slice = |endpoints: Value| json!({"metadata": {"labels": {"kubernetes.io/service-name": "web"}}, "endpoints": endpoints});
         let live = slice(json!([endpoint("10.0.0.1", "a"), endpoint("10.0.0.2", "b")]));
         let path = "/apis/discovery.k8s.io/v1/namespaces/shop/endpointslices/web-x";
-        let mut around = Around::new();
-        let mut named = |body: &Value| loop {
-            match name(&Difference { method: "PUT", path, body, live: Some(&live) }, &around) {
+        let mut fetched = Around::new();
+        let mut classify = |body: &Value| loop {
+            match name(&Difference { method: "PUT", path, body, live: Some(&live) }, &fetched) {
                 Named::Read(path) => {
                     let phase = if path.ends_with("/a") { "Failed" } else { "Running" };
                     let pod = json!({"status": {"phase": phase}, "spec": {"nodeName": "n1"}});
                     let found = if path.contains("/nodes/") { json!({}) } else { pod };
-                    around.insert(path, Some(found));
+                    fetched.insert(path, Some(found));
                 }
-                named => return named,
+                result => return result,
             }
         };
-        assert_eq!(named(&slice(json!([endpoint("10.0.0.2", "b")]))), Named::Known(PHASE));
-        assert_eq!(named(&slice(json!([]))), Named::New, "no row explains the removal of b");
-        assert_eq!(named(&slice(json!([endpoint("10.0.0.2", "b"), endpoint("10.0.0.3", "c")]))), Named::New);
+        assert_eq!(classify(&slice(json!([endpoint("10.0.0.2", "b")]))), Named::Known(TERMINAL_PHASE));
+        assert_eq!(classify(&slice(json!([]))), Named::New, "no row explains the removal of b");
+        assert_eq!(
+            classify(&slice(json!([endpoint("10.0.0.2", "b"), endpoint("10.0.0.3", "c")]))),
+            Named::New
+        );
     }
 }

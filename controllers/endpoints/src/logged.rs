@@ -1,4 +1,4 @@
-//! What a controller remembers about a Service for the log. A healthy Service has neither an outage nor a failed write.
+//! The state that a controller keeps for logging a Service's current outage and its failed writes. A healthy Service has no such state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use service_client::text::Labels;
 use service_controllers_runtime::cache::Slice;
 use tokio::time::Instant;
 
-/// A client can put any word into a pod's status, so the number of reasons that are logged during one outage is limited.
+/// During an outage, the log says why pods are not ready, but gives at most this many different reasons. A limit is needed because a
+/// client can put any reason into a pod's status.
 const MAX_REASONS: usize = 16;
 
 #[derive(Debug, Default)]
@@ -19,14 +20,14 @@ pub(crate) struct Logged {
 /// A period in which a Service has no ready endpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Outage {
-    /// The selector whose pods were scanned for the reasons why they are not ready. After that scan, the watch events of the pods keep the
-    /// reasons current.
+    /// The Service's selector at the time of the last scan. A scan reads all selected pods to find out why they are not ready. It is
+    /// repeated only if the selector changes, because the watch events of the pods keep the reasons current.
     pub(crate) selector: Option<Labels>,
     reasons: BTreeSet<String>,
 }
 
 impl Outage {
-    /// Records a pod's reason, and returns whether it should be logged.
+    /// Records why a pod is not ready, and returns whether that reason should be logged.
     pub(crate) fn add_reason(&mut self, reason: &str) -> bool {
         self.reasons.len() < MAX_REASONS
             && !self.reasons.contains(reason)
@@ -39,6 +40,6 @@ impl Outage {
 pub(crate) struct FailedWrite {
     /// When the first reconcile with a failed write began.
     pub(crate) since: Instant,
-    /// The state of the slices that the log has reported so far.
+    /// The slices, as the log has last reported them.
     pub(crate) slices: Vec<Arc<Slice>>,
 }

@@ -41,7 +41,7 @@ pub(crate) struct Observed {
     pub(crate) is_changed: bool,
 }
 
-/// The state of one Service's objects that is known from responses of the API server, but that the watch has not delivered yet.
+/// Holds one Service's objects as the API server returned them in responses, until the watch delivers the same or a later version.
 #[derive(Debug)]
 pub(crate) struct Overlay<T> {
     entries: Vec<Entry<T>>,
@@ -119,8 +119,8 @@ impl<T: Managed> Overlay<T> {
         self.entries.push(entry);
     }
 
-    /// Ends the deferral of watch events, after all responses have been recorded. Returns the changes of other clients that the watch
-    /// delivered meanwhile.
+    /// Ends the deferral of watch events, after all responses have been recorded. Returns the deferred events that show a change by
+    /// another client.
     pub(crate) fn end<'a>(&mut self, cached: impl Fn(&Text) -> Option<&'a T>) -> Vec<Observed>
     where
         T: 'a,
@@ -154,7 +154,7 @@ impl<T: Managed> Overlay<T> {
         } else {
             (same_object && (event.is_gone || event.is_terminating), !same_object && is_newer)
         };
-        // An event that is neither ours nor foreign is older than the entry, so the entry stays.
+        // If both flags are false, the event is older than the entry, so the entry stays.
         if is_ours || is_foreign {
             self.entries.swap_remove(position);
         }
@@ -163,8 +163,8 @@ impl<T: Managed> Overlay<T> {
 
     /// Clears the overlay after a list has replaced the cache. Returns whether the objects must be read from the API server.
     ///
-    /// Only a read can show whether the list or our writes are current. Resource versions cannot show that, because the API server may have
-    /// been restored from a backup.
+    /// If the overlay is not empty, only a read can show which is current: the list or the overlay. Comparing resource versions does not
+    /// work, because the API server may have been restored from a backup.
     pub(crate) fn relisted(&mut self) -> bool {
         self.needs_read |= !self.is_empty();
         self.entries.clear();
@@ -193,7 +193,7 @@ mod tests {
         }
     }
 
-    fn written(version: u64) -> Overlay<(Uid, u64)> {
+    fn overlay_with_write(version: u64) -> Overlay<(Uid, u64)> {
         let mut overlay = Overlay::default();
         overlay.stored(&"a".into(), ("u".into(), version));
         overlay
@@ -207,11 +207,11 @@ mod tests {
     #[case::a_deletion(event("u", 6, true), true, true)]
     fn a_write_stays_in_the_overlay_until_the_watch_delivers_it_or_a_later_change(
         #[case] event: Observed,
-        #[case] foreign: bool,
-        #[case] ends: bool,
+        #[case] is_foreign: bool,
+        #[case] removes_entry: bool,
     ) {
-        let mut overlay = written(5);
-        assert_eq!((overlay.observe(&event), overlay.is_empty()), (foreign, ends));
+        let mut overlay = overlay_with_write(5);
+        assert_eq!((overlay.observe(&event), overlay.is_empty()), (is_foreign, removes_entry));
     }
 
     #[test]
@@ -235,14 +235,14 @@ mod tests {
 
     #[test]
     fn an_update_that_changed_nothing_awaits_no_event() {
-        let (mut overlay, cached) = (written(5), ("u".into(), 5));
+        let (mut overlay, cached) = (overlay_with_write(5), ("u".into(), 5));
         overlay.end(|_| Some(&cached));
         assert!(overlay.is_empty());
     }
 
     #[test]
     fn a_list_without_our_write_requires_a_read() {
-        let mut overlay = written(5);
+        let mut overlay = overlay_with_write(5);
         overlay.observe(&event("u", 3, false));
         assert!(
             overlay.relisted()

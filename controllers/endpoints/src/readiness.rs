@@ -1,4 +1,5 @@
-//! Describes for the log how many of a Service's endpoints are ready and, if no endpoint is ready, which pods the Service is waiting for.
+//! Builds the log fields that say how many of a Service's endpoints are ready. If none is ready, the log also names the waiting pods, which
+//! are the selected pods that are not ready endpoints yet.
 //!
 //! The reason why a pod is waiting can change although no endpoint changes. The handler of the pod's watch event therefore logs the new
 //! reason, and no reconcile is needed.
@@ -20,11 +21,12 @@ use crate::state::State;
 use crate::target_ports;
 
 impl State {
-    /// Returns the log field `endpoints`, if the key's controller publishes the Service's endpoints in these slices.
+    /// Returns the log field `endpoints`, which counts the ready endpoints in `slices`. Returns `None` if the controller in `key` does not
+    /// publish the Service's endpoints.
     pub(crate) fn describe_readiness(&self, key: &Key, slices: &[Arc<Slice>]) -> Option<String> {
         let service = self.index.service(&key.namespace, &key.name)?;
-        // After a selector was added or removed, the other slice controller publishes the endpoints. If a Service has neither a selector
-        // nor mirrored slices, any client may publish its endpoints.
+        // If a Service has a selector, the EndpointSlice controller publishes its endpoints. Otherwise the mirroring controller does. If a
+        // Service has neither a selector nor mirrored slices, any client may publish its endpoints.
         let publishes = match key.controller {
             Controller::Slices => service.selects_pods(),
             _ => !service.selects_pods() && !slices.is_empty(),
@@ -32,8 +34,8 @@ impl State {
         publishes.then(|| print_readiness(&count(service, slices)))
     }
 
-    /// Records the start or the end of an outage, which is a period without ready endpoints. Returns the log field `waiting`, with the
-    /// reasons of waiting pods that have not been logged during this outage.
+    /// Records the start or the end of an outage, which is a period without ready endpoints. Returns the log field `waiting`, which
+    /// says why pods are waiting. It omits the reasons that were already logged during this outage.
     ///
     /// `logged` has the reasons that the same log line already gives for the changed endpoints.
     pub(crate) fn waiting_pods(
@@ -58,7 +60,7 @@ impl State {
             return None;
         }
         outage.selector.clone_from(&service.selector);
-        // Pods that finished earlier exist until they are garbage collected, but did not cause the outage.
+        // Finished pods are skipped. They remain until they are garbage collected, but did not cause the outage.
         let pods = self.index.namespace(&key.namespace)?.pods.pods_of(&key.name).filter(|pod| !pod.finished);
         let entries: Vec<String> =
             pods.filter_map(|pod| describe_waiting(&self.index, service, pod, outage)).collect();
@@ -110,12 +112,13 @@ fn has_ready_endpoint(slices: &[Arc<Slice>]) -> bool {
 }
 
 fn describe_waiting(index: &Index, service: &Service, pod: &Pod, outage: &mut Outage) -> Option<String> {
-    // Without this reason, the log would suggest that an earlier reason, such as ContainerCreating, still applies.
+    // A pod that only waits for its readiness probe is logged as `NOT_READY`. Otherwise the log would suggest that an earlier reason, such
+    // as ContainerCreating, still applies.
     let awaits_probe = pod.can_be_endpoint() && !pod.ready && !pod.terminating;
-    let why = index.why_waiting(service, pod).or_else(|| awaits_probe.then(|| NOT_READY.to_owned()));
-    let why = why.filter(|why| outage.add_reason(why))?;
+    let reason = index.why_waiting(service, pod).or_else(|| awaits_probe.then(|| NOT_READY.to_owned()));
+    let reason = reason.filter(|reason| outage.add_reason(reason))?;
     let address = pod.ips.first().map(ToString::to_string);
-    Some(Entry::new(&pod.name, Some(&why), address.as_deref(), pod.node.as_deref()).to_string())
+    Some(Entry::new(&pod.name, Some(&reason), address.as_deref(), pod.node.as_deref()).to_string())
 }
 
 /// Counts the endpoints of each IP family.
@@ -132,6 +135,7 @@ fn count(service: &Service, slices: &[Arc<Slice>]) -> Vec<Readiness> {
         counts.ready += ready;
         counts.total += slice.endpoints.len();
         if has_named_ports && slice.ports.iter().count() < service.ports.len() {
+            // These endpoints lack one of the Service's named target ports.
             counts.lacking += ready;
         }
     }

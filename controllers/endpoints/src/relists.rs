@@ -1,19 +1,26 @@
 //! Holds work back while a cache awaits a relist, so that a controller does not overwrite slices with older data.
 //!
-//! A standby's API server may have lagged, so a new leader relists every kind. After a restore of etcd, the kinds are relisted
-//! one by one. `docs/decisions/0028-an-unwell-api-server.md` has the reasons.
+//! Relists happen in two situations (`docs/decisions/0028-an-unwell-api-server.md` has the reasons):
 //!
-//! Before a new leader closes a watch to relist, it requests a list of a single object to check that lists work. If the full list of pods
-//! then fails, removals of endpoints wait until that list succeeds, as they do with Kubernetes' controllers.
+//! * A replica that becomes the leader relists every kind, because the API server that it watched as a standby may have lagged.
+//! * After etcd is restored from a backup, the kinds are relisted one by one.
 //!
-//! * A reconcile waits for the lists of the kinds that it reads, for up to 10 s. The limit is about half a second if a list
-//!   fails, or if the leader has seen a change of a pod that removes an endpoint.
-//! * To proceed without a new list of pods, a reconcile needs a working watch of pods. In the first 10 s, that watch must also have caught
-//!   up with the last write that another process made for the Service, so that no endpoint returns to an older state. If pods can be
-//!   neither listed nor watched, their endpoints stay as they are. The same holds for the Endpoints objects that are mirrored.
+//! A relist closes the watch, so a new leader first lists a single object to check that list requests succeed. The full list of pods can
+//! still fail afterwards. In that case, no endpoint is removed until that list succeeds, as with Kubernetes' controllers.
 //!
-//! A restore closes every watch, so when a relist begins to arrive, the same rules apply to the kinds whose watches are
-//! interrupted. If the relist shows that resource versions went backwards, all other kinds are relisted too.
+//! These rules decide how long a reconcile waits:
+//!
+//! * A reconcile waits up to 10 s for the lists of the kinds that it reads. The limit is about half a second if a list fails, or if the
+//!   leader has seen a pod change in a way that removes an endpoint.
+//! * To proceed without a new list of pods, a reconcile needs a working watch of pods. If pods can be neither listed nor watched, their
+//!   endpoints stay as they are.
+//! * In the first 10 s, the watch of pods must also have passed the resource version of the last write that another process made for the
+//!   Service. Otherwise an endpoint could return to an older state.
+//! * The mirroring controller reads Endpoints objects instead of pods, so it applies the last two rules to those objects.
+//!
+//! A restore closes every watch, so an unrequested relist of one kind may be the first sign of a restore. Once the first page of that
+//! relist arrives, reconciles also wait for every other kind whose watch is interrupted. If the relist shows that resource versions went
+//! backwards, all other kinds are relisted too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +33,7 @@ use service_controllers_runtime::startup::Watch;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// How long the removal of an endpoint waits for a list. Any other work waits this long too if the list is failing.
+/// How long the removal of an endpoint waits for a list. If the list is failing, this limit applies to all work.
 const SHORT_WAIT: Duration = Duration::from_millis(500);
 /// How long all other work waits for a list, provided that the cache is usable without the list.
 const MAX_WAIT: Duration = Duration::from_secs(10);
@@ -36,18 +43,18 @@ const MAX_WAIT: Duration = Duration::from_secs(10);
 pub(crate) struct Relists {
     pub(crate) watches: Vec<Watch>,
     awaited: BTreeMap<ObjectKind, Awaited>,
-    lists: BTreeMap<ObjectKind, Lists>,
+    lists: BTreeMap<ObjectKind, ListState>,
     /// Notified when a cache begins to await a list.
-    pub(crate) begun: Arc<Notify>,
+    pub(crate) wait_started: Arc<Notify>,
 }
 
-/// What the lists of one kind have delivered.
+/// The progress and the results of the list requests for one kind.
 #[derive(Debug, Default)]
-struct Lists {
+struct ListState {
     progress: Progress,
     /// Whether a list has ever completed, so that the next list is a relist.
     has_completed: bool,
-    /// Whether there is an unreported restore: an object has shown that the API server was restored from a backup.
+    /// Whether an object has shown that the API server was restored from a backup. The flag is cleared when the restore is reported.
     saw_restore: bool,
 }
 
@@ -56,7 +63,7 @@ enum Progress {
     /// No list is in flight.
     #[default]
     Idle,
-    /// A list has been sent, and has delivered nothing yet.
+    /// A list has been sent, and no page has arrived yet.
     Sent,
     /// The pages of a list are arriving.
     Arriving,
@@ -98,7 +105,7 @@ impl Relists {
             self.awaited.insert(watch.kind(), awaited);
             watch.relist();
         }
-        self.begun.notify_one();
+        self.wait_started.notify_one();
     }
 
     /// Follows the progress of a kind's lists. This must be called before the event is applied to the cache.
@@ -106,14 +113,14 @@ impl Relists {
         let lists = self.lists.entry(kind).or_default();
         if matches!(event, WatchEvent::ListBegins) {
             lists.progress = Progress::Sent;
-            self.advance(kind, Stage::Requested);
+            self.mark_listing(kind, Stage::Requested);
         } else if lists.progress != Progress::Idle {
             let relist_arrives = lists.progress == Progress::Sent && lists.has_completed;
             lists.progress = Progress::Arriving;
             if relist_arrives {
                 self.relist_arrived(kind, matches!(event, WatchEvent::Restored));
             }
-            self.advance(kind, Stage::Suspected);
+            self.mark_listing(kind, Stage::Suspected);
         }
     }
 
@@ -127,10 +134,11 @@ impl Relists {
         self.lists.get_mut(&kind).is_some_and(|lists| std::mem::take(&mut lists.saw_restore))
     }
 
-    /// Handles the first page of a relist. A list that fails does not make the other caches suspect, because it delivers no newer data.
+    /// Handles the first page of a relist. A list that fails before its first page returns no newer data, so it has no effect on the
+    /// other caches.
     fn relist_arrived(&mut self, kind: ObjectKind, shows_restore: bool) {
         match self.awaited.get(&kind).map(|awaited| awaited.stage) {
-            // The other watches may have resumed at resource versions that the server has used again.
+            // A restored server reuses resource versions, so the other watches may have resumed without noticing the restore.
             None | Some(Stage::Suspected) if shows_restore => self.request(|other| other != kind),
             None => self.suspect_others(kind),
             Some(_) => {}
@@ -147,11 +155,11 @@ impl Relists {
                 self.awaited.entry(watch.kind()).or_insert(awaited);
             }
         }
-        self.begun.notify_one();
+        self.wait_started.notify_one();
     }
 
-    /// If the cache of a kind is at the stage `from`, the list in progress counts as the list that the cache awaits.
-    fn advance(&mut self, kind: ObjectKind, from: Stage) {
+    /// Moves the cache of a kind to `Stage::Listing`, if it is at the stage `from`.
+    fn mark_listing(&mut self, kind: ObjectKind, from: Stage) {
         if let Some(awaited) = self.awaited.get_mut(&kind).filter(|awaited| awaited.stage == from) {
             awaited.stage = Stage::Listing;
         }
@@ -164,7 +172,8 @@ impl Relists {
         self.awaited.retain(|other, awaited| *other != kind || awaited.stage == Stage::Requested);
     }
 
-    /// Stops waiting for the lists that are not needed, or that are overdue while the cache is still usable.
+    /// Stops waiting for a list that has not begun. A suspected cache is released once its watch is steady or `MAX_WAIT` has passed. If the
+    /// list was requested, both conditions must hold.
     pub(crate) fn expire(&mut self) {
         self.awaited.retain(|_, awaited| match awaited.stage {
             Stage::Suspected => !(awaited.watch.is_steady() || awaited.is_overdue()),
@@ -175,8 +184,8 @@ impl Relists {
 
     /// Returns the cache for which a reconcile has to wait, if any.
     ///
-    /// `stored` returns the resource version of the Service's stored slices or Endpoints. The watch of the controller's source (pods, or
-    /// Endpoints for mirroring) has to be past that version.
+    /// `stored` returns the resource version of the Service's stored slices or Endpoints. The watch of the controller's source has to be
+    /// past that version. The source is Endpoints for the mirroring controller, and pods for the other controllers.
     pub(crate) fn blocker(
         &self,
         controller: Controller,
@@ -188,7 +197,7 @@ impl Relists {
             Controller::Endpoints => (Pods, &[Services, Nodes, Endpoints]),
             _ => (Endpoints, &[Services, Slices]),
         };
-        let has_waited = |awaited: &Awaited| {
+        let has_waited_enough = |awaited: &Awaited| {
             let limit = if is_removal || awaited.watch.is_failing() { SHORT_WAIT } else { MAX_WAIT };
             awaited.since.elapsed() >= limit
         };
@@ -197,6 +206,6 @@ impl Relists {
             watch.kind() != source || (watch.is_steady() && watch.resource_version() > stored())
         };
         let mut awaited = std::iter::once(&source).chain(others).filter_map(|kind| self.awaited.get(kind));
-        awaited.find(|awaited| !(has_waited(awaited) && is_usable(&awaited.watch)))
+        awaited.find(|awaited| !(has_waited_enough(awaited) && is_usable(&awaited.watch)))
     }
 }

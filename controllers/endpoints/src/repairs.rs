@@ -1,20 +1,21 @@
 //! Slows down the repairs of objects that another client keeps changing. This module does no I/O.
 //!
-//! Every write reaches every node, so two writers that undo each other's changes load the whole cluster.
+//! A repair is a write that reverts another client's change. Every write reaches every node, so two writers that undo each other's changes
+//! load the whole cluster.
 
 use std::time::Duration;
 
 use service_controllers_runtime::report::events::REPEAT_WARNINGS;
 use tokio::time::Instant;
 
-/// This many repairs may be undone before the next repair is delayed or reported.
+/// After the other client has undone this many repairs in a row, further repairs can be delayed and reported.
 const TOLERATED_UNDOS: u32 = 3;
 /// A change within this time after a repair counts as a reaction to the repair. kube-controller-manager reacts after a second.
 const REACTION_WINDOW: Duration = Duration::from_secs(2);
 /// A change at least this long after a repair counts as unrelated to the repair.
 const UNRELATED_AFTER: Duration = Duration::from_mins(10);
-/// The first delay of the backoff. A repair that changes where traffic goes is never delayed for longer. Upstream delays every repair by
-/// this much.
+/// The first delay of the backoff. It is also the longest delay for a repair that changes where traffic goes. Upstream delays every repair
+/// by this much.
 const SHORTEST_DELAY: Duration = Duration::from_secs(1);
 const LONGEST_DELAY: Duration = Duration::from_secs(30);
 
@@ -23,12 +24,14 @@ const LONGEST_DELAY: Duration = Duration::from_secs(30);
 pub(crate) struct Repairs {
     /// Whether another client has changed an object since the last complete reconcile.
     is_pending: bool,
-    last: Option<Instant>,
+    /// When the last repair was sent.
+    last_sent: Option<Instant>,
     /// How many repairs in a row were undone.
     undone: u32,
-    /// How many of the most recent repairs in a row were undone immediately.
-    reactions: u32,
-    reported: Option<Instant>,
+    /// How many repairs in a row were undone within `REACTION_WINDOW`.
+    undone_quickly: u32,
+    /// When the conflict with the other client was last reported.
+    last_reported: Option<Instant>,
 }
 
 impl Repairs {
@@ -37,10 +40,11 @@ impl Repairs {
         if std::mem::replace(&mut self.is_pending, true) {
             return;
         }
-        match self.last.map(|last| now - last).filter(|since| *since < UNRELATED_AFTER) {
+        match self.last_sent.map(|last| now - last).filter(|since| *since < UNRELATED_AFTER) {
             Some(since) => {
                 self.undone = self.undone.saturating_add(1);
-                self.reactions = if since < REACTION_WINDOW { self.reactions.saturating_add(1) } else { 0 };
+                self.undone_quickly =
+                    if since < REACTION_WINDOW { self.undone_quickly.saturating_add(1) } else { 0 };
             }
             None => *self = Self { is_pending: true, ..Self::default() },
         }
@@ -57,18 +61,19 @@ impl Repairs {
 
     /// How long the pending repair has to wait, if at all.
     pub(crate) fn delay(&self, changes_traffic: bool, now: Instant) -> Option<Duration> {
-        let doublings = self.reactions.checked_sub(TOLERATED_UNDOS)?;
+        let doublings = self.undone_quickly.checked_sub(TOLERATED_UNDOS)?;
         let longest = if changes_traffic { SHORTEST_DELAY } else { LONGEST_DELAY };
-        let due = self.last? + SHORTEST_DELAY.saturating_mul(2_u32.saturating_pow(doublings)).min(longest);
+        let due =
+            self.last_sent? + SHORTEST_DELAY.saturating_mul(2_u32.saturating_pow(doublings)).min(longest);
         (due > now).then(|| due - now)
     }
 
-    /// Records that the pending repair is being sent. Returns whether to report now that repairs keep being undone.
+    /// Records that the pending repair is being sent. Returns whether it is time to report the conflict with the other client.
     pub(crate) fn record_sent(&mut self, now: Instant) -> bool {
-        self.last = Some(now);
-        let is_due = self.is_repeated() && self.reported.is_none_or(|at| now - at >= REPEAT_WARNINGS);
+        self.last_sent = Some(now);
+        let is_due = self.is_repeated() && self.last_reported.is_none_or(|at| now - at >= REPEAT_WARNINGS);
         if is_due {
-            self.reported = Some(now);
+            self.last_reported = Some(now);
         }
         is_due
     }

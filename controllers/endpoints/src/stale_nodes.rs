@@ -1,7 +1,6 @@
-//! Publishes the pods of unknown Nodes while the watch of Nodes is failing.
+//! While the watch of Nodes is failing, a pod is published as an endpoint even if its Node is not in the cache.
 //!
-//! Normally such a pod is left out, because its Node has been deleted. With a stale cache, a deleted Node cannot be distinguished from a
-//! new Node.
+//! Normally such a pod is left out, because its Node must have been deleted. With a stale cache, the Node may instead be new.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +16,8 @@ use service_controllers_runtime::startup::Watch;
 
 use crate::context::Context;
 
-/// The watch must be failing at two checks in a row, so that a short fault does not bring back the pods of deleted Nodes.
+/// How often the watch of Nodes is checked. The cache counts as stale only after two failed checks in a row, so that a short fault does
+/// not bring back the pods of deleted Nodes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Keeps `State::nodes_are_stale` current. Never returns.
@@ -38,8 +38,8 @@ pub(crate) async fn follow(context: Arc<Context>, health: WatchHealth, nodes: Wa
     }
 }
 
-/// Whether a failure can hide new Nodes while their pods still arrive. An unreachable server does not count, because it delivers no new
-/// pods either.
+/// Whether a failure can cause the cache to receive new pods but not their new Nodes. An unreachable server does not count, because the
+/// controller then receives no new pods either.
 fn hides_new_nodes(failure: &WatchFailure) -> bool {
     let is_unreachable = matches!(failure.error, WatchError::Refused(RequestError::Unreachable(_)));
     failure.kind == ObjectKind::Nodes && failure.stale && !is_unreachable

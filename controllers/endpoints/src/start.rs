@@ -1,4 +1,4 @@
-//! Adds the three controllers and their watches to a runtime.
+//! Adds the EndpointSlice, Endpoints and mirroring controllers and their watches to a runtime.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::reconcilers::mirroring::MirrorController;
 use crate::stale_nodes;
 use crate::state::State;
 
-/// How often the work that waits for a relist is checked against its time limits.
+/// Work is held back during a relist. This is the interval between checks of whether that work has waited long enough.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The EndpointSlice, Endpoints and mirroring controllers, which share one cache.
@@ -77,12 +77,12 @@ impl EndpointControllers {
         }
 
         let context = || Arc::clone(&this.context);
-        let reads = this.watches_of(&[Services, Slices, Nodes, Pods]);
-        runtime.add_controller_reading(Controller::Slices, SliceController(context()), reads);
-        let reads = this.watches_of(&[Services, Endpoints, Pods]);
-        runtime.add_controller_reading(Controller::Endpoints, EndpointsController(context()), reads);
-        let reads = this.watches_of(&[Services, Endpoints, Slices]);
-        runtime.add_controller_reading(Controller::Mirrors, MirrorController(context()), reads);
+        let watches_read = this.watches_of(&[Services, Slices, Nodes, Pods]);
+        runtime.add_controller_reading(Controller::Slices, SliceController(context()), watches_read);
+        let watches_read = this.watches_of(&[Services, Endpoints, Pods]);
+        runtime.add_controller_reading(Controller::Endpoints, EndpointsController(context()), watches_read);
+        let watches_read = this.watches_of(&[Services, Endpoints, Slices]);
+        runtime.add_controller_reading(Controller::Mirrors, MirrorController(context()), watches_read);
         this
     }
 
@@ -95,19 +95,20 @@ impl EndpointControllers {
         let context = Arc::clone(&self.context);
         let kind = K::KIND;
         let watch = runtime.watch(kind);
-        // Pods are listed last, so that they are at least as recent as the slices that were planned from pods. It also ensures that the
-        // pods of deleted Nodes are not published before the Nodes are known.
-        let after = if kind == Pods { self.watches_of(&[Slices, Endpoints, Nodes]) } else { Vec::new() };
+        // Pods are listed last, so that the cached pods are at least as recent as the cached slices. This order also
+        // prevents the pods of deleted Nodes from being published before the Nodes have been listed.
+        let listed_first =
+            if kind == Pods { self.watches_of(&[Slices, Endpoints, Nodes]) } else { Vec::new() };
         context.state.lock().relists.watches.push(watch.clone());
-        runtime.follow(watch.clone(), &after, move |event| {
+        runtime.follow(watch.clone(), &listed_first, move |event| {
             context.update(|state| apply_event(state, event, apply));
         });
         self.watches.push(watch.clone());
         watch
     }
 
-    /// Whether the cached slices or Endpoints are newer than the cached pods, in which case they may have been planned from pod states that
-    /// the cache lacks.
+    /// Whether the cached slices or Endpoints are newer than the cached pods. If so, the slices or Endpoints may reflect pod changes
+    /// that the cache has not received yet.
     #[must_use]
     pub fn pods_may_be_behind(&self) -> bool {
         let written = self.watches_of(&[Slices, Endpoints]).iter().filter_map(Watch::resource_version).max();
@@ -125,7 +126,7 @@ impl EndpointControllers {
         self.context.state.lock().index.sizes(self.context.max_per_slice, self.context.max_per_subset)
     }
 
-    /// Counts the pods that are left out, and the Services whose slices and Endpoints disagree.
+    /// Counts anomalies: selected pods that are not published as endpoints, and Services whose slices and Endpoints disagree.
     #[must_use]
     pub fn oddities(&self) -> Oddities {
         let namespaces: Vec<Text> = self.context.state.lock().index.namespaces.keys().cloned().collect();
@@ -174,11 +175,11 @@ fn apply_event<K: Watched>(
     }
 }
 
-/// Releases the work whose wait for a relist has reached its limit. Never returns.
+/// Releases held work once it has waited long enough for a relist. Never returns.
 async fn release_held_work(context: Arc<Context>) {
-    let begun = Arc::clone(&context.state.lock().relists.begun);
+    let wait_started = Arc::clone(&context.state.lock().relists.wait_started);
     loop {
-        begun.notified().await;
+        wait_started.notified().await;
         while context.update(State::release_work) {
             tokio::time::sleep(RELEASE_INTERVAL).await;
         }

@@ -1,4 +1,7 @@
-//! The state of the three controllers: the cache, and what each controller remembers about each Service. This module does no I/O.
+//! The state of the EndpointSlice, Endpoints and mirroring controllers: their shared cache, and each controller's state for each Service.
+//! This module does no I/O.
+//!
+//! A [`Key`] identifies one controller and one Service. An [`Overlay`] remembers our own writes until the watch adds them to the cache.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,15 +24,15 @@ use crate::logged::Logged;
 use crate::overlay::{Observed, Overlay};
 use crate::relists::{Awaited, Relists};
 use crate::repairs::Repairs;
-use crate::trigger_times::{TriggerTimes, sooner};
+use crate::trigger_times::{TriggerTimes, earlier_of};
 
-/// Everything behind the controllers' one lock.
+/// All state that the controllers share. A single lock protects it.
 #[derive(Debug, Default)]
 pub(crate) struct State {
     /// The cache. Only watch events change it.
     pub(crate) index: Index,
     pub(crate) keys: HashMap<Key, KeyState>,
-    /// The controllers that run. A standby runs no controller, and only keeps its cache current.
+    /// The controllers that run. A replica that is not the leader runs no controller, and only keeps its cache current.
     pub(crate) running: BTreeSet<Controller>,
     /// Whether Nodes are watched, but have not been listed yet.
     pub(crate) lacks_nodes: bool,
@@ -55,13 +58,14 @@ pub(crate) struct KeyState {
     pub(crate) trigger_time: Option<Seconds>,
     pub(crate) slices: Overlay<Arc<Slice>>,
     pub(crate) endpoints: Overlay<EndpointsObject>,
-    /// Whether the Endpoints object has outlived its Service. Any other Endpoints object without a Service belongs to the client that
-    /// created it, and is not deleted.
+    /// Whether the Endpoints object has outlived its Service and should be deleted. A client may also create an Endpoints object that has
+    /// no Service. This flag is then false, and the object is kept.
     pub(crate) is_orphaned: bool,
-    /// Whether the Service may still exist, and be missing only because its cache has not been relisted yet.
-    pub(crate) is_orphaned_unconfirmed: bool,
-    /// The highest resource version of our own writes. Those writes were planned from our caches, so they cannot contain newer data than
-    /// the caches.
+    /// Whether `is_orphaned` still has to be confirmed with the API server. The Service may exist, and be missing from the cache only
+    /// because Services have not been relisted yet.
+    pub(crate) needs_orphan_check: bool,
+    /// The highest resource version of our own writes. An object with this version was planned from our caches, so it cannot have newer
+    /// data than they do.
     pub(crate) last_written: u64,
     pub(crate) repairs: Repairs,
     pub(crate) slice_events: ServiceEvents,
@@ -80,7 +84,7 @@ impl State {
         self.lacks_nodes || self.nodes_are_stale
     }
 
-    /// Reconciles all of a controller's keys, because the assumption about Nodes that are not in the cache has changed.
+    /// Enqueues all keys of a controller. Call this when the controller starts or stops assuming that uncached Nodes exist.
     pub(crate) fn enqueue_for_nodes(&mut self, controller: Controller) {
         let keys: Vec<Key> = self.keys.keys().filter(|key| key.controller == controller).cloned().collect();
         for key in keys {
@@ -98,7 +102,8 @@ impl State {
 
     /// Returns the cache that must be relisted before this key can be reconciled, if any.
     pub(crate) fn blocker(&self, key: &Key, urgency: Urgency) -> Option<&Awaited> {
-        self.relists.blocker(key.controller, urgency == Urgency::Out, || {
+        let is_removal = urgency == Urgency::Out;
+        self.relists.blocker(key.controller, is_removal, || {
             let stored = match key.controller {
                 Controller::Endpoints => self.endpoints(key).map(|object| object.version),
                 _ => self.slices(key).iter().map(|slice| slice.version).max(),
@@ -121,7 +126,7 @@ impl State {
         runnable
     }
 
-    /// Requests the held work that no longer has to wait. Returns whether a relist is still awaited.
+    /// Requests the reconciles in `held` that no longer have to wait. Returns whether a relist is still awaited.
     pub(crate) fn release_work(&mut self) -> bool {
         self.relists.expire();
         let mut held = std::mem::take(&mut self.held);
@@ -144,13 +149,13 @@ impl State {
         for key in keys {
             let is_orphaned = self.index.service(&key.namespace, &key.name).is_none();
             self.key_state(&key).is_orphaned = is_orphaned;
-            self.key_state(&key).is_orphaned_unconfirmed = is_orphaned && !self.relists.is_empty();
+            self.key_state(&key).needs_orphan_check = is_orphaned && !self.relists.is_empty();
             self.enqueue(WorkItem::new(key, Urgency::Now, Event::Start));
         }
     }
 
-    /// Enqueues the Endpoints objects that this controller wrote and that have no Service. A restore can bring such objects back, and no
-    /// delete event of a Service then triggers their cleanup.
+    /// Enqueues the Endpoints objects that a controller wrote and that have no Service. A restore from a backup can bring such objects
+    /// back. No delete event of a Service would then trigger their cleanup.
     pub(crate) fn enqueue_leftover_endpoints(&mut self) {
         if !self.running.contains(&Controller::Endpoints) {
             return;
@@ -165,12 +170,12 @@ impl State {
         }
         for key in keys {
             let state = self.key_state(&key);
-            (state.is_orphaned, state.is_orphaned_unconfirmed) = (true, true);
+            (state.is_orphaned, state.needs_orphan_check) = (true, true);
             self.enqueue(WorkItem::new(key, Urgency::Settle, Event::EndpointsChanged));
         }
     }
 
-    /// Enqueues the keys of a controller for which `forget_warnings` returns true.
+    /// Calls `forget_warnings` for each key of a controller, and enqueues the key if the call returns true.
     pub(crate) fn repeat_warnings(
         &mut self,
         controller: Controller,
@@ -186,8 +191,8 @@ impl State {
 
     /// Enqueues a key because another client changed one of its objects.
     ///
-    /// The reconcile is debounced, because manual edits often come in series, and the object may have been deleted together with its
-    /// Service.
+    /// The reconcile is debounced (`Urgency::Settle`), because manual edits often come in series, and the object may have been deleted
+    /// together with its Service.
     pub(crate) fn changed_by_others(&mut self, key: &Key, object: &Observed) {
         let item = |event| WorkItem::new(key.clone(), Urgency::Settle, event);
         if key.controller != Controller::Endpoints {
@@ -252,7 +257,7 @@ impl State {
         self.forget_if_unused(key);
     }
 
-    /// Drops what is remembered about a Service that no longer exists.
+    /// Drops the state of a key if its Service no longer exists, its overlays are empty and no Endpoints object awaits deletion.
     pub(crate) fn forget_if_unused(&mut self, key: &Key) {
         let is_unused = |state: &KeyState| {
             let awaits_cleanup = state.is_orphaned && key.controller == Controller::Endpoints;
@@ -281,7 +286,7 @@ impl KeyState {
 
     /// Whether the last plan was made from pods, and stored completely.
     pub(crate) fn has_published_pods(&self) -> bool {
-        self.is_synced && self.trigger_times.is_known()
+        self.is_synced && self.trigger_times.was_planned()
     }
 
     /// Whether there are changes that no plan has covered yet.
@@ -298,7 +303,7 @@ impl KeyState {
     /// Begins a plan. Returns the pods that the plan has to cover, or `None` if it has to cover all pods. Also updates the trigger time
     /// from those pods.
     pub(crate) fn begin_plan(&mut self, service: &Service, pods: &PodIndex) -> Option<BTreeSet<Text>> {
-        let is_incremental = std::mem::take(&mut self.is_synced) && self.trigger_times.is_known();
+        let is_incremental = std::mem::take(&mut self.is_synced) && self.trigger_times.was_planned();
         let changed = self.changed_pods.replace(BTreeSet::new()).filter(|_| is_incremental);
         let earliest = match &changed {
             Some(changed) => {
@@ -309,7 +314,7 @@ impl KeyState {
             None => self.trigger_times.observe_all(service, pods.pods_of(&service.name).map(Arc::as_ref)),
         };
         if let Some(earliest) = earliest {
-            self.trigger_time = Some(sooner(self.trigger_time, earliest));
+            self.trigger_time = Some(earlier_of(self.trigger_time, earliest));
         }
         changed
     }

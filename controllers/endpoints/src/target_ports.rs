@@ -57,7 +57,7 @@ pub(crate) fn warn_of_missing(service: &Service, pods: &[&Arc<Pod>]) {
             service = &*service.name,
             pod = &*first.name,
             affected = 1 + without_port.count(),
-            "a pod lacks the targetPort {name}/{} and gets no traffic on it; its named ports are [{}]",
+            "a pod lacks the targetPort {name}/{} and gets no traffic on that port; the pod's named ports are [{}]",
             port.protocol.name(),
             names.join(", ")
         );

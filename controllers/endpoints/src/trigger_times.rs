@@ -11,19 +11,20 @@ use crate::text::Text;
 /// The creation time of a Service and the readiness transitions of its pods, as of its last plan.
 #[derive(Debug, Default)]
 pub(crate) struct TriggerTimes {
-    known: bool,
-    service: Seconds,
+    was_planned: bool,
+    service_created: Seconds,
     pods: HashMap<Text, Seconds>,
 }
 
 impl TriggerTimes {
     /// Whether the Service has been planned before.
     #[must_use]
-    pub(crate) fn is_known(&self) -> bool {
-        self.known
+    pub(crate) fn was_planned(&self) -> bool {
+        self.was_planned
     }
 
-    /// Records all pods of the Service, and returns the earliest new transition. The first call returns the Service's creation time.
+    /// Records all pods of the Service, and returns the time of the earliest new readiness transition. The first call returns the Service's
+    /// creation time.
     pub(crate) fn observe_all<'a>(
         &mut self,
         service: &Service,
@@ -35,7 +36,7 @@ impl TriggerTimes {
         for pod in pods {
             if let Some(time) = pod.ready_since {
                 if self.pods.get(&pod.name).is_none_or(|before| time > *before) {
-                    earliest = Some(sooner(earliest, time));
+                    earliest = Some(earlier_of(earliest, time));
                 }
                 seen.insert(Arc::clone(&pod.name), time);
             }
@@ -59,23 +60,23 @@ impl TriggerTimes {
             };
             let before = self.pods.insert(Arc::clone(name), time);
             if before.is_none_or(|before| time > before) {
-                earliest = Some(sooner(earliest, time));
+                earliest = Some(earlier_of(earliest, time));
             }
         }
         self.observe_service(service, earliest)
     }
 
     fn observe_service(&mut self, service: &Service, mut earliest: Option<Seconds>) -> Option<Seconds> {
-        if service.created > self.service {
-            earliest = Some(sooner(earliest, service.created));
+        if service.created > self.service_created {
+            earliest = Some(earlier_of(earliest, service.created));
         }
-        self.service = service.created;
-        if std::mem::replace(&mut self.known, true) { earliest } else { Some(service.created) }
+        self.service_created = service.created;
+        if std::mem::replace(&mut self.was_planned, true) { earliest } else { Some(service.created) }
     }
 }
 
 /// Returns the earlier of two times, or `other` if `time` is `None`.
 #[must_use]
-pub(crate) fn sooner(time: Option<Seconds>, other: Seconds) -> Seconds {
+pub(crate) fn earlier_of(time: Option<Seconds>, other: Seconds) -> Seconds {
     time.map_or(other, |time| time.min(other))
 }

@@ -20,7 +20,7 @@ use crate::overlay::Observed;
 use crate::state::{KeyState, State, cached_slices};
 use crate::target_ports;
 
-/// The controllers that publish pods.
+/// The controllers that turn pods into endpoints.
 const POD_CONTROLLERS: [Controller; 2] = [Controller::Slices, Controller::Endpoints];
 
 impl State {
@@ -28,7 +28,7 @@ impl State {
         let PodWire { metadata, status, .. } = &watched.pod;
         self.apply_pod(&watched.pod);
         self.index.apply_pod_details(watched);
-        // Of a watched pod's conditions, only the Ready condition is kept.
+        // The decoder keeps only the Ready condition, so the type of the condition need not be checked.
         if status.conditions.iter().all(|ready| ready.status != "True") {
             self.log_waiting_pod(&metadata.namespace, &metadata.name);
         }
@@ -52,6 +52,7 @@ impl State {
                 Effect::None => continue,
                 // A new transition time alone changes no endpoint, so no reconcile is needed. The next plan reads that time.
                 Effect::Times => None,
+                // `In` adds or updates an endpoint. `Out` takes an endpoint out of service. `Look` only updates the trigger time.
                 Effect::Look | Effect::In => Some(Urgency::In),
                 Effect::Out => Some(Urgency::Out),
             };
@@ -82,7 +83,7 @@ impl State {
     }
 
     fn node_changed(&mut self, change: &NodeChange) {
-        // Endpoints objects have no zones.
+        // Endpoints objects have no zones, so an update of an existing Node affects only the EndpointSlice controller.
         let controllers = if change.moved { &POD_CONTROLLERS[..1] } else { &POD_CONTROLLERS };
         for (namespace, service) in &change.services {
             for controller in controllers {
@@ -92,6 +93,7 @@ impl State {
                 );
             }
         }
+        // The hints of these Services depend on each zone's share of the CPU.
         for (namespace, service) in &change.shares {
             self.enqueue(
                 WorkItem::new(
@@ -109,7 +111,8 @@ impl State {
         self.service_changed(&change);
     }
 
-    /// Logs the changes of a Service that may lead to no write. A standby logs nothing.
+    /// Logs the deletion of a Service, and warns if its pods lack a new target port. These changes may cause no write, so no reconcile
+    /// would log them. A replica that is not the leader logs nothing.
     fn log_service_change(&self, ServiceChange { namespace, name, old, new }: &ServiceChange) {
         let (Some(&controller), Some(old)) = (self.running.first(), old) else { return };
         // After a relist, only the new UID shows that a Service was deleted and recreated.
@@ -138,7 +141,8 @@ impl State {
         let item = |controller| {
             let mut item =
                 WorkItem::new(Key::new(controller, namespace, name), Urgency::Now, Event::of_service(change));
-            item.detail = old.as_ref().zip(new.as_ref()).and_then(|(old, new)| describe(old, new));
+            item.detail =
+                old.as_ref().zip(new.as_ref()).and_then(|(old, new)| describe_service_change(old, new));
             item
         };
         for item in POD_CONTROLLERS.map(item) {
@@ -164,6 +168,8 @@ impl State {
         let (namespace, version) =
             (Text::from(slice.metadata.namespace.as_str()), cache::version(&slice.metadata));
         let change = self.index.apply_slice(slice);
+        // A slice's `home` is its manager and its Service. If a label change gives the slice a new home, it counts as deleted from the
+        // old home.
         if let Some((home, old)) = change.left.and_then(|left| Some((left.home, left.old?))) {
             self.slice_changed(&namespace, &home, &Observed { version, is_gone: true, ..observed(&old) });
         }
@@ -190,7 +196,8 @@ impl State {
         } else {
             self.forget_if_unused(&key);
         }
-        // After a selector is added or removed, this slice determines which endpoints the other controller removes from its own slices.
+        // After a selector is added or removed, both controllers have slices for the Service. The other controller needs a reconcile
+        // too, because it removes its own endpoints once this slice has replaced them.
         let other = Key::new(other, namespace, service);
         if slice.is_changed && !cached_slices(&self.index, &other).is_empty() {
             self.enqueue(WorkItem::new(other, Urgency::Settle, Event::SliceChanged).about(Some(&slice.name)));
@@ -278,13 +285,13 @@ impl State {
         self.index.close_if_empty(&namespace);
     }
 
-    /// Handles the end of a list. The list replaces both the cache and our record of our own writes.
+    /// Handles the end of a list. The list replaces the cached objects, and clears the overlays that remember our own writes.
     pub(crate) fn finish_list(&mut self, kind: ObjectKind) {
         for (namespace, name) in self.index.list_ends(kind) {
             let (namespace, name) = (namespace.to_string(), name.to_string());
             self.delete(kind, &IdentityWire { name, namespace, ..IdentityWire::default() });
         }
-        // The Endpoints controller has so far assumed that every Node exists.
+        // Until the first list of Nodes is complete, the Endpoints controller assumes that every Node exists.
         if kind == ObjectKind::Nodes && std::mem::take(&mut self.lacks_nodes) {
             self.enqueue_for_nodes(Controller::Endpoints);
         }
@@ -318,7 +325,7 @@ fn observed(slice: &Slice) -> Observed {
 }
 
 /// Describes a changed selector and changed target ports for the log, as in `selector app=web -> app=shop`.
-fn describe(old: &Service, new: &Service) -> Option<Text> {
+fn describe_service_change(old: &Service, new: &Service) -> Option<Text> {
     let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(",") };
     let selector = |service: &Service| {
         list(

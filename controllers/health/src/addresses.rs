@@ -26,7 +26,7 @@ pub enum Refusal {
     Internal,
 }
 
-/// Why an address is not probed, judging only by the address itself and the allowed ranges.
+/// Returns the reason to refuse probes of an address, if any. It does not check whether the cluster itself uses the address.
 pub fn refusal(address: IpAddr, allowed: &[IpNet]) -> Option<Refusal> {
     let is_special = match address {
         IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast() || v4.octets()[0] == 0,
@@ -47,7 +47,7 @@ pub(crate) trait HasClusterAddresses: Watched {
 impl HasClusterAddresses for Node {
     fn addresses(self) -> Vec<String> {
         let node_addresses =
-            self.status.and_then(|status| status.addresses).into_iter().flatten().map(|one| one.address);
+            self.status.and_then(|status| status.addresses).into_iter().flatten().map(|entry| entry.address);
         node_addresses.chain(self.spec.and_then(|spec| spec.pod_cidrs).into_iter().flatten()).collect()
     }
 }
@@ -58,7 +58,7 @@ impl HasClusterAddresses for PodWire {
         if matches!(&*self.status.phase, "Succeeded" | "Failed") {
             return Vec::new();
         }
-        self.status.pod_ips.into_iter().map(|one| one.ip).chain([self.status.pod_ip]).collect()
+        self.status.pod_ips.into_iter().map(|entry| entry.ip).chain([self.status.pod_ip]).collect()
     }
 }
 
@@ -68,7 +68,7 @@ impl HasClusterAddresses for Service {
         let ingress = self.status.and_then(|status| status.load_balancer?.ingress);
         let ingress = ingress.into_iter().flatten().filter_map(|entry| entry.ip);
         let listed = [spec.cluster_ips, spec.external_ips].into_iter().flatten().flatten();
-        // A Service that was stored before dual stack has only `clusterIP`.
+        // A Service that was stored before Kubernetes supported dual stack has only `clusterIP`.
         listed.chain(spec.cluster_ip).chain(ingress).collect()
     }
 }
@@ -109,7 +109,7 @@ impl Addresses {
         let mut changed = Vec::new();
         let is_allowed =
             |net: &IpNet| self.allowed.iter().any(|allowed| allowed.contains(net) || net.contains(allowed));
-        let keep = |object: K| {
+        let allowed_nets_of = |object: K| {
             let parse =
                 |text: String| text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
             let nets: Vec<IpNet> = object
@@ -121,7 +121,7 @@ impl Addresses {
                 .collect();
             (!nets.is_empty()).then_some(nets)
         };
-        for (name, old) in cache.apply(event, keep) {
+        for (name, old) in cache.apply(event, allowed_nets_of) {
             for net in cache.get(&name).into_iter().flatten() {
                 *self.internal.entry(*net).or_default() += 1;
                 changed.push(*net);

@@ -10,7 +10,7 @@ use service_client::keys;
 
 /// The annotation's key.
 pub const HEALTH_CHECK: &str = "service-control-plane.io/health-check";
-/// The annotation in which the controller records the conditions that it has replaced, as a JSON object keyed by address.
+/// When the controller overrides an endpoint's conditions, it saves the old values in this annotation, as a JSON object keyed by address.
 pub const ORIGINAL_CONDITIONS: &str = "service-control-plane.io/original-conditions";
 const MAX_BYTES: usize = 4096;
 const MAX_VALUE: u32 = 86_400;
@@ -32,22 +32,24 @@ pub enum InvalidCheck {
     #[error("{0} must be at most {MAX_VALUE}")]
     TooLarge(&'static str),
     /// The probe's port is not a TCP port of the slice.
-    #[error("port {0} is not a TCP port of this EndpointSlice; use the name or number of one")]
+    #[error(
+        "port {0} is not a TCP port of this EndpointSlice; use the name or number of one of the slice's TCP ports"
+    )]
     Port(String),
     /// The HTTP request has an unsupported header, or invalid characters in its path or host.
-    #[error("httpGet may have only a Host header, and its path and that header must be ASCII without spaces")]
+    #[error("httpGet may have only a Host header; the path and the Host header must be ASCII without spaces")]
     Request,
     /// The slice has DNS names instead of IP addresses.
     #[error("only IPv4 and IPv6 endpoints can be checked")]
     AddressType,
-    /// Another controller manages the slice, and would undo the changes of its conditions.
+    /// Another controller manages the slice, and would undo any change to the endpoints' conditions.
     #[error("{}", managed_by(.0))]
     Managed(String),
 }
 
 fn managed_by(manager: &str) -> String {
     if manager == keys::MIRROR_MANAGER {
-        "an Endpoints object cannot be checked; convert it to an EndpointSlice with the annotation, and then delete it".to_owned()
+        "an Endpoints object cannot be checked; convert it to an EndpointSlice with the annotation, and then delete the Endpoints object".to_owned()
     } else {
         format!("{manager} manages this EndpointSlice; only hand-written slices can be checked")
     }
@@ -63,7 +65,7 @@ pub struct HealthCheck {
     pub(crate) timeout: Duration,
     pub(crate) success_threshold: u32,
     pub(crate) failure_threshold: u32,
-    /// Whether the endpoints stay ready if all endpoints of the Service fail.
+    /// If this is true and all endpoints of the Service fail, they stay ready.
     pub(crate) fails_open: bool,
 }
 

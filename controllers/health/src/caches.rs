@@ -26,9 +26,10 @@ pub(crate) struct Caches {
     slices: Cache<Slice>,
     /// The names of each Service's slices.
     slice_names: BTreeMap<ObjectName, BTreeSet<Text>>,
-    /// The Services with a slice that has a health check, or has leftovers of a removed check.
+    /// The Services that have a checked slice. A slice counts as checked if it has a health check, or if this controller's metadata is
+    /// left over from a removed check.
     checked: BTreeSet<ObjectName>,
-    /// The Services that have the health check annotation on the Service object itself, where it has no effect.
+    /// The Services that have the health check annotation by mistake. The annotation works only on slices.
     annotated_services: Cache<Reference>,
     /// The slices whose next watch event is the result of our own patch.
     pub(crate) patched: BTreeSet<ObjectName>,
@@ -77,6 +78,7 @@ impl Caches {
                 self.slice_names.entry(new.service.clone()).or_default().insert(new.name.clone());
             }
             let is_own_write = self.patched.remove(&name);
+            // If the slice was deleted or moved to another Service, its former Service is affected too.
             let departed = old.filter(|old| new.as_ref().is_none_or(|new| new.service != old.service));
             for slice in departed.iter().chain(&new) {
                 self.slice_changed(slice, is_own_write);

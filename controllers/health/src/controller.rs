@@ -1,5 +1,5 @@
-//! Starts the watches, and reconciles one Service. A reconcile makes a plan, updates the Service's probers, reports the results, and writes
-//! the slices.
+//! Starts the watches, and reconciles one Service. A reconcile makes a plan, updates the Service's probers (one task for each probed
+//! endpoint), reports the results, and writes the slices.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const CONCURRENCY: usize = 8;
 /// How soon a Service is reconciled again if one of its slices exceeds the namespace's limit on probes.
 const LIMITED_RETRY: Duration = Duration::from_secs(30);
 
-/// How endpoint-health-controller runs.
+/// The settings of endpoint-health-controller.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Settings {
@@ -69,7 +69,7 @@ impl Reconciler<ObjectName> for HealthController {
     async fn reconcile(&self, attempt: &Attempt<ObjectName>) -> Outcome {
         let service = attempt.key();
         let plan = {
-            // The lock is held from planning until the probers are updated, so that two Services cannot both claim the remaining probe
+            // The lock is held from planning until the probers are updated, so that two Services cannot both take the remaining probe
             // capacity of their namespace.
             let mut probers = self.probers.lock();
             let plan = self.read_and_plan(service, &probers);
@@ -106,9 +106,9 @@ impl HealthController {
         attempt.decided(|| patch.summary.clone());
         let name = ObjectName::of(&slice.metadata);
         // The watch can deliver the patch before the response arrives, so the patch is recorded before it is sent.
-        let is_only_patch = self.caches.lock().patched.insert(name.clone());
+        let is_newly_recorded = self.caches.lock().patched.insert(name.clone());
         let stored = self.patcher.merge(attempt, (Resource::Slices, slice), None, patch.body.clone()).await;
-        if is_only_patch && stored != Ok(true) {
+        if is_newly_recorded && stored != Ok(true) {
             self.caches.lock().patched.remove(&name);
         }
         stored.map(drop)

@@ -1,4 +1,4 @@
-//! The results of probes, and the state of an endpoint that follows from them. This module does no I/O.
+//! Derives the health of an endpoint from the results of its probes. This module does no I/O.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ pub(crate) enum ProbeResult {
     NotSent(LocalError),
 }
 
-/// Why a probe failed. It holds nothing that the endpoint sent, except the status code.
+/// Why a probe failed. Apart from the HTTP status code, a `Failure` contains no data from the endpoint's response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Failure {
     Refused,
@@ -51,7 +51,7 @@ pub(crate) struct Health {
     pub(crate) is_healthy: bool,
     /// Whether the last probe passed. It is false before the first probe.
     pub(crate) last_passed: bool,
-    /// The first failure that was recorded while the endpoint is unhealthy, or `None` if it is healthy.
+    /// Why the endpoint is unhealthy, or `None` if it is healthy. Later failures do not replace the first one.
     pub(crate) failure: Option<Failure>,
     /// Set once `failureThreshold` probes in a row could not be sent. The endpoint then counts as unchecked.
     pub(crate) local_error: Option<LocalError>,
@@ -74,6 +74,7 @@ impl Health {
             ProbeResult::Failed(failure) => self.record_sent(Some(failure), check.failure_threshold),
             ProbeResult::NotSent(error) => self.record_unsent(error, check.failure_threshold),
         }
+        // A change of the two counters alone needs no reconcile.
         Self { contradicting: before.contradicting, unsent: before.unsent, ..*self } != before
     }
 

@@ -9,7 +9,7 @@
 //! | Module | Job |
 //! | --- | --- |
 //! | `controller` | Starts the watches, and reconciles one Service |
-//! | `caches`, `slice`, `addresses` | Store the watched objects, and know which addresses must not be probed |
+//! | `caches`, `slice`, `addresses` | Store the watched objects, and decide which addresses must not be probed |
 //! | [`annotation`] | Reads a slice's health check. Does no I/O |
 //! | `health` | Counts an endpoint's probe results against the thresholds. Does no I/O |
 //! | `plan` | Decides what to probe, write and report. Does no I/O |

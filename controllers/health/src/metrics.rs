@@ -5,7 +5,7 @@ use prometheus_client::registry::Registry;
 
 use crate::health::ProbeResult;
 
-/// The metrics of endpoint-health-controller. Only the leader has series.
+/// The metrics of endpoint-health-controller. Only the leader sends probes, so the other replicas export no time series for these metrics.
 #[derive(Clone, Debug, Default)]
 pub struct HealthMetrics {
     probes: Family<[(&'static str, &'static str); 1], Counter>,

@@ -1,5 +1,5 @@
-//! Limits the probes in flight. Each probe needs a socket, and enough file descriptors must always remain for the API client and the health
-//! port.
+//! Limits the probes in flight. Each probe needs a socket, and enough file descriptors must always remain for the API client and for the
+//! process's own health endpoint.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use service_client::text::Text;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
-/// This limit applies even if the limit on open files is higher. More probes would starve the leader election when CPU is scarce.
+/// The maximum number of probes in flight, however high the limit on open files is. More probes would starve the leader election
+/// when CPU is scarce.
 const MAX_IN_FLIGHT: usize = 4096;
 /// The permits are divided into this many shares, and a namespace may hold at most one share. Unresponsive endpoints in one namespace then
 /// do not delay the probes of other namespaces.
@@ -25,7 +26,7 @@ pub(crate) struct Permits {
 }
 
 impl Permits {
-    /// Allows probes to use half of the limit on open files.
+    /// Allows probes to use up to half of the file descriptors that the process may open.
     pub(crate) fn within_file_limit() -> Self {
         let files = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
         let total = (files.unwrap_or(usize::MAX) / 2).clamp(SHARES, MAX_IN_FLIGHT);

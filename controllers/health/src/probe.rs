@@ -1,7 +1,7 @@
 //! Sends one probe.
 //!
-//! An HTTP probe needs only the status code. It skips the headers without parsing or storing them, so that it accepts every
-//! response that the kubelet accepts and needs little memory whatever the endpoint sends.
+//! An HTTP probe needs only the status code. It skips the headers without parsing or storing them. It therefore accepts every
+//! response that the kubelet accepts, and even a large response needs little memory.
 
 use std::io;
 use std::net::SocketAddr;
@@ -70,7 +70,7 @@ async fn status(stream: TcpStream, target: SocketAddr, request: &HttpRequest) ->
     final_status(&mut BufReader::new(stream.take(MAX_HEAD))).await.ok_or(Failure::InvalidResponse)
 }
 
-/// Reads up to the end of the first response head that is not informational.
+/// Skips informational (1xx) responses, and returns the status code of the final response after reading all of its headers.
 async fn final_status(response: &mut (impl AsyncBufRead + Unpin)) -> Option<u16> {
     loop {
         let code = status_code(&next_line(response).await?)?;

@@ -1,4 +1,4 @@
-//! The tasks that probe the endpoints, one task for each endpoint. A task enqueues its Service when a probe changes the endpoint's state.
+//! Runs the probers. A prober is a task that probes one endpoint. When the endpoint's state changes, the prober enqueues the Service.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -37,7 +37,7 @@ struct ServiceProbers {
 }
 
 struct NamespaceUsage {
-    /// The sum of its Services' loads.
+    /// The total load of the namespace's Services. The load is the number of probes in 10 s, and each namespace has a limit on it.
     load: usize,
     permits: Arc<NamespacePermits>,
 }
@@ -61,21 +61,21 @@ impl Probers {
         running.map(|(key, prober)| (key.clone(), *prober.health.lock())).collect()
     }
 
-    /// How much of the namespace's limit on probes the other Services in the namespace use.
+    /// The total load of the other Services in the same namespace.
     pub(crate) fn load_of_others(&self, service: &ObjectName) -> usize {
         let total = self.namespaces.get(&service.namespace).map_or(0, |usage| usage.load);
         total - self.services.get(service).map_or(0, |probers| probers.load)
     }
 
-    /// Starts and stops the probers of a Service, so that exactly the `wanted` probers run.
-    pub(crate) fn update(&mut self, service: &ObjectName, wanted: &BTreeMap<ProbeKey, Probe>, load: usize) {
+    /// Starts and stops the probers of a Service, so that exactly the `desired` probers run.
+    pub(crate) fn update(&mut self, service: &ObjectName, desired: &BTreeMap<ProbeKey, Probe>, load: usize) {
         let mut old = self.services.remove(service).unwrap_or_default();
         let mut usage = self.namespaces.remove(&service.namespace).unwrap_or_else(|| NamespaceUsage {
             load: 0,
             permits: Arc::new(self.permits.for_namespace(service.namespace.clone())),
         });
         let mut running = BTreeMap::new();
-        for (key, probe) in wanted {
+        for (key, probe) in desired {
             let prober = match old.running.remove(key) {
                 Some(prober) if prober.check == probe.check => prober,
                 _ => self.start(service, key, probe, &usage.permits),
@@ -150,8 +150,8 @@ impl Task {
     fn record(&self, result: ProbeResult) {
         self.metrics.count(result);
         if self.health.lock().record(result, &self.check) {
-            // A failed probe is urgent if `failureThreshold` is above 1. Other results are debounced, because the remaining probes of this
-            // round could still change the decision.
+            // A failed probe is urgent if `failureThreshold` is above 1. Other results are debounced, because the Service's other endpoints
+            // are probed at the same time, and their results could still change which conditions are written.
             let is_urgent = matches!(result, ProbeResult::Failed(_)) && self.check.failure_threshold > 1;
             let urgency = if is_urgent { Urgency::Out } else { Urgency::Settle };
             let mut item = WorkItem::new(self.service.clone(), urgency, Event::Time);

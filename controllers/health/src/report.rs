@@ -1,4 +1,4 @@
-//! Emits the Events of a plan that have not been emitted yet, and sets the metric series for the unhealthy endpoints.
+//! Emits a plan's new Events, and sets the metric series for the unhealthy endpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,7 +20,7 @@ pub(crate) struct Reporter {
     reported: Mutex<BTreeMap<ObjectName, Reported>>,
 }
 
-/// What has been reported about a Service and still applies.
+/// The warnings and the unhealthy endpoints that were reported for a Service and still apply.
 #[derive(Default)]
 struct Reported {
     warnings: BTreeSet<EventContent>,

@@ -23,11 +23,11 @@ pub(crate) struct Slice {
     /// The names of its ports, which link each port to a port of the Service.
     pub(crate) port_names: Vec<String>,
     /// The addresses of its ready endpoints that are inside `--health-check-cidrs`.
-    pub(crate) ready_inside: Vec<IpAddr>,
-    /// Whether the slice has a ready endpoint that is not in `ready_inside`.
-    pub(crate) has_ready_outside: bool,
-    /// The whole object, if it has a health check or leftovers of a removed check. The leftovers are the recorded conditions, or our entry
-    /// in its managed fields.
+    pub(crate) ready_in_cidrs: Vec<IpAddr>,
+    /// Whether the slice has a ready endpoint that is not in `ready_in_cidrs`.
+    pub(crate) has_ready_outside_cidrs: bool,
+    /// The whole object. It is kept only if the slice has a health check, or if this controller's metadata is left over from a removed
+    /// check. That metadata is the annotation [`ORIGINAL_CONDITIONS`] or our entry in the managed fields.
     pub(crate) object: Option<Arc<EndpointSlice>>,
 }
 
@@ -36,7 +36,7 @@ impl Slice {
         let ObjectName { namespace, name, .. } = ObjectName::of(&slice.metadata);
         let label = |key: &str| slice.metadata.labels.as_ref()?.get(key).map(String::as_str);
         let ready = || endpoints(&slice).iter().filter(|endpoint| is_ready(endpoint));
-        let ready_inside: Vec<IpAddr> =
+        let ready_in_cidrs: Vec<IpAddr> =
             ready().filter_map(address).filter(|address| refusal(*address, allowed).is_none()).collect();
         let is_relevant = annotation(&slice, HEALTH_CHECK).is_some()
             || annotation(&slice, ORIGINAL_CONDITIONS).is_some()
@@ -52,8 +52,8 @@ impl Slice {
                 .flatten()
                 .map(|port| port.name.clone().unwrap_or_default())
                 .collect(),
-            has_ready_outside: ready().count() > ready_inside.len(),
-            ready_inside,
+            has_ready_outside_cidrs: ready().count() > ready_in_cidrs.len(),
+            ready_in_cidrs,
             object: is_relevant.then(|| Arc::new(slice)),
         }
     }

@@ -1,4 +1,7 @@
-//! The controllers' client for the API server. It chooses the encoding, and sends everything through the request layer.
+//! The controllers' client for the API server. It chooses between JSON and protobuf, and sends its requests through `RequestLayer`,
+//! which applies the rate limit and the timeout, and lets only the leader write.
+//!
+//! In shadow mode, the controllers run alongside the cluster's own controllers, and their writes are not sent to the API server.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -37,7 +40,7 @@ pub struct KubeApi {
     pub(crate) requests: RequestLayer,
     /// Whether the server has responded in protobuf.
     offers_protobuf: AtomicBool,
-    /// Whether the server or a gateway has nevertheless rejected a protobuf body.
+    /// Whether the server or a gateway has rejected a protobuf request body. This overrides `offers_protobuf`.
     rejects_protobuf: AtomicBool,
 }
 
@@ -48,8 +51,8 @@ impl std::fmt::Debug for KubeApi {
 }
 
 impl KubeApi {
-    /// A client that sends at most `qps` requests a second, with bursts of `burst`, or any number of requests if `qps` is not positive. It
-    /// sends writes only while `leadership` permits them.
+    /// A client that sends at most `qps` requests a second, with bursts of `burst`. If `qps` is not positive, there is no limit.
+    /// The client sends writes only while `leadership` permits them.
     #[must_use]
     pub fn new(client: kube::Client, qps: f64, burst: u32, leadership: Leadership) -> Self {
         let mut requests = RequestLayer::new(client, qps, burst, leadership);
@@ -57,25 +60,26 @@ impl KubeApi {
         Self { requests, offers_protobuf: false.into(), rejects_protobuf: false.into() }
     }
 
-    /// Records the time that requests wait for the rate limit in `metrics`.
+    /// Makes the client record in `metrics` how long its requests wait for the rate limit.
     #[must_use]
     pub fn counted(mut self, metrics: RequestMetrics) -> Self {
         self.requests.metrics = metrics;
         self
     }
 
-    /// Sends protobuf from the first write on, for a server that is already known to respond in protobuf.
+    /// Makes the client use protobuf even for its first write. Call this if the server is already known to respond in protobuf.
     pub fn expect_protobuf(&self) {
         self.offers_protobuf.store(true, Relaxed);
     }
 
-    /// The underlying client, for watches. It has no rate limit, and does not check the Lease.
+    /// The underlying client, for watches. It has no rate limit, and does not check that this process is the leader.
     #[must_use]
     pub const fn client(&self) -> &kube::Client {
         &self.requests.client
     }
 
-    /// A client for kube's `Api`. Its requests share the rate limit and the time limit, and its writes need the Lease.
+    /// Returns a client for kube's typed `Api`. It shares the rate limit and the timeout of `self`. It is fenced, which means that it
+    /// writes only while this process is the leader.
     #[must_use]
     pub fn fenced_client(&self) -> kube::Client {
         let requests = Arc::new(self.requests.clone());
@@ -129,9 +133,9 @@ impl KubeApi {
         // Only the metadata is decoded. The rest of the response repeats the request, and the watch delivers it anyway.
         let metadata = if ContentType::of(&response) == ContentType::Protobuf {
             self.offers_protobuf.store(true, Relaxed);
-            service_client::api::metadata_from_protobuf(&response).map_err(unreadable)?
+            service_client::api::metadata_from_protobuf(&response).map_err(invalid_response)?
         } else {
-            partial::metadata::<MetaWire>(&response).map_err(unreadable)?
+            partial::metadata::<MetaWire>(&response).map_err(invalid_response)?
         };
         let stored = matches!(write.verb, Verb::Create | Verb::Update);
         if stored && (metadata.uid.is_empty() || metadata.resource_version.is_empty()) {
@@ -170,7 +174,7 @@ impl KubeApi {
     }
 
     async fn read<T: DeserializeOwned>(&self, path: String) -> Answer<T> {
-        serde_json::from_slice(&self.get(path).await?).map_err(unreadable)
+        serde_json::from_slice(&self.get(path).await?).map_err(invalid_response)
     }
 
     async fn slices(&self, namespace: &str, selector: &str) -> Answer<Vec<SliceWire>> {
@@ -206,14 +210,14 @@ fn is_rejected_protobuf(write: &Write, error: &RequestError) -> bool {
         && ContentType::of(&write.body) == ContentType::Protobuf
 }
 
-fn unreadable(error: impl std::fmt::Display) -> RequestError {
+fn invalid_response(error: impl std::fmt::Display) -> RequestError {
     RequestError::Unknown(format!("invalid response: {error}"))
 }
 
 impl ApiServer for KubeApi {
     fn content_type(&self) -> ContentType {
         let usable = self.offers_protobuf.load(Relaxed) && !self.rejects_protobuf.load(Relaxed);
-        // Shadow mode compares JSON.
+        // Shadow mode needs the writes in JSON to compare them with the stored objects.
         if usable && !self.writes_are_withheld() { ContentType::Protobuf } else { ContentType::Json }
     }
 
@@ -320,7 +324,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_fails_if_the_response_does_not_identify_the_stored_object() {
-        let response = |body: &'static str| {
+        let api_returning = |body: &'static str| {
             let service = tower::service_fn(move |_: Request<Body>| async move {
                 Ok::<_, std::convert::Infallible>(http::Response::new(Body::from(body.as_bytes().to_vec())))
             });
@@ -329,11 +333,16 @@ mod tests {
         let write = |verb| Write { verb, ..update() };
         let stored = r#"{"metadata":{"name":"s","uid":"u","resourceVersion":"7"}}"#;
         for verb in [Verb::Create, Verb::Update] {
-            let result = response("{}").write(&write(verb)).await;
+            let result = api_returning("{}").write(&write(verb)).await;
             assert!(matches!(result, Err(RequestError::Unknown(_))), "{result:?}");
-            assert_eq!(response(stored).write(&write(verb)).await.unwrap().metadata.resource_version, "7");
+            assert_eq!(
+                api_returning(stored).write(&write(verb)).await.unwrap().metadata.resource_version,
+                "7"
+            );
         }
-        assert!(response(r#"{"kind":"Status","metadata":{}}"#).write(&write(Verb::Delete)).await.is_ok());
+        assert!(
+            api_returning(r#"{"kind":"Status","metadata":{}}"#).write(&write(Verb::Delete)).await.is_ok()
+        );
     }
 
     #[tokio::test]
@@ -351,8 +360,9 @@ mod tests {
         api.write(&update()).await.unwrap();
         assert_eq!(api.content_type(), ContentType::Protobuf);
         let error = api.write(&in_protobuf).await.unwrap_err();
-        assert!(matches!(error, RequestError::Busy { .. }), "it is retried: {error}");
-        assert!(crate::report::cause::Cause::of(&error).worth_telling() > 1, "it is not an outage: {error}");
+        assert!(matches!(error, RequestError::Busy { .. }), "the write must be retried: {error}");
+        let failures_before_report = crate::report::cause::Cause::of(&error).worth_telling();
+        assert!(failures_before_report > 1, "a single rejection must not be reported as an outage: {error}");
         api.write(&update()).await.unwrap();
         assert_eq!(api.content_type(), ContentType::Json);
     }
@@ -409,7 +419,7 @@ mod tests {
     const NOT_LEADING: RequestError = RequestError::NotLeading(NotLeading);
 
     #[tokio::test(start_paused = true)]
-    async fn a_write_that_waited_past_the_end_of_the_term_is_not_sent() {
+    async fn a_write_that_waited_past_the_end_of_leadership_is_not_sent() {
         let (leadership, sent) = (Leadership::follower(), Arc::new(AtomicUsize::new(0)));
         let api = KubeApi::new(counting_client(&sent, true), 1.0, 1, leadership.clone());
         assert_eq!(api.write(&update()).await, Err(NOT_LEADING), "the process is not the leader yet");
@@ -417,7 +427,11 @@ mod tests {
         leadership.begin(Moment::now(), Duration::from_millis(9_500));
         let update = update();
         let responses = futures::future::join_all((0..20).map(|_| api.write(&update))).await;
-        assert_eq!(responses.iter().filter(|response| response.is_ok()).count(), 10, "one each second");
+        assert_eq!(
+            responses.iter().filter(|response| response.is_ok()).count(),
+            10,
+            "the rate limit allows one write per second"
+        );
         assert!(responses[10..].iter().all(|response| *response == Err(NOT_LEADING)), "{responses:?}");
         assert_eq!(sent.load(Ordering::Relaxed), 10);
         assert!(api.endpoints("n", "s").await.is_ok(), "a standby may read");
@@ -426,7 +440,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_write_without_a_response_is_abandoned_when_the_term_ends() {
+    async fn a_write_without_a_response_is_abandoned_when_leadership_ends() {
         let (leadership, sent) = (Leadership::follower(), Arc::new(AtomicUsize::new(0)));
         let (api, begun) =
             (KubeApi::new(counting_client(&sent, false), 0.0, 0, leadership.clone()), Instant::now());

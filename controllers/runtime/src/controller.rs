@@ -7,7 +7,7 @@ pub use service_client::watch::cache::ObjectName;
 
 use crate::text::Text;
 
-/// A controller of the first release. [`ControllerId`] covers all of them.
+/// A controller that existed in the first release. [`ControllerId`] also covers the newer controllers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Controller {
     /// endpointslice-controller
@@ -44,9 +44,9 @@ pub struct Names {
 }
 
 impl Controller {
-    /// The controllers that kube-controller-manager also has.
+    /// All controllers that kube-controller-manager also has. The remaining variants are in [`Self::OF_THE_LEDGER`].
     pub const ALL: [Self; 4] = [Self::Slices, Self::Endpoints, Self::Mirrors, Self::Cidrs];
-    /// The controllers that share the ledger of addresses and ports.
+    /// The controllers that share the ledger, which tracks the allocated cluster IPs and node ports.
     pub const OF_THE_LEDGER: [Self; 5] =
         [Self::Allocation, Self::Addresses, Self::NodePorts, Self::PortRanges, Self::Pools];
 
@@ -121,7 +121,7 @@ impl Controller {
     }
 }
 
-/// Defines [`ControllerId`], its list and its names from one table.
+/// Generates [`ControllerId`] and its methods `all` and `names` from one table.
 macro_rules! controller_ids {
     ($($(#[$doc:meta])* $variant:ident { flag: $flag:literal, metrics: $metrics:literal, target: $target:literal })*) => {
         /// Any controller. [`Controller`] is an exhaustive enum in the released API and cannot gain variants, so newer controllers are
@@ -167,7 +167,7 @@ controller_ids! {
     }
     /// endpoint-health-controller
     EndpointHealth { flag: "endpoint-health-controller", metrics: "endpoint_health_controller", target: "endpoint_health" }
-    /// The part of `announce` that writes the conditions of Services.
+    /// The part of the `announce` command that writes the conditions of Services.
     Announcer { flag: "load-balancer-announcer", metrics: "load_balancer_announcer", target: "announcer" }
 }
 
@@ -197,7 +197,7 @@ impl From<Key> for ObjectName {
     }
 }
 
-/// What a controller reconciles: a Service, or the object with this name.
+/// Identifies a unit of work: a controller, and the Service or other object that it reconciles.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key {
     /// The controller.

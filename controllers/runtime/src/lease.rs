@@ -1,11 +1,10 @@
 //! Leader election with a Lease. `decide` and `next_spec` are pure; `Election` sends the requests.
 //!
 //! As in client-go, a replica never trusts another replica's clock: it measures the time since *it* saw the Lease change. The leader may
-//! write until the renew deadline, counted from the moment at which it sent its last successful update of the Lease. The rest of the
-//! Lease's duration gives the writes that are still in flight at the deadline time to finish.
+//! write until the renew deadline, counted from the moment at which it sent its last successful update of the Lease. The Lease expires
+//! later than that, so writes that are still in flight at the deadline can finish.
 //!
-//! A leader never gives up a Lease that it can renew, because a fault that breaks its watches may break the watches of every other replica
-//! too.
+//! A leader keeps renewing the Lease even if its watches are broken, because the same fault may also affect every other replica.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,11 +27,13 @@ use crate::report::cause::Cause;
 use crate::report::failures::Subject;
 use crate::report::log::{About, Failure, FailureLog};
 
-/// How long a shutdown waits for a request in flight. An attempt that had less time than this is not reported as failed.
+/// The minimum time that a request needs for a fair chance to complete. A shutdown waits this long for a request in flight. If an attempt
+/// had less time than this, its timeout is not reported as a failure.
 const MIN_ATTEMPT_TIME: Duration = Duration::from_secs(1);
 /// If a sleep overruns by more than this, the process must have been stalled.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
-/// For this many retry periods, a replica with incomplete or stale caches leaves a free Lease to the others.
+/// A replica with incomplete or stale caches waits this many retry periods before it takes a free Lease, so that another replica can take
+/// the Lease first.
 const DEFERRED_PERIODS: u32 = 2;
 
 /// The Lease, the identity of this replica, and the timing of the election.
@@ -102,9 +103,10 @@ pub struct Election {
     seen: Option<(LeaseSpec, Instant)>,
     /// The Lease as this replica last stored it.
     stored: Option<Lease>,
-    /// Whether the last update failed, but may have been stored. If it was stored, repeating the update would only conflict.
+    /// Whether the last update returned an error but may still have been stored. If so, the next attempt reads the Lease first, because
+    /// repeating a stored update would cause a conflict.
     is_update_in_doubt: bool,
-    /// Since when this replica has left a free Lease to the others.
+    /// When this replica began to wait for another replica to take the free Lease. See `DEFERRED_PERIODS`.
     deferring_since: Option<Instant>,
     /// The error of the last attempt.
     error: Option<RequestError>,
@@ -119,7 +121,7 @@ pub struct Election {
 impl Election {
     /// An election whose results are recorded in `leadership`.
     #[must_use]
-    #[allow(clippy::needless_pass_by_value)] // a released signature
+    #[allow(clippy::needless_pass_by_value)] // the signature is part of the released API
     pub fn new(
         client: Client,
         candidate: Candidate,
@@ -145,20 +147,20 @@ impl Election {
         }
     }
 
-    /// While one of `watches` is failing, this replica waits before it takes a free Lease, so that another replica can take it first.
+    /// Makes this replica wait before it takes a free Lease if one of `watches` is failing. Another replica can then take the Lease first.
     #[must_use]
     pub fn requiring_fresh(self, watches: WatchHealth) -> Self {
         Self { watches, ..self }
     }
 
-    /// Until `filled` is cancelled, which signals that the caches are filled, this replica waits before it takes a free Lease, so that
-    /// another replica can take it first.
+    /// While its caches are not filled, this replica waits before it takes a free Lease, so that another replica can take it first. The
+    /// caller cancels `filled` when the caches are filled.
     #[must_use]
     pub fn requiring_filled(self, filled: CancellationToken) -> Self {
         Self { caches_filled: Some(filled), ..self }
     }
 
-    /// Makes the process ready only while it is allowed to use the Lease. Otherwise it could never lead.
+    /// Makes the process ready only while it is allowed to use the Lease, because a process without that permission can never lead.
     #[must_use]
     pub fn reporting_to(self, readiness: &Readiness) -> Self {
         Self { readiness: readiness.clone(), unready: Some(readiness.wait_for(LEASE_CHECK)), ..self }
@@ -196,7 +198,7 @@ impl Election {
         }
     }
 
-    /// Renews the Lease until it is lost, or releases it at `shutdown`.
+    /// Keeps renewing the Lease until it is lost or `shutdown` is cancelled. At shutdown, it releases the Lease.
     pub async fn hold(&mut self, shutdown: &CancellationToken) -> TermEnd {
         let end = self.renew(shutdown).await;
         self.leadership.end();
@@ -208,17 +210,17 @@ impl Election {
 
     async fn renew(&mut self, shutdown: &CancellationToken) -> TermEnd {
         let Candidate { renew_deadline, retry_period, .. } = self.candidate;
-        // In client-go, the renew deadline counts from the first attempt after a renewal, which is one retry period later. Our writes stop
-        // before this timeout, and resume if an attempt succeeds.
+        // As in client-go, the leader waits one retry period after a renewal, and then keeps trying for `renew_deadline`.
+        // The controllers stop writing earlier, when the last renewal is `renew_deadline` old. They resume if an attempt succeeds.
         let renew_timeout = renew_deadline + retry_period;
-        let mut renewed = Moment::now();
+        let mut renewed_at = Moment::now();
         let mut pause = retry_period;
         loop {
             let sleep_started = Moment::now();
             if shutdown.run_until_cancelled(sleep(pause)).await.is_none() {
                 return TermEnd::Released;
             }
-            let remaining = renew_timeout.saturating_sub(renewed.elapsed());
+            let remaining = renew_timeout.saturating_sub(renewed_at.elapsed());
             if remaining.is_zero() {
                 return self.overdue(sleep_started.elapsed().saturating_sub(pause));
             }
@@ -230,11 +232,11 @@ impl Election {
             let interval = match (attempt, &self.error) {
                 (Some(Attempt::Leads(sent)), _) => {
                     self.leadership.begin(sent, renew_deadline);
-                    renewed = Moment::now();
+                    renewed_at = Moment::now();
                     retry_period
                 }
                 (Some(Attempt::AnotherLeads), _) => return TermEnd::Taken,
-                // The server's requested delay is limited, because waiting longer would lose the Lease.
+                // `Retry-After` is capped at one retry period, because a longer wait could lose the Lease.
                 (None, Some(RequestError::Busy { after: Some(after), .. })) => {
                     (*after).clamp(retry_period / 2, retry_period)
                 }
@@ -242,7 +244,7 @@ impl Election {
             };
             pause = interval
                 .saturating_sub(started.elapsed())
-                .min(renew_timeout.saturating_sub(renewed.elapsed()));
+                .min(renew_timeout.saturating_sub(renewed_at.elapsed()));
         }
     }
 
@@ -258,8 +260,8 @@ impl Election {
         TermEnd::Overdue(format!("it was not renewed within {:?}: {cause}", self.candidate.renew_deadline))
     }
 
-    /// Tries once to take or renew the Lease, and reports a failure. At shutdown, the request in flight gets a moment to finish: if it
-    /// takes the Lease, the Lease has to be released.
+    /// Tries once to take or renew the Lease, and reports a failure. At shutdown, the request in flight gets a moment to finish,
+    /// because the request may acquire the Lease, which this replica then has to release.
     async fn attempt(
         &mut self,
         verb: &'static str,
@@ -319,7 +321,7 @@ impl Election {
         }
     }
 
-    /// Whether to leave a free Lease to a replica with better caches for now.
+    /// Whether this replica should wait before it takes a free Lease, because its caches are incomplete or stale.
     fn should_defer(&mut self) -> bool {
         let is_filling = self.caches_filled.as_ref().is_some_and(|filled| !filled.is_cancelled());
         let is_impaired = is_filling || !self.watches.failures().is_empty();
@@ -328,7 +330,7 @@ impl Election {
         is_impaired && is_standby && since.elapsed() < self.candidate.retry_period * DEFERRED_PERIODS
     }
 
-    /// Creates the Lease, or replaces `old` unless its resource version is out of date.
+    /// Replaces `old`, or creates the Lease if `old` is `None`. After a conflict, the result is `Attempt::Undecided`.
     async fn store(&mut self, old: Option<Lease>, renews: bool) -> Answer<Attempt> {
         let Candidate { name, namespace, .. } = &self.candidate;
         let old_spec = old.as_ref().and_then(|old| old.spec.as_ref());

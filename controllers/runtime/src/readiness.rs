@@ -16,7 +16,7 @@ pub(crate) const LEASE_CHECK: &str = "lease";
 /// The readiness checks of the process. Clones share the same checks.
 #[derive(Debug, Clone, Default)]
 pub struct Readiness {
-    /// How many checks of each name are pending.
+    /// The number of live [`Pending`] guards of each check, by the name of the check.
     checks: Arc<Mutex<BTreeMap<String, usize>>>,
     watches: Arc<Mutex<WatchHealth>>,
 }
@@ -30,7 +30,7 @@ pub struct Pending {
 }
 
 impl Readiness {
-    /// Adds a failing check. If several checks have the same name, that name passes only when all of their guards are dropped.
+    /// Adds a failing check. Several calls with the same name share one check, which passes when all of their guards are dropped.
     pub fn wait_for(&self, name: impl Into<String>) -> Pending {
         let name = name.into();
         *self.checks.lock().entry(name.clone()).or_default() += 1;

@@ -1,7 +1,8 @@
 //! The layer that the controllers' requests pass through. It applies the rate limit and the timeout, adds the `traceparent` header, and
 //! blocks writes unless this replica holds the Lease.
 //!
-//! Watches and requests for the Lease do not pass through this layer. The layer retries nothing, because a create could be applied twice.
+//! Watches and requests for the Lease do not pass through this layer. The layer retries nothing, because retrying a create could create
+//! the object twice.
 
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -33,7 +34,8 @@ const LONG_WAIT_LOG_INTERVAL: Duration = Duration::from_mins(5);
 pub(crate) struct RequestLayer {
     pub(crate) client: kube::Client,
     pub(crate) metrics: RequestMetrics,
-    /// The extensions of the first response, if it came through shadow mode. The first lists set this before any write.
+    /// Set only in shadow mode, in which writes are recorded instead of sent. It holds the HTTP extensions of the first response. That
+    /// response belongs to the initial list of a watch, so the field is set before the first write.
     pub(crate) shadow: Arc<OnceLock<Extensions>>,
     limit: Option<Arc<RateLimit>>,
     leadership: Leadership,
@@ -56,7 +58,7 @@ impl RequestLayer {
         if let Some(parent) = look::traceparent().and_then(|parent| HeaderValue::try_from(parent).ok()) {
             request.headers_mut().insert(TRACEPARENT, parent);
         }
-        // Pinned here, because each future that took it by value would copy its several kilobytes.
+        // This future is several kilobytes large. Pinning it here avoids a copy in each future that wraps it.
         let exchange = pin!(exchange(&self.client, request));
         let response = tokio::select! {
             // The Lease is checked first, so a write that waited past the end of this replica's leadership is never sent.
@@ -67,8 +69,8 @@ impl RequestLayer {
         let response = response
             .map_err(|_| RequestError::Unreachable(format!("timed out after {REQUEST:?}")))?
             .map_err(|error| RequestError::Unreachable(with_causes(&error)))?;
-        // A 410 is otherwise treated as a conflict, which suits a list. But a conflict on a delete is taken to mean that the object is
-        // gone, so a 410 on a write is reported as a rejection.
+        // Callers treat a 410 as a conflict, which is right for a list. After a delete, however, a conflict makes them assume that the
+        // object no longer exists. A 410 on a write is therefore reported as a rejection.
         if is_write && response.status() == StatusCode::GONE {
             return Err(RequestError::Rejected { code: 410, message: "Gone".to_owned() });
         }
@@ -110,8 +112,8 @@ impl RateLimit {
     /// Takes a token, and returns the time until it is available.
     fn take(&self, now: Instant) -> Duration {
         let mut state = self.state.lock();
-        let (tokens, counted) = *state;
-        let refilled = tokens + now.saturating_duration_since(counted).as_secs_f64() * self.qps;
+        let (tokens, updated_at) = *state;
+        let refilled = tokens + now.saturating_duration_since(updated_at).as_secs_f64() * self.qps;
         let tokens = refilled.min(self.burst) - 1.0;
         *state = (tokens, now);
         if tokens >= 0.0 { Duration::ZERO } else { Duration::from_secs_f64(-tokens / self.qps) }
@@ -125,7 +127,7 @@ mod tests {
     #[rstest::rstest]
     #[case(500, 3)]
     #[case(504, 3)]
-    #[case::the_schedule_waits(503, 0)]
+    #[case::a_503_is_left_to_the_backoff_of_the_work_queue(503, 0)]
     #[tokio::test(start_paused = true)]
     async fn a_server_error_waits_for_retry_after(#[case] code: u16, #[case] virtual_seconds: u64) {
         let server = tower::service_fn(move |_: Request<Body>| {

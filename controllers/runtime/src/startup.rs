@@ -1,7 +1,9 @@
 //! Starts and stops a set of controllers: their watches, their work queues and the sender of their Events.
 //!
-//! The watches run on every replica, so a standby knows that it could lead. The controllers run only on the leader, and each starts when
+//! The watches run on every replica, so that a standby is ready to take over. The controllers run only on the leader, and each starts when
 //! the kinds that it reads have been listed.
+//!
+//! The "original controllers" are the controllers of the first release, which are the variants of [`Controller`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +38,7 @@ use crate::report::watch::WatchReport;
 /// How long a shutdown waits for writes in flight. The next leader sees their results.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
 
-/// How long a watch waits for the lists that should precede it. A kind that cannot be listed must not hold up the others.
+/// Some watches start only after other kinds have been listed. This limits that wait, in case one of those kinds cannot be listed.
 const EARLIER_LISTS_TIMEOUT: Duration = Duration::from_millis(500);
 
 type StartController = Box<dyn FnOnce(CancellationToken) -> BoxFuture<'static, ()> + Send + Sync>;
@@ -81,7 +83,7 @@ struct WatchStatus {
 }
 
 impl Runtime {
-    /// Creates a set that has no controllers yet. Its watches end when `shutdown` is cancelled.
+    /// Creates an empty set of controllers. Its watches end when `shutdown` is cancelled.
     #[must_use]
     pub fn new(
         api: KubeApi,
@@ -147,8 +149,8 @@ impl Runtime {
         self.tasks.spawn(task);
     }
 
-    /// Waits until a watch or another task has panicked. The owner awaits this until it calls [`run`](Self::run), which also waits for
-    /// panics.
+    /// Waits until a watch or another task has panicked. Use it to detect panics before calling [`run`](Self::run), which detects
+    /// them itself.
     pub async fn panicked(&mut self) -> JoinError {
         self.tasks.panicked().await
     }
@@ -160,7 +162,7 @@ impl Runtime {
             loop {
                 renewed.notified().await;
                 shared.outage.renewed();
-                shared.queues.lock().iter().for_each(|queue| queue.server_returned());
+                shared.queues.lock().iter().for_each(|queue| queue.end_outage_backoffs());
             }
         });
     }
@@ -187,8 +189,8 @@ impl Runtime {
         self.queues.iter().filter_map(|(id, queue)| Some((id.original()?, Arc::clone(queue)))).collect()
     }
 
-    /// Registers one of the original controllers for [`run`](Self::run) to start, unless the controller is disabled. The controller reads
-    /// all watches that have been declared so far.
+    /// Registers one of the original controllers, so that [`run`](Self::run) starts it. A disabled controller is ignored. The controller
+    /// reads all watches that have been declared so far.
     pub fn add_controller(&mut self, controller: Controller, reconciler: impl Reconciler) {
         self.add_controller_reading(controller, reconciler, self.watches.clone());
     }
@@ -206,8 +208,8 @@ impl Runtime {
         }
     }
 
-    /// Registers the reconciler of a queue for [`run`](Self::run) to start. The reconciler reads all watches that have been declared so
-    /// far.
+    /// Registers the reconciler of a queue, so that [`run`](Self::run) starts it. The reconciler reads all watches that have been declared
+    /// so far.
     pub fn add_reconciler(&mut self, queue: Arc<WorkQueue>, reconciler: impl Reconciler<ObjectName>) {
         self.add(queue, ObjectName::clone, reconciler, self.watches.clone());
     }
@@ -254,8 +256,8 @@ impl Runtime {
         })
     }
 
-    /// Declares and starts the watch of a kind, whose events `handle` applies to `state`. A custom resource that is not
-    /// installed counts as having no objects.
+    /// Declares and starts the watch of a kind. `handle` applies each watch event to `state`. A custom resource that is not installed
+    /// counts as having no objects.
     pub fn follow_kind<K: Watched, S: Send + 'static>(
         &mut self,
         selectors: Selectors,
@@ -269,7 +271,8 @@ impl Runtime {
         self.follow_selected(watch, &[], selectors, move |event| handle(&mut state.lock(), event));
     }
 
-    /// Starts a watch when the first lists of `after` are complete or overdue, and passes its events to `handle`.
+    /// Starts a watch, and passes its events to `handle`. The start is delayed until the watches in `after` have completed their first
+    /// lists, but by no more than `EARLIER_LISTS_TIMEOUT`.
     pub fn follow<O: Followed>(
         &mut self,
         watch: Watch,
@@ -380,7 +383,7 @@ impl Shared {
     fn server_responded(&self) {
         self.reports.failures.answered();
         if self.outage.answered() {
-            self.queues.lock().iter().for_each(|queue| queue.server_returned());
+            self.queues.lock().iter().for_each(|queue| queue.end_outage_backoffs());
         }
     }
 }
@@ -392,13 +395,13 @@ impl Watch {
         self.guard.kind()
     }
 
-    /// The resource version that the cache has reached, unless a list is in progress.
+    /// The resource version that the cache has reached, or `None` while a list is in progress.
     #[must_use]
     pub fn resource_version(&self) -> Option<u64> {
         self.guard.resource_version()
     }
 
-    /// Whether the watch has been open for a while. A restore of the API server would have closed it.
+    /// Whether the watch has been open for a while. If so, the API server has not just been restored, because a restore closes watches.
     #[must_use]
     pub fn is_steady(&self) -> bool {
         self.guard.is_steady()
@@ -415,7 +418,7 @@ impl Watch {
         self.guard.request_list();
     }
 
-    /// Whether the kind has been listed and is still served. Otherwise its objects are unknown, and the cache must not be taken as empty.
+    /// Whether the kind has been listed and is still served. If this is false, an empty cache does not mean that no objects exist.
     #[must_use]
     pub fn has_objects(&self) -> bool {
         self.status.has_objects.load(Ordering::Relaxed)
@@ -453,9 +456,9 @@ impl Observer for WatchStatus {
         self.report.works(kind);
     }
 
-    fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration) {
+    fn failed(&self, kind: ObjectKind, error: &WatchError, retry_in: Duration) {
         self.is_failing.store(true, Ordering::Relaxed);
-        self.report.failed(kind, error, again);
+        self.report.failed(kind, error, retry_in);
         if error.is_not_served(kind) {
             self.answered(kind);
             self.has_objects.store(false, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! The subsets of an `Endpoints` object: addresses that share their ports (core/v1 API reference).
+//! The subsets of an `Endpoints` object. A subset is a group of addresses that have the same ports (core/v1 API reference).
 //!
 //! This module defines their canonical form, which the Endpoints controller and the mirroring controller share. It does not decide which
 //! addresses an object should have.
@@ -28,12 +28,12 @@ pub struct SubsetAddress {
 }
 
 impl SubsetAddress {
-    fn read(wire: AddressWire, namespace: &str, shared: &mut Interners) -> Self {
+    fn read(wire: AddressWire, namespace: &str, interners: &mut Interners) -> Self {
         Self {
             ip: wire.ip.as_str().into(),
-            hostname: (!wire.hostname.is_empty()).then(|| shared.texts.text(&wire.hostname)),
-            node: wire.node_name.as_deref().map(|n| shared.texts.text(n)),
-            target: wire.target_ref.map(|t| Target::read(t, namespace, shared)),
+            hostname: (!wire.hostname.is_empty()).then(|| interners.texts.text(&wire.hostname)),
+            node: wire.node_name.as_deref().map(|n| interners.texts.text(n)),
+            target: wire.target_ref.map(|t| Target::read(t, namespace, interners)),
         }
     }
 
@@ -56,15 +56,15 @@ pub struct Subset {
 
 impl Subset {
     /// Reads a subset of an object in `namespace`.
-    pub fn read(wire: SubsetWire, namespace: &str, shared: &mut Interners) -> Self {
+    pub fn read(wire: SubsetWire, namespace: &str, interners: &mut Interners) -> Self {
         Self {
-            ready: wire.addresses.into_iter().map(|a| SubsetAddress::read(a, namespace, shared)).collect(),
+            ready: wire.addresses.into_iter().map(|a| SubsetAddress::read(a, namespace, interners)).collect(),
             not_ready: wire
                 .not_ready_addresses
                 .into_iter()
-                .map(|a| SubsetAddress::read(a, namespace, shared))
+                .map(|a| SubsetAddress::read(a, namespace, interners))
                 .collect(),
-            ports: wire.ports.iter().map(|p| port(p, shared)).collect(),
+            ports: wire.ports.iter().map(|p| port(p, interners)).collect(),
         }
     }
 
@@ -81,21 +81,22 @@ impl Subset {
     }
 }
 
-fn port(wire: &PortWire, shared: &mut Interners) -> Port {
+fn port(wire: &PortWire, interners: &mut Interners) -> Port {
     Port {
-        name: shared.texts.text(wire.name.as_deref().unwrap_or_default()),
+        name: interners.texts.text(wire.name.as_deref().unwrap_or_default()),
         protocol: wire.protocol.as_deref().into(),
         port: wire.port,
-        app_protocol: wire.app_protocol.as_deref().map(|a| shared.texts.text(a)),
+        app_protocol: wire.app_protocol.as_deref().map(|a| interners.texts.text(a)),
     }
 }
 
 /// Regroups addresses into canonical subsets. Each pair of an address and a port appears once, and ports with the same addresses share a
-/// subset. If an address is added as both ready and not ready for one port, it is not ready.
+/// subset. If an address is added twice for the same port, once as ready and once as not ready, it counts as not ready.
 #[derive(Debug, Default)]
 pub struct Repacker {
     addresses: Vec<SubsetAddress>,
     index_by_key: HashMap<(Address, Uid), usize>,
+    /// For each port, maps the index of an address in `addresses` to its readiness. The key `None` is for addresses without ports.
     by_port: BTreeMap<Option<Port>, BTreeMap<usize, bool>>,
 }
 
@@ -168,8 +169,8 @@ pub fn digest(subsets: &[Subset]) -> u64 {
         for (ready, addresses) in [(true, &subset.ready), (false, &subset.not_ready)] {
             for address in addresses {
                 let target = address.target.as_ref().map(Target::unversioned);
-                let all = (ports, ready, &address.ip, &address.hostname, &address.node, target);
-                sum = sum.wrapping_add(DIGEST_HASHER.hash_one(all));
+                let fields = (ports, ready, &address.ip, &address.hostname, &address.node, target);
+                sum = sum.wrapping_add(DIGEST_HASHER.hash_one(fields));
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Decides whether a selected pod is an endpoint of its Service, and with which conditions. This module does no I/O.
 //!
-//! The planners and the diagnostics both call these functions, so they cannot disagree.
+//! The controllers and the diagnostic commands both call these functions, so they always reach the same verdict about a pod.
 
 use crate::cache::{AddressType, Pod, Service};
 use crate::text::Address;
@@ -55,7 +55,7 @@ pub struct Conditions {
     pub terminating: bool,
 }
 
-/// The conditions of a pod's endpoint in the slices of one IP family. `node_exists` refers to the pod's Node.
+/// The conditions of a pod's endpoint in the slices of one IP family. `node_exists` is whether the pod's Node exists.
 ///
 /// # Errors
 /// Returns the reason if the pod is not an endpoint in that family.
@@ -76,14 +76,14 @@ pub fn in_slices(
     })
 }
 
-/// Why a pod is in no slice of a Service, or `None` if it is an endpoint in any IP family.
+/// Why a pod is in no slice of a Service, or `None` if it is an endpoint in at least one IP family.
 #[must_use]
 pub fn left_out(service: &Service, pod: &Pod, node_exists: bool) -> Option<LeftOut> {
-    let mut why = None;
+    let mut reason = None;
     for family in service.slice_families() {
-        why = Some(in_slices(service, pod, node_exists, *family).err()?);
+        reason = Some(in_slices(service, pod, node_exists, *family).err()?);
     }
-    why
+    reason
 }
 
 /// Whether a pod is a ready address in the Service's Endpoints object, which has only the primary IP family. `has_ports` is whether the pod
@@ -123,7 +123,7 @@ pub fn endpoints_address<'a>(service: &Service, pod: &'a Pod) -> Option<&'a Addr
     pod.ips.iter().find(|ip| service.families.first().is_none_or(|family| family.holds(ip)))
 }
 
-/// Checks the requirements for an endpoint that do not depend on the IP family. With `publishNotReadyAddresses`, a pod needs no Node.
+/// Checks the requirements that an endpoint must meet in every IP family. With `publishNotReadyAddresses`, a pod needs no Node.
 fn can_serve(service: &Service, pod: &Pod, node_exists: bool) -> Result<(), LeftOut> {
     match &pod.node {
         _ if pod.finished => Err(LeftOut::TerminalPhase),

@@ -30,17 +30,18 @@ pub use self::settings::Settings;
 /// Once one controller can run, the election waits this long for the caches of the other controllers.
 const OTHER_CACHES_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The controllers of a process. They share one client, rate limit and election, and each waits only for the kinds that it reads.
+/// The controllers of a process. They share one client, rate limit and election, but each waits only for the caches that it needs.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ControllerSet {
     /// The settings that all controllers share, and the settings of the endpoint controllers and the ServiceCIDR controller.
     pub settings: Settings,
-    /// The controllers of the ledger. They use the client, the election and the listeners of `settings`.
+    /// The settings of the ledger's controllers, if they are enabled. The ledger records allocated IP addresses and node ports.
+    /// These controllers take their client, election and listeners from the field `settings`.
     pub ledger: Option<allocation::Settings>,
-    /// load-balancer-controller
+    /// The settings of load-balancer-controller, if it is enabled.
     pub load_balancer: Option<load_balancer::Settings>,
-    /// endpoint-health-controller
+    /// The settings of endpoint-health-controller, if it is enabled.
     pub health: Option<health::Settings>,
 }
 
@@ -71,10 +72,10 @@ impl ControllerSet {
             groups.add_optional(load_balancer, health);
             return Ok(groups.run(&stop).await?);
         };
-        let can_lead =
+        let until_can_lead =
             settings.ready.run_until_cancelled(groups.any_ready().then(|()| sleep(OTHER_CACHES_TIMEOUT)));
         let stand_by = async {
-            shutdown.run_until_cancelled(can_lead).await?;
+            shutdown.run_until_cancelled(until_can_lead).await?;
             let joined = Instant::now();
             election.win(&shutdown).await.then(|| joined.elapsed())
         };
@@ -174,8 +175,8 @@ pub async fn start(
     Box::pin(ControllerSet::new(settings).run(client, shutdown)).await
 }
 
-/// Runs the controllers that `add` registers, until `shutdown`. They run alongside the controllers of [`start`], and share the leader
-/// election with them.
+/// Calls `add` to register controllers, and runs them until `shutdown`. They run alongside the controllers of [`start`], and share the
+/// leader election with them.
 ///
 /// Their watches start only when this replica leads, so their first lists contain every write of the previous leader.
 ///
@@ -201,9 +202,9 @@ fn runtime(
     leadership: Leadership,
     shutdown: &CancellationToken,
 ) -> Runtime {
-    let Settings { metrics, told, failures, readiness, .. } = settings;
+    let Settings { metrics, told: listeners, failures, readiness, .. } = settings;
     let api = KubeApi::new(client, settings.kube_api_qps, settings.kube_api_burst, leadership);
-    let mut runtime = Runtime::new(api, metrics, told, failures, readiness, shutdown);
+    let mut runtime = Runtime::new(api, metrics, listeners, failures, readiness, shutdown);
     runtime.retry_on_new_credentials(Arc::clone(&settings.renewed));
     runtime
 }
@@ -247,7 +248,7 @@ fn add_upstream_controllers(
     controllers
 }
 
-/// Cancels [`Settings::ready`] when all `lists` are complete.
+/// Signals that all `lists` are complete, by cancelling the token [`Settings::ready`].
 fn report_caches_filled(
     lists: BoxFuture<'static, ()>,
     caches: &Arc<Controllers>,

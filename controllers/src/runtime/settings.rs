@@ -42,7 +42,8 @@ pub struct Settings {
     pub kube_api_burst: u32,
     /// `--leader-elect` and the related flags; `None` runs without an election.
     pub leader_election: Option<Candidate>,
-    /// Whether this process is the leader. The election updates this value, and the ledger's controllers read it too.
+    /// Whether this process is the leader. The election updates this value. The controllers that allocate IP addresses and node ports read
+    /// it too.
     pub leadership: Leadership,
     /// The metrics of the process.
     pub metrics: Metrics,
@@ -50,13 +51,13 @@ pub struct Settings {
     pub told: Listeners,
     /// The failure log, which all controllers of the process share.
     pub failures: Arc<FailureLog>,
-    /// How long allocators have to notice that a ServiceCIDR is being deleted.
+    /// The grace period of a deleted ServiceCIDR. It gives allocators time to notice the deletion.
     pub service_cidr_grace: Duration,
-    /// Cancelled when the first lists are complete.
+    /// Signals that the caches are filled: the token is cancelled once every watched kind has been listed.
     pub ready: CancellationToken,
-    /// The readiness checks, which fail until the first lists are complete and the Lease is accessible.
+    /// The readiness checks, which fail until the caches are filled and the Lease is accessible.
     pub readiness: Readiness,
-    /// Notified when there are new credentials, which ends the backoffs that began because the old credentials were rejected.
+    /// Notified when there are new credentials. This ends the backoff of any request whose old credentials were rejected.
     pub renewed: Arc<Notify>,
 }
 

@@ -1,5 +1,7 @@
-//! Finds out when a comparison is complete: every controller has planned every key, and every difference has either ended or outlasted the
-//! grace period.
+//! Detects when shadow mode has finished comparing the controllers' plans with the cluster.
+//!
+//! A difference is a write that a controller would send. The comparison is complete when every controller has reconciled every key, and
+//! every difference has either disappeared or outlasted the grace period.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::Differences;
 
 const POLL: Duration = Duration::from_millis(200);
-/// The audits plan a repair only after a finding has lasted for two seconds.
+/// How long to wait for the audits of IP addresses and node ports. An audit plans a repair only after a problem has lasted two seconds.
 const AUDIT_DELAY: Duration = Duration::from_secs(3);
 
 /// Tracks which keys have been planned.
@@ -60,9 +62,9 @@ impl Coverage {
     }
 }
 
-async fn wait_until_zero(left: impl Fn() -> usize, progress: &impl Fn(usize)) {
-    while let left @ 1.. = left() {
-        progress(left);
+async fn wait_until_zero(count_remaining: impl Fn() -> usize, progress: &impl Fn(usize)) {
+    while let remaining @ 1.. = count_remaining() {
+        progress(remaining);
         sleep(POLL).await;
     }
 }
@@ -87,9 +89,10 @@ impl Differences {
     /// still undecided.
     pub async fn all_decided(&self, client: &Client, progress: impl Fn(usize)) {
         let now = Instant::now();
-        while let left @ 1.. = self.undecided(self.grace, now) {
-            progress(left);
-            // Nothing is reported yet, so only changed plans need a comparison.
+        while let remaining @ 1.. = self.undecided(self.grace, now) {
+            progress(remaining);
+            // Nothing is reported yet, so only the writes that changed need to be compared with the cluster. With a grace period of
+            // `Duration::MAX`, `verify` skips the other writes.
             self.verify(client, Duration::MAX).await;
             sleep(POLL).await;
         }

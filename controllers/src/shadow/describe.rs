@@ -1,4 +1,4 @@
-//! Describes a withheld write by the fields that it would change. Pure.
+//! Lists the fields that a write would have changed if shadow mode had not withheld it. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,8 +15,8 @@ const MAX_FIELDS: usize = 20;
 const SERVER_SET_FIELDS: [&str; 6] =
     ["managedFields", "resourceVersion", "uid", "creationTimestamp", "generation", "selfLink"];
 
-/// Describes a withheld write. The first line has the request and the row of `docs/differences.md` that explains it, and each following
-/// line has a field that it would change in `live`.
+/// Describes a withheld write. The first line has the request and the row of `docs/differences.md` that explains it. Each following
+/// line has a field that the write would change in `live`, the object in the cluster.
 #[must_use]
 pub fn describe(write: &Withheld, live: Option<&Value>, documented_difference: Option<&str>) -> String {
     let verb = match write.method {
@@ -46,7 +46,7 @@ pub(super) fn changed_fields(write: &Withheld, live: Option<&Value>) -> Vec<Stri
         (&Method::DELETE, _) => {}
         (&Method::PUT, Some(live)) => {
             let (mut old, mut new) = (live.clone(), write.body.clone());
-            // Neither this label nor this annotation is ever the reason for an update.
+            // Neither a missing `managed-by` label nor the trigger time annotation ever causes an update, so both are ignored.
             if old["metadata"]["labels"][keys::ENDPOINTS_MANAGED_BY].is_null() {
                 remove_metadata(&mut new, "labels", keys::ENDPOINTS_MANAGED_BY);
             }
@@ -77,7 +77,7 @@ fn remove_metadata(object: &mut Value, map: &str, key: &str) {
     }
 }
 
-/// Sorts the lists whose order has no meaning, and which upstream orders by a hash.
+/// Sorts the lists `subsets` and `ports`. Their order has no meaning, and upstream orders them by a hash.
 fn sort_lists(object: &mut Value) {
     let port = |port: &Value| format!("{} {}", port["name"], port["port"]);
     for list in ["subsets", "ports"] {
@@ -107,8 +107,8 @@ fn compare_json_patch(live: &Value, patch: &Value, fields: &mut Vec<String>) {
 /// The endpoints of a slice or the addresses of a subset, by their address and their pod.
 type Endpoints<'a> = BTreeMap<(&'a str, Option<&'a str>), &'a Value>;
 
-/// Indexes a list of endpoints or addresses. Returns `None` if the value is not such a list, or has duplicates. An absent list counts as
-/// empty.
+/// Indexes a list of endpoints or addresses. Returns `None` if the value has duplicates or is of another type. An absent list counts
+/// as empty.
 fn endpoints(list: &Value) -> Option<Endpoints<'_>> {
     let mut found = Endpoints::new();
     if list.is_null() {
@@ -163,13 +163,13 @@ fn compare(path: &str, old: &Value, new: &Value, is_patch: bool, fields: &mut Ve
             }
         }
         (Value::Array(before), Value::Array(after)) => {
-            let known = fields.len();
+            let count_before = fields.len();
             let removed = before.iter().filter(|item| !after.contains(item));
             fields.extend(removed.map(|item| format!("{path}[]: {item} -> nothing")));
             let added = after.iter().filter(|item| !before.contains(item));
             fields.extend(added.map(|item| format!("{path}[]: {item}")));
             // The lists differ only in duplicates.
-            if fields.len() == known {
+            if fields.len() == count_before {
                 fields.push(format!("{path}: {} items -> {} items", before.len(), after.len()));
             }
         }
@@ -206,8 +206,8 @@ mod tests {
         let delete =
             Withheld { method: Method::DELETE, path: "/s".into(), body: json!({"preconditions": {}}) };
         assert_eq!(
-            describe(&delete, Some(&live), Some("It is meant")),
-            "would delete /s (docs/differences.md: It is meant)"
+            describe(&delete, Some(&live), Some("C1: Example row")),
+            "would delete /s (docs/differences.md: C1: Example row)"
         );
     }
 

@@ -1,4 +1,7 @@
-//! The latest plan of one key, and how long each of its writes has been planned. This module does no I/O.
+//! Tracks the latest plan of one key in shadow mode. This module does no I/O.
+//!
+//! A plan is the set of writes that a reconcile would have sent. Each such write is a difference between the plan and the cluster, and is
+//! reported only if it stays in the plans for a grace period.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +16,7 @@ use super::write::Withheld;
 /// How often a key with differences is planned again even if no event arrives. This is needed because some plans depend on the time.
 const RESYNC: Duration = Duration::from_secs(30);
 
-/// Identifies a write across plans: its method and path, and its position among the creates in one collection.
+/// Identifies a write across plans. The string has its method and path. The number tells apart several creates in the same collection.
 pub(super) type WriteId = (String, usize);
 
 /// The writes of a key's latest reconcile.
@@ -23,29 +26,30 @@ pub(super) struct Plan(pub(super) BTreeMap<WriteId, Difference>);
 #[derive(Clone, Debug)]
 pub(super) struct Difference {
     pub(super) write: Withheld,
-    /// The first and the latest of the consecutive plans that had this write.
-    pub(super) first: Instant,
-    last: Instant,
+    /// Every plan from `first_planned` to `last_planned` had this write.
+    pub(super) first_planned: Instant,
+    last_planned: Instant,
     pub(super) reported: bool,
     /// Whether the write has changed since it was last compared with the live object.
     pub(super) replanned: bool,
-    /// The field changes common to all comparisons since `first`; `None` before the first comparison.
+    /// The changed fields that every comparison since `first_planned` has found. It is `None` before the first comparison.
     fields: Option<BTreeSet<String>>,
     /// For a create, whether its namespace is terminating; `None` until that is read.
-    pub(super) terminating: Option<bool>,
+    pub(super) namespace_is_terminating: Option<bool>,
 }
 
 impl Plan {
     /// Replaces the writes. A write that was also in the previous plan keeps its age.
     pub(super) fn replace(&mut self, writes: Vec<Withheld>, now: Instant) {
         let mut previous = std::mem::take(&mut self.0);
-        // A missing endpoint is planned for whichever slice is written anyway, so a difference can move to another object. The next
-        // comparison shows whether it is still the same difference.
+        // The planner adds a missing endpoint to a slice that it has to write anyway, so the same difference can move to another slice. A
+        // new update therefore inherits the age of the oldest update that disappeared. The next comparison with the live object shows
+        // whether both updates are really the same difference.
         let moved = previous
             .values()
             .filter(|tracked| tracked.write.method == Method::PUT)
             .filter(|tracked| writes.iter().all(|write| write.path != tracked.write.path))
-            .min_by_key(|tracked| tracked.first)
+            .min_by_key(|tracked| tracked.first_planned)
             .cloned();
         for write in writes {
             let mut id = (format!("{} {}", write.method, write.path), 0);
@@ -57,7 +61,7 @@ impl Plan {
                 Some(tracked) => Difference {
                     replanned: tracked.replanned || tracked.write != write,
                     write,
-                    last: now,
+                    last_planned: now,
                     ..tracked
                 },
                 None => Difference::new(write, now),
@@ -68,12 +72,12 @@ impl Plan {
 
     /// The time until the key has to be planned again, which is when the next grace period ends.
     pub(super) fn time_until_replan(&self, grace: Duration) -> Option<Duration> {
-        let left = self.0.values().map(|tracked| grace.saturating_sub(tracked.age()));
-        left.map(|left| if left.is_zero() { RESYNC } else { left.min(RESYNC) }).min()
+        let remaining = self.0.values().map(|tracked| grace.saturating_sub(tracked.age()));
+        remaining.map(|time| if time.is_zero() { RESYNC } else { time.min(RESYNC) }).min()
     }
 
-    /// Compares a planned write with the live object. If they agree, the difference ends. If they now differ only in fields that did not
-    /// differ throughout the earlier comparisons, the grace period restarts.
+    /// Compares a planned write with the live object. If they agree, the difference ends. The difference keeps its age as long as
+    /// every comparison finds the same change in at least one field. Otherwise it counts as new, and its grace period restarts.
     pub(super) fn compare(&mut self, id: &WriteId, mut write: Withheld, live: &Value) {
         remove_transition_times(&mut write.body);
         let fields: BTreeSet<String> = changed_fields(&write, Some(live)).into_iter().collect();
@@ -83,7 +87,7 @@ impl Plan {
             match &mut tracked.fields {
                 Some(earlier) if earlier.is_disjoint(&fields) => {
                     *earlier = fields;
-                    (tracked.first, tracked.reported) = (tracked.last, false);
+                    (tracked.first_planned, tracked.reported) = (tracked.last_planned, false);
                 }
                 Some(earlier) => earlier.retain(|field| fields.contains(field)),
                 None => tracked.fields = Some(fields),
@@ -96,20 +100,20 @@ impl Difference {
     fn new(write: Withheld, now: Instant) -> Self {
         Self {
             write,
-            first: now,
-            last: now,
+            first_planned: now,
+            last_planned: now,
             reported: false,
             replanned: false,
             fields: None,
-            terminating: None,
+            namespace_is_terminating: None,
         }
     }
 
     fn age(&self) -> Duration {
-        self.last.duration_since(self.first)
+        self.last_planned.duration_since(self.first_planned)
     }
 
-    /// Whether a plan from after the grace period still had this write.
+    /// Whether this write was still planned after its grace period had ended.
     pub(super) fn outlasted(&self, grace: Duration) -> bool {
         self.age() >= grace
     }
@@ -121,7 +125,7 @@ impl Difference {
 
     pub(super) fn needs_namespace_check(&self, grace: Duration) -> bool {
         self.write.method == Method::POST
-            && (self.terminating.is_none() || (self.outlasted(grace) && !self.reported))
+            && (self.namespace_is_terminating.is_none() || (self.outlasted(grace) && !self.reported))
     }
 }
 

@@ -1,7 +1,10 @@
 //! Shadow mode: the controllers' reads reach the API server, and their writes are only recorded.
 //!
-//! The writes of a reconcile are the plan of its key, which is kept until the next reconcile replaces it. A difference is
-//! persistent if a plan from after the grace period still has the write and, for an update, the same field has differed throughout.
+//! The recorded writes of a reconcile are called the plan of the reconciled key. A plan is kept until the next reconcile replaces it.
+//!
+//! Each planned write is a difference between our controllers and the cluster. The cluster's own controllers may simply not have written
+//! yet, so a difference is reported only if the write is still planned after a grace period. For an update, the same field must also
+//! have differed during the whole grace period.
 
 mod comparison;
 mod describe;
@@ -40,12 +43,14 @@ pub struct Differences {
     plans: Mutex<BTreeMap<String, Plan>>,
     coverage: comparison::Coverage,
     grace: Duration,
-    now: Gauge,
-    seen: Counter,
+    /// How many differences have outlasted the grace period and still exist.
+    current: Gauge,
+    /// How many differences have ever outlasted the grace period.
+    total: Counter,
 }
 
 impl Differences {
-    /// Like [`new`](Self::new), with a grace period of [`OVER`].
+    /// Like [`new`](Self::new), with the default grace period.
     pub fn register(registry: &mut Registry) -> Arc<Self> {
         Self::new(registry, OVER)
     }
@@ -54,9 +59,9 @@ impl Differences {
     pub fn new(registry: &mut Registry, grace: Duration) -> Arc<Self> {
         let differences = Self { grace, ..Self::default() };
         let help = "Current number of differences between plan and cluster that outlasted the grace period";
-        registry.register("service_controller_shadow_differences", help, differences.now.clone());
+        registry.register("service_controller_shadow_differences", help, differences.current.clone());
         let help = "Total number of differences between plan and cluster that outlasted the grace period";
-        registry.register("service_controller_shadow_differences_seen", help, differences.seen.clone());
+        registry.register("service_controller_shadow_differences_seen", help, differences.total.clone());
         Arc::new(differences)
     }
 
@@ -72,7 +77,7 @@ impl Differences {
         plan.time_until_replan(self.grace)
     }
 
-    /// Compares the updates that have changed, or are about to be reported, with the live objects.
+    /// Compares planned updates with the live objects. An update is compared if it has changed or is about to be reported.
     pub async fn verify(&self, client: &Client, grace: Duration) {
         stream::iter(self.take_unverified(grace))
             .for_each_concurrent(CONCURRENT_READS, |(key, id, write)| async move {
@@ -115,7 +120,7 @@ impl Differences {
                 && let Some(found) =
                     tracked.write.namespace().and_then(|namespace| terminating.get(namespace))
             {
-                tracked.terminating = Some(*found);
+                tracked.namespace_is_terminating = Some(*found);
             }
         });
     }
@@ -132,7 +137,9 @@ impl Differences {
     /// The number of differences that had appeared by `time`, and that no plan has confirmed or ended yet.
     fn undecided(&self, grace: Duration, time: Instant) -> usize {
         let mut count = 0;
-        self.for_each(|tracked| count += usize::from(tracked.first <= time && !tracked.outlasted(grace)));
+        self.for_each(|tracked| {
+            count += usize::from(tracked.first_planned <= time && !tracked.outlasted(grace));
+        });
         count
     }
 
@@ -141,20 +148,20 @@ impl Differences {
         self.plans.lock().values().map(|plan| plan.0.len()).sum()
     }
 
-    /// The differences that have lasted for `grace` and were not returned before, in the order of their keys.
+    /// Returns the differences that have lasted for `grace`, in the order of their keys. Each difference is returned only once.
     pub fn lasting(&self, grace: Duration, _now: Instant) -> Vec<Withheld> {
         let mut lasting = Vec::new();
         let mut count = 0;
         self.for_each(|tracked| {
-            if tracked.outlasted(grace) && tracked.terminating != Some(true) {
+            if tracked.outlasted(grace) && tracked.namespace_is_terminating != Some(true) {
                 count += 1;
                 if !std::mem::replace(&mut tracked.reported, true) {
-                    self.seen.inc();
+                    self.total.inc();
                     lasting.push(tracked.write.clone());
                 }
             }
         });
-        self.now.set(count);
+        self.current.set(count);
         lasting
     }
 }

@@ -1,4 +1,4 @@
-//! Withholds the controllers' writes, and collects the writes of one reconcile into a plan.
+//! Records the controllers' writes in shadow mode instead of sending them. The writes of one reconcile are collected as its plan.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -33,6 +33,7 @@ impl Shadow for Differences {
             let _running = self.coverage.running.read().await;
             let outcome = reconcile.await;
             let writes = WRITES.with(RefCell::take);
+            // `record` responds to every write with status 429, so that error does not mean that the reconcile failed.
             let outcome = match outcome {
                 Err(Error::Request(RequestError::Busy { .. })) if !writes.is_empty() => Ok(None),
                 outcome => outcome,

@@ -1,4 +1,4 @@
-//! Tests which plans become differences, and when a comparison is complete.
+//! Tests which planned writes shadow mode reports as differences, and when its comparison with the cluster is complete.
 
 use http::{Method, Request, Response};
 use kube::client::Body;
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 
-use super::*;
+use super::{OVER as GRACE, *};
 use crate::controller::Controller;
 use crate::runtime::{Settings, start};
 
@@ -18,22 +18,23 @@ fn write(path: &str) -> Withheld {
 fn a_difference_lasts_until_a_plan_replaces_it() {
     let differences = Differences::register(&mut Registry::default());
     let start = Instant::now();
-    assert_eq!(differences.replace("web", vec![write("/lasts"), write("/passes")], start), Some(OVER));
-    let much_later = start + 100 * OVER;
-    assert_eq!(differences.lasting(OVER, much_later), []);
-    assert!(differences.any_undecided(OVER, much_later));
+    assert_eq!(differences.replace("web", vec![write("/persistent"), write("/brief")], start), Some(GRACE));
+    let much_later = start + 100 * GRACE;
+    assert_eq!(differences.lasting(GRACE, much_later), []);
+    assert!(differences.any_undecided(GRACE, much_later));
 
-    differences.replace("web", vec![write("/lasts")], much_later);
-    assert_eq!(differences.lasting(OVER, much_later), [write("/lasts")]);
-    assert_eq!(differences.lasting(OVER, much_later), []);
-    assert_eq!((differences.now.get(), differences.seen.get()), (1, 1));
+    differences.replace("web", vec![write("/persistent")], much_later);
+    assert_eq!(differences.lasting(GRACE, much_later), [write("/persistent")]);
+    assert_eq!(differences.lasting(GRACE, much_later), []);
+    assert_eq!((differences.current.get(), differences.total.get()), (1, 1));
 
     assert_eq!(differences.replace("web", Vec::new(), much_later), None);
-    assert_eq!(differences.lasting(OVER, much_later), []);
-    assert_eq!(differences.now.get(), 0);
+    assert_eq!(differences.lasting(GRACE, much_later), []);
+    assert_eq!(differences.current.get(), 0);
 }
 
-/// Runs the controllers at one request a second. The server has these `lists`, by resource, and denies all other reads.
+/// Runs the controllers with a limit of one request per second. `lists` maps each resource to the objects that the mock server lists.
+/// The server denies every read within a namespace.
 fn start_shadow(lists: Value) -> (Arc<Differences>, Client) {
     let server = service_fn(move |request: Request<Body>| {
         let items =
@@ -56,7 +57,7 @@ fn start_shadow(lists: Value) -> (Arc<Differences>, Client) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_write_is_reported_whatever_the_rate_limit() {
+async fn every_write_is_reported_despite_a_low_rate_limit() {
     let service = |number| {
         json!({"metadata": {"namespace": "shop", "name": format!("web-{number}"), "uid": "u"},
             "spec": {"selector": {"app": "web"}, "ipFamilies": ["IPv4", "IPv6"], "ports": [{"port": 80}]}})
@@ -66,25 +67,25 @@ async fn every_write_is_reported_whatever_the_rate_limit() {
         differences.all_planned(&Controller::ALL.map(Into::into), |_| {}).await;
         differences.all_decided(&client, |_| {}).await;
     };
-    tokio::time::timeout(2 * OVER, comparison).await.unwrap();
+    tokio::time::timeout(2 * GRACE, comparison).await.unwrap();
     assert_eq!(
-        differences.lasting(OVER, Instant::now()).len(),
+        differences.lasting(GRACE, Instant::now()).len(),
         900,
-        "two slices and one Endpoints object each"
+        "each Service needs two slices and one Endpoints object"
     );
     assert_eq!([None, Some("other")].map(|namespace| differences.services(namespace)), [Some(300), Some(0)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn gives_up_reports_the_key_that_cannot_be_planned() {
-    // The mirroring controller has to read an object with this label.
+async fn a_key_that_cannot_be_planned_is_named_in_the_failure_message() {
+    // The mirroring controller reads an Endpoints object with this label from the API server, and the test's server denies that read.
     let objects = json!([{"metadata": {"namespace": "shop", "name": "web", "uid": "u",
         "labels": {"endpoints.kubernetes.io/managed-by": "endpoint-controller"}}, "spec": {}}]);
     let (differences, _) = start_shadow(json!({"services": objects, "endpoints": objects}));
     let controllers = Controller::ALL.map(Into::into);
     tokio::select! {
-        () = differences.all_planned(&controllers, |_| {}) => panic!("the comparison counts as complete"),
-        missing = differences.gives_up(OVER) => assert!(missing.contains("shop/web") && missing.contains("403"), "{missing}"),
+        () = differences.all_planned(&controllers, |_| {}) => panic!("the comparison completed although a key cannot be planned"),
+        message = differences.gives_up(GRACE) => assert!(message.contains("shop/web") && message.contains("403"), "{message}"),
     }
 }
 
@@ -100,7 +101,7 @@ fn count_reported(state: impl Fn(u64) -> (Value, Value)) -> u64 {
         }
         differences.lasting(grace, now);
     }
-    differences.seen.get()
+    differences.total.get()
 }
 
 #[test]
@@ -168,7 +169,7 @@ async fn slices_that_could_be_merged_are_not_a_difference() {
         start_shadow(json!({"services": [service], "nodes": [{"metadata": {"name": "node"}}],
         "pods": [pod(1), pod(2)], "endpointslices": [slice(1), slice(2)]}));
     tokio::time::sleep(Duration::from_mins(2)).await;
-    let lasting = differences.lasting(OVER, Instant::now());
+    let lasting = differences.lasting(GRACE, Instant::now());
     let paths: Vec<&str> = lasting.iter().map(|write| write.path.as_str()).collect();
     assert_eq!(paths, ["/api/v1/namespaces/shop/endpoints"]);
 }
@@ -192,7 +193,7 @@ async fn a_create_in_a_terminating_namespace_is_not_a_difference() {
 }
 
 #[test]
-fn is_in_matches_only_the_namespace_segment_of_the_path() {
+fn the_namespace_of_a_write_comes_only_from_the_namespace_segment_of_its_path() {
     assert!(write("/api/v1/namespaces/demo/endpoints/hello").is_in("demo"));
     for path in [
         "/api/v1/namespaces/other/endpoints/demo",
@@ -205,12 +206,12 @@ fn is_in_matches_only_the_namespace_segment_of_the_path() {
 
 #[tokio::test]
 async fn no_write_reaches_the_server() {
-    let sent = service_fn(|request: Request<Body>| async move {
+    let server = service_fn(|request: Request<Body>| async move {
         assert_eq!(request.method(), Method::GET);
         Ok::<_, std::convert::Infallible>(Response::new(Body::from(b"{}".to_vec())))
     });
     let differences = Arc::new(Differences::default());
-    let client = differences.withhold(&Client::new(sent, "default"));
+    let client = differences.withhold(&Client::new(server, "default"));
     for (method, path) in [
         ("GET", "/a"),
         ("POST", "/b"),

@@ -1,4 +1,4 @@
-//! A withheld write, and the object that it would change.
+//! A write that shadow mode recorded instead of sending it, and the object that the write would change.
 
 use std::time::Duration;
 

@@ -24,33 +24,35 @@ use tower::service_fn;
 type ResponseBody = UnsyncBoxBody<Bytes, Infallible>;
 
 /// The API server's response to a JSON patch whose `test` operation fails.
-const TEST_FAILED: &str = r#"{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","message":"the server rejected our request due to an error in our request","reason":"Invalid","details":{},"code":422}"#;
+const PATCH_TEST_FAILED: &str = r#"{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","message":"the server rejected our request due to an error in our request","reason":"Invalid","details":{},"code":422}"#;
 
-fn text(code: u16, body: &str) -> Response<ResponseBody> {
+fn response(code: u16, body: &str) -> Response<ResponseBody> {
     let body = Full::from(Bytes::from(body.to_owned())).boxed_unsync();
     Response::builder().status(code).body(body).unwrap()
 }
 
 /// An API server with ServiceCIDRs that lack their finalizer.
 struct Server {
+    /// The number of valid ServiceCIDRs (ranges). Each list also contains a ServiceCIDR that cannot be decoded.
     ranges: usize,
-    /// One permit for each patch that gets a response.
-    patches: Semaphore,
-    /// How many of the first patches fail because of another client's write that the watch has not delivered yet.
+    /// Each patch consumes one permit before it gets its response, so a test can hold the responses back.
+    patch_permits: Semaphore,
+    /// How many patches fail before the first one succeeds. They fail as if another client had just changed the object.
     conflicts: usize,
-    patched: AtomicUsize,
+    patch_count: AtomicUsize,
     /// The time of each list of ServiceCIDRs. These lists fail if `ranges` is zero.
-    listed: Mutex<Vec<Instant>>,
+    list_times: Mutex<Vec<Instant>>,
 }
 
 impl Server {
-    fn new(ranges: usize, patches: usize) -> Arc<Self> {
-        Arc::new(Self::with(ranges, patches, 0))
+    fn new(ranges: usize, patch_permits: usize) -> Arc<Self> {
+        Arc::new(Self::with_conflicts(ranges, patch_permits, 0))
     }
 
-    fn with(ranges: usize, patches: usize, conflicts: usize) -> Self {
-        let (patches, patched, listed) = (Semaphore::new(patches), AtomicUsize::new(0), Mutex::default());
-        Self { ranges, patches, conflicts, patched, listed }
+    fn with_conflicts(ranges: usize, patch_permits: usize, conflicts: usize) -> Self {
+        let (patch_permits, patch_count, list_times) =
+            (Semaphore::new(patch_permits), AtomicUsize::new(0), Mutex::default());
+        Self { ranges, patch_permits, conflicts, patch_count, list_times }
     }
 
     fn client(self: &Arc<Self>) -> kube::Client {
@@ -72,31 +74,31 @@ impl Server {
     async fn respond(&self, method: &Method, uri: &Uri) -> Response<ResponseBody> {
         let (path, query) = (uri.path(), uri.query().unwrap_or_default());
         if *method == Method::PATCH {
-            let before = self.patched.fetch_add(1, Ordering::Relaxed);
-            self.patches.acquire().await.unwrap().forget();
-            if before < self.conflicts {
-                return text(422, TEST_FAILED);
+            let earlier_patches = self.patch_count.fetch_add(1, Ordering::Relaxed);
+            self.patch_permits.acquire().await.unwrap().forget();
+            if earlier_patches < self.conflicts {
+                return response(422, PATCH_TEST_FAILED);
             }
             let name = path.split('/').nth(5).unwrap();
-            return text(200, &Self::range(name[1..].parse().unwrap()));
+            return response(200, &Self::range(name[1..].parse().unwrap()));
         }
         if *method == Method::POST {
-            return text(201, r#"{"metadata":{"name":"e","uid":"e","resourceVersion":"9"}}"#);
+            return response(201, r#"{"metadata":{"name":"e","uid":"e","resourceVersion":"9"}}"#);
         }
         if query.contains("watch=true") {
             return Response::new(StreamBody::new(futures::stream::pending()).boxed_unsync());
         }
         if path.ends_with("/servicecidrs") {
-            self.listed.lock().push(Instant::now());
+            self.list_times.lock().push(Instant::now());
             if self.ranges == 0 {
-                return text(500, r#"{"kind":"Status","message":"no time","code":500}"#);
+                return response(500, r#"{"kind":"Status","message":"no time","code":500}"#);
             }
             let bad = r#"{"metadata":{"name":"bad","labels":7},"spec":{"cidrs":["10.99.0.0/24"]}}"#;
             let items = (1..=self.ranges).map(Self::range).chain([bad.to_owned()]);
             let items = items.collect::<Vec<_>>().join(",");
-            return text(200, &format!(r#"{{"metadata":{{"resourceVersion":"50"}},"items":[{items}]}}"#));
+            return response(200, &format!(r#"{{"metadata":{{"resourceVersion":"50"}},"items":[{items}]}}"#));
         }
-        text(200, r#"{"metadata":{"resourceVersion":"50"},"items":[]}"#)
+        response(200, r#"{"metadata":{"resourceVersion":"50"},"items":[]}"#)
     }
 }
 
@@ -109,7 +111,7 @@ async fn queue_metrics_count_the_waiting_ranges() {
     let (server, shutdown, mut registry) = (Server::new(7, 0), CancellationToken::new(), Registry::default());
     let settings = settings(Metrics::register(&mut registry));
     let running = tokio::spawn(start(server.client(), settings, shutdown.clone()));
-    let value = |series: &str| {
+    let metric = |series: &str| {
         let series = format!("{series}{{name=\"ipaddresses\"}} ");
         let text = exposition(&registry).unwrap();
         let value = text.lines().find_map(|line| line.strip_prefix(&series));
@@ -121,23 +123,23 @@ async fn queue_metrics_count_the_waiting_ranges() {
     let text = exposition(&registry).unwrap();
     let unreadable = "service_controller_unreadable_objects_total{kind=\"servicecidrs\"} 1";
     assert!(text.contains(unreadable), "an undecodable range is counted, but not reconciled: {text}");
-    // Five reconciles wait for the response to a write, and two keys wait for a permit.
-    assert_eq!(server.patched.load(Ordering::Relaxed), 5);
-    assert_eq!((value("workqueue_depth"), value("workqueue_adds_total")), (2, 7));
-    assert_eq!(value("workqueue_queue_duration_seconds_count"), 5);
-    assert!(value("workqueue_longest_running_processor_seconds") >= 2);
-    server.patches.add_permits(1000);
+    // Five reconciles wait for the response to a write, and the other two keys wait in the queue.
+    assert_eq!(server.patch_count.load(Ordering::Relaxed), 5);
+    assert_eq!((metric("workqueue_depth"), metric("workqueue_adds_total")), (2, 7));
+    assert_eq!(metric("workqueue_queue_duration_seconds_count"), 5);
+    assert!(metric("workqueue_longest_running_processor_seconds") >= 2);
+    server.patch_permits.add_permits(1000);
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(
-        server.patched.load(Ordering::Relaxed),
+        server.patch_count.load(Ordering::Relaxed),
         7,
         "each range gets its finalizer, and nothing else is written until the watch delivers that change"
     );
-    let adds = value("workqueue_adds_total");
+    let adds = metric("workqueue_adds_total");
     assert!(adds >= 7, "{adds}");
-    assert_eq!(value("workqueue_depth"), 0);
-    assert_eq!(value("workqueue_queue_duration_seconds_count"), adds, "every added range was reconciled");
-    assert_eq!(value("workqueue_work_duration_seconds_count"), adds);
+    assert_eq!(metric("workqueue_depth"), 0);
+    assert_eq!(metric("workqueue_queue_duration_seconds_count"), adds, "every added range was reconciled");
+    assert_eq!(metric("workqueue_work_duration_seconds_count"), adds);
     shutdown.cancel();
     running.await.unwrap().unwrap();
 }
@@ -169,10 +171,10 @@ fn capture_lines() -> (Lines, tracing::subscriber::DefaultGuard) {
     (lines, crate::capture_log(log))
 }
 
-/// Another leader may add the finalizer first. The API server then rejects our patch, which needs no warning.
+/// Another leader may add the finalizer first. The API server then rejects our patch. That rejection is harmless and needs no warning.
 #[tokio::test(start_paused = true)]
 async fn a_conflict_over_the_finalizer_logs_no_warning() {
-    let server = Arc::new(Server::with(1, 1000, 3));
+    let server = Arc::new(Server::with_conflicts(1, 1000, 3));
     let (shutdown, (lines, _log)) = (CancellationToken::new(), capture_lines());
     let running = tokio::spawn(start(server.client(), settings(Metrics::default()), shutdown.clone()));
     tokio::time::sleep(Duration::from_mins(1)).await;
@@ -181,7 +183,7 @@ async fn a_conflict_over_the_finalizer_logs_no_warning() {
     let lines: Vec<String> = lines.0.lock().iter().map(|(_, line)| line.clone()).collect();
     let is_patch_line = |line: &&String| line.contains("verb=\"patch\"");
     assert_eq!(lines.iter().filter(is_patch_line).count(), 3, "the write is retried: {lines:#?}");
-    assert_eq!(server.patched.load(Ordering::Relaxed), 4, "the retries stop after a successful write");
+    assert_eq!(server.patch_count.load(Ordering::Relaxed), 4, "the retries stop after a successful write");
     assert!(!lines.iter().filter(is_patch_line).any(|line| line.contains("WARN")), "{lines:#?}");
 }
 
@@ -194,14 +196,14 @@ async fn a_failed_watch_is_retried_at_the_logged_time() {
     running.await.unwrap().unwrap();
     let logged_delays: Vec<(Instant, Duration)> =
         lines.0.lock().iter().filter_map(|(at, line)| parse_retry_delay(*at, line)).collect();
-    let tried = server.listed.lock().clone();
+    let list_times = server.list_times.lock().clone();
     assert!(
-        tried.len() > 8 && logged_delays.len() == tried.len(),
+        list_times.len() > 8 && logged_delays.len() == list_times.len(),
         "{} tries, {} lines",
-        tried.len(),
+        list_times.len(),
         logged_delays.len()
     );
-    for ((at, wait), next) in logged_delays.iter().zip(&tried[1..]) {
+    for ((at, wait), next) in logged_delays.iter().zip(&list_times[1..]) {
         let deviation = (*at + *wait).duration_since(*next).max(next.duration_since(*at + *wait));
         // Durations of a second or more are logged to a tenth of a second.
         assert!(

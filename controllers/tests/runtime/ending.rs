@@ -29,12 +29,12 @@ fn respond(request: &Request<Body>) -> Option<String> {
 
 #[tokio::test(start_paused = true)]
 async fn an_unresponsive_server_does_not_delay_shutdown() {
-    let (wrote, mut written) = mpsc::unbounded_channel();
+    let (write_sender, mut write_receiver) = mpsc::unbounded_channel();
     let service = service_fn(move |request: Request<Body>| {
-        let wrote = wrote.clone();
+        let write_sender = write_sender.clone();
         async move {
             if request.method() == Method::POST {
-                wrote.send(()).unwrap();
+                write_sender.send(()).unwrap();
             }
             match respond(&request) {
                 Some(body) => Ok::<_, Infallible>(Response::new(Body::from(body.into_bytes()))),
@@ -44,11 +44,11 @@ async fn an_unresponsive_server_does_not_delay_shutdown() {
     });
     let shutdown = CancellationToken::new();
     let settings = Settings { controllers: [Controller::Slices].into(), ..Settings::default() };
-    let set = tokio::spawn(start(kube::Client::new(service, "default"), settings, shutdown.clone()));
-    written.recv().await.unwrap();
+    let controllers = tokio::spawn(start(kube::Client::new(service, "default"), settings, shutdown.clone()));
+    write_receiver.recv().await.unwrap();
     let shutdown_start = tokio::time::Instant::now();
     shutdown.cancel();
-    set.await.unwrap().unwrap();
+    controllers.await.unwrap().unwrap();
     assert!(
         shutdown_start.elapsed() < Duration::from_secs(5),
         "the shutdown took {:?}",
@@ -75,13 +75,13 @@ fn settings_with_election() -> Settings {
 #[tokio::test(start_paused = true)]
 async fn an_election_without_responses_is_retried_until_shutdown() {
     let tries = Arc::new(AtomicUsize::new(0));
-    let counted = Arc::clone(&tries);
+    let counter = Arc::clone(&tries);
     let service = service_fn(move |_: Request<Body>| {
-        counted.fetch_add(1, Ordering::Relaxed);
+        counter.fetch_add(1, Ordering::Relaxed);
         std::future::pending::<Result<Response<Body>, Infallible>>()
     });
     let shutdown = CancellationToken::new();
-    let set = tokio::spawn(start(
+    let controllers = tokio::spawn(start(
         kube::Client::new(service, "default"),
         settings_with_election(),
         shutdown.clone(),
@@ -90,7 +90,7 @@ async fn an_election_without_responses_is_retried_until_shutdown() {
     assert!(tries.load(Ordering::Relaxed) >= 3, "an attempt that gets no response is retried");
     let shutdown_start = tokio::time::Instant::now();
     shutdown.cancel();
-    let ended = tokio::time::timeout(Duration::from_mins(5), set).await;
+    let ended = tokio::time::timeout(Duration::from_mins(5), controllers).await;
     ended.expect("the shutdown timed out").unwrap().unwrap();
     assert!(
         shutdown_start.elapsed() < Duration::from_secs(5),
@@ -100,25 +100,25 @@ async fn an_election_without_responses_is_retried_until_shutdown() {
 }
 
 /// A Lease that this replica holds, as the API server returns it.
-const HELD: &str = r#"{"metadata":{"name":"lease","namespace":"kube-system","resourceVersion":"7"},"spec":{"holderIdentity":"me","leaseDurationSeconds":15}}"#;
+const HELD_LEASE: &str = r#"{"metadata":{"name":"lease","namespace":"kube-system","resourceVersion":"7"},"spec":{"holderIdentity":"me","leaseDurationSeconds":15}}"#;
 const CONFLICT: &str = r#"{"kind":"Status","status":"Failure","reason":"Conflict","code":409,"message":"the object has been modified"}"#;
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_that_another_client_edited_is_kept() {
+async fn the_leader_keeps_running_after_another_client_edits_its_lease() {
     let tries = Arc::new(AtomicUsize::new(0));
-    let counted = Arc::clone(&tries);
-    let (tried, mut writes) = mpsc::unbounded_channel();
+    let counter = Arc::clone(&tries);
+    let (write_sender, mut writes) = mpsc::unbounded_channel();
     let service = service_fn(move |request: Request<Body>| {
-        let (tried, counted) = (tried.clone(), Arc::clone(&counted));
+        let (write_sender, counter) = (write_sender.clone(), Arc::clone(&counter));
         async move {
-            let about_the_lease = request.uri().path().contains("/leases/");
-            let (code, body) = if about_the_lease && request.method() != Method::GET {
+            let is_lease_request = request.uri().path().contains("/leases/");
+            let (code, body) = if is_lease_request && request.method() != Method::GET {
                 // The first write acquires the Lease. Later writes conflict with another client's edit.
-                let before = counted.fetch_add(1, Ordering::Relaxed);
-                let _ = tried.send(());
-                if before == 0 { (200, HELD.to_owned()) } else { (409, CONFLICT.to_owned()) }
-            } else if about_the_lease {
-                (200, HELD.to_owned())
+                let earlier_writes = counter.fetch_add(1, Ordering::Relaxed);
+                let _ = write_sender.send(());
+                if earlier_writes == 0 { (200, HELD_LEASE.to_owned()) } else { (409, CONFLICT.to_owned()) }
+            } else if is_lease_request {
+                (200, HELD_LEASE.to_owned())
             } else if let Some(body) = respond(&request) {
                 (200, body)
             } else {
@@ -128,7 +128,7 @@ async fn a_lease_that_another_client_edited_is_kept() {
         }
     });
     let shutdown = CancellationToken::new();
-    let set = tokio::spawn(start(
+    let controllers = tokio::spawn(start(
         kube::Client::new(service, "default"),
         settings_with_election(),
         shutdown.clone(),
@@ -136,7 +136,7 @@ async fn a_lease_that_another_client_edited_is_kept() {
     for _ in 0..3 {
         writes.recv().await.expect("the controller gave up after a conflict");
     }
-    assert!(!set.is_finished(), "the controller gave up after a conflict");
+    assert!(!controllers.is_finished(), "the controller gave up after a conflict");
     shutdown.cancel();
-    set.await.unwrap().unwrap();
+    controllers.await.unwrap().unwrap();
 }

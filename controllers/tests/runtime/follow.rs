@@ -22,7 +22,7 @@ use tower::service_fn;
 struct Script {
     responses: Arc<Mutex<VecDeque<(u16, String)>>>,
     queries: Arc<Mutex<Vec<String>>>,
-    ended: Arc<Notify>,
+    exhausted: Arc<Notify>,
     /// The successive responses to requests for the server's current resource version. Once they are used up, the version is `u32::MAX`.
     current_versions: Arc<Mutex<VecDeque<u32>>>,
 }
@@ -47,7 +47,7 @@ impl Script {
                 let kept = query.split('&').filter(|part| !part.starts_with("timeoutSeconds"));
                 script.queries.lock().push(kept.collect::<Vec<_>>().join("&"));
                 let Some((code, body)) = script.responses.lock().pop_front() else {
-                    script.ended.notify_one();
+                    script.exhausted.notify_one();
                     return std::future::pending().await;
                 };
                 Ok::<Response<Body>, Infallible>(
@@ -83,12 +83,12 @@ impl Observer for FailureRecorder {
 async fn follow_script<K: Watched>(script: &Script) -> Vec<String> {
     let observed = FailureRecorder::default();
     let log = Arc::clone(&observed.0);
-    let take = move |event: WatchEvent<Lenient<K>>| {
-        let named = |object: &Lenient<K>, word: &str| match &object.read {
+    let record_event = move |event: WatchEvent<Lenient<K>>| {
+        let named = |object: &Lenient<K>, action: &str| match &object.read {
             Read::Unreadable(unreadable) => {
                 format!("unreadable {}/{}", unreadable.0.namespace, unreadable.0.name)
             }
-            Read::Whole(_) | Read::Partial(_) => format!("{word} {}", object.version()),
+            Read::Whole(_) | Read::Partial(_) => format!("{action} {}", object.version()),
         };
         log.lock().push(match &event {
             WatchEvent::ListBegins => "list".to_owned(),
@@ -101,17 +101,19 @@ async fn follow_script<K: Watched>(script: &Script) -> Vec<String> {
     let guard = Guard::new(K::KIND, Arc::new(observed.clone()), None);
     let (outage, client) = (Outage::default(), script.client());
     tokio::select! {
-        () = follow(&client, &guard, &outage, take) => {}
-        () = script.ended.notified() => {}
+        () = follow(&client, &guard, &outage, record_event) => {}
+        () = script.exhausted.notified() => {}
     }
     let observed = observed.0.lock();
     observed.clone()
 }
 
-const LATER: &str = r#"{"metadata":{"resourceVersion":"20"},"items":null}"#;
-const EMPTY: &str = r#"{"metadata":{"resourceVersion":"5"},"items":null}"#;
+/// An empty list with a newer resource version than [`EMPTY_LIST`].
+const NEWER_EMPTY_LIST: &str = r#"{"metadata":{"resourceVersion":"20"},"items":null}"#;
+const EMPTY_LIST: &str = r#"{"metadata":{"resourceVersion":"5"},"items":null}"#;
 
-fn pod(kind: &str, name: &str, version: u32) -> String {
+/// Returns one line of a watch response: an event of the type `kind` for a pod.
+fn pod_event(kind: &str, name: &str, version: u32) -> String {
     format!(
         r#"{{"type":"{kind}","object":{{"metadata":{{"name":"{name}","namespace":"n","resourceVersion":"{version}"}}}}}}"#
     ) + "\n"
@@ -128,7 +130,7 @@ async fn a_watch_resumes_from_a_paged_list() {
             200,
             r#"{"metadata":{"resourceVersion":"7"},"items":[{"metadata":{"name":"b","resourceVersion":"4"}}]}"#,
         ),
-        (200, &(pod("ADDED", "c", 8) + &pod("DELETED", "a", 9))),
+        (200, &(pod_event("ADDED", "c", 8) + &pod_event("DELETED", "a", 9))),
     ]);
     assert_eq!(
         collect_events(&script, ObjectKind::Pods).await,
@@ -148,7 +150,7 @@ async fn a_watch_resumes_from_a_paged_list() {
 #[tokio::test(start_paused = true)]
 async fn a_bookmark_only_advances_the_version() {
     let bookmark = r#"{"type":"BOOKMARK","object":{"kind":"Pod","apiVersion":"v1","metadata":{"resourceVersion":"90"},"spec":{"containers":null}}}"#;
-    let script = Script::new(&[(200, EMPTY), (200, &format!("{bookmark}\n"))]);
+    let script = Script::new(&[(200, EMPTY_LIST), (200, &format!("{bookmark}\n"))]);
     assert_eq!(collect_events(&script, ObjectKind::Pods).await, ["list", "end"]);
     assert_eq!(
         script.queries.lock().last().unwrap(),
@@ -158,14 +160,14 @@ async fn a_bookmark_only_advances_the_version() {
 
 #[tokio::test(start_paused = true)]
 async fn an_expired_version_triggers_a_relist() {
-    let gone =
+    let expired_error =
         r#"{"type":"ERROR","object":{"kind":"Status","code":410,"reason":"Expired","message":"too old"}}"#;
     let script = Script::new(&[
-        (200, EMPTY),
-        (200, &format!("{gone}\n")),
-        (200, EMPTY),
+        (200, EMPTY_LIST),
+        (200, &format!("{expired_error}\n")),
+        (200, EMPTY_LIST),
         (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"too old as well"}"#),
-        (200, EMPTY),
+        (200, EMPTY_LIST),
     ]);
     assert_eq!(
         collect_events(&script, ObjectKind::Pods).await,
@@ -185,9 +187,9 @@ async fn an_expired_version_triggers_a_relist() {
 #[tokio::test(start_paused = true)]
 async fn a_list_after_an_outage_is_not_delayed() {
     let mut responses = vec![(500, ""); 10];
-    responses[0] = (200, EMPTY);
+    responses[0] = (200, EMPTY_LIST);
     responses[9] = (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"too old"}"#);
-    responses.push((200, EMPTY));
+    responses.push((200, EMPTY_LIST));
     let script = Script::new(&responses);
     let begun = tokio::time::Instant::now();
     assert_eq!(collect_events(&script, ObjectKind::Pods).await.last().unwrap(), "end");
@@ -198,11 +200,11 @@ async fn a_list_after_an_outage_is_not_delayed() {
 #[rstest::rstest]
 #[tokio::test(start_paused = true)]
 async fn a_watch_that_keeps_being_rejected_falls_back_to_relisting(#[values(403, 500)] code: u16) {
-    let mut responses = vec![(200, EMPTY)];
+    let mut responses = vec![(200, EMPTY_LIST)];
     responses.extend([(code, ""); 5]);
-    responses.extend([(200, LATER), (code, ""), (200, LATER)]);
+    responses.extend([(200, NEWER_EMPTY_LIST), (code, ""), (200, NEWER_EMPTY_LIST)]);
     let observed = collect_events(&Script::new(&responses), ObjectKind::Pods).await;
-    assert_eq!(observed.iter().filter(|word| *word == "end").count(), 3, "{observed:?}");
+    assert_eq!(observed.iter().filter(|event| *event == "end").count(), 3, "{observed:?}");
 }
 
 const FIRST_PAGE: (u16, &str) = (200, r#"{"metadata":{"resourceVersion":"7","continue":"x"},"items":[]}"#);
@@ -211,7 +213,7 @@ const LIST_EXPIRED: &str = "failed: rejected with code 410: the list expired bef
 
 #[tokio::test(start_paused = true)]
 async fn a_list_that_expires_between_pages_is_repeated_once_without_pages() {
-    let script = Script::new(&[FIRST_PAGE, EXPIRED, (200, LATER), EXPIRED]);
+    let script = Script::new(&[FIRST_PAGE, EXPIRED, (200, NEWER_EMPTY_LIST), EXPIRED]);
     let observed = collect_events(&script, ObjectKind::Pods).await;
     assert_eq!(observed[..4], ["list", LIST_EXPIRED, "list", "end"]);
     let watch = "watch=true&allowWatchBookmarks=true&resourceVersion=20";
@@ -222,7 +224,7 @@ async fn a_list_that_expires_between_pages_is_repeated_once_without_pages() {
 #[case::throttled(429, "")]
 #[case::timed_out(504, "limit=200")]
 #[tokio::test(start_paused = true)]
-async fn a_failed_list_without_pages_is_repeated_only_if_it_was_throttled(
+async fn a_failed_unpaged_list_is_retried_unpaged_only_if_it_was_throttled(
     #[case] code: u16,
     #[case] next: &str,
 ) {
@@ -233,18 +235,19 @@ async fn a_failed_list_without_pages_is_repeated_only_if_it_was_throttled(
 
 #[tokio::test(start_paused = true)]
 async fn a_list_restarts_if_it_expires_before_its_first_page() {
-    let script = Script::new(&[EXPIRED, EXPIRED, (200, EMPTY)]);
+    let script = Script::new(&[EXPIRED, EXPIRED, (200, EMPTY_LIST)]);
     let observed = collect_events(&script, ObjectKind::Pods).await;
     assert_eq!(observed, ["list", LIST_EXPIRED, "list", LIST_EXPIRED, "list", "end"]);
     assert_eq!(script.queries.lock()[..3], ["limit=200"; 3]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_retry_after_of_years_is_capped_at_minutes() {
-    let years = r#"{"message":"too many","details":{"retryAfterSeconds":1000000000}}"#;
+async fn a_very_long_retry_after_is_capped() {
+    let long_delay = r#"{"message":"too many","details":{"retryAfterSeconds":1000000000}}"#;
     let first = (200, r#"{"metadata":{"resourceVersion":"7","continue":"x"},"items":[]}"#);
     // The server asks for the delay before a list, between its pages, and on opening a watch.
-    let script = Script::new(&[(429, years), first, (429, years), (200, EMPTY), (503, years)]);
+    let script =
+        Script::new(&[(429, long_delay), first, (429, long_delay), (200, EMPTY_LIST), (503, long_delay)]);
     let begun = tokio::time::Instant::now();
     assert_eq!(
         collect_events(&script, ObjectKind::Pods).await.last().unwrap(),
@@ -260,7 +263,7 @@ async fn a_list_retries_only_the_page_that_was_throttled() {
         (200, r#"{"metadata":{"resourceVersion":"7","continue":"x"},"items":[]}"#),
         (429, r#"{"message":"too many","details":{"retryAfterSeconds":30}}"#),
         (429, "Too many requests, please try again later.\n"),
-        (200, EMPTY),
+        (200, EMPTY_LIST),
     ]);
     let observed = collect_events(&script, ObjectKind::Pods).await;
     let failed = |message: &str| format!("failed: server unavailable: {message}");
@@ -274,15 +277,15 @@ async fn a_failed_watch_is_reported_and_resumes_after_a_backoff() {
     let script = Script::new(&[
         (500, "boom"),
         (200, "no list"),
-        (200, EMPTY),
+        (200, EMPTY_LIST),
         (200, "no event\n"),
         (429, r#"{"message":"too many","details":{"retryAfterSeconds":30}}"#),
         (200, ""),
-        (200, &pod("ADDED", "a", 6)),
+        (200, &pod_event("ADDED", "a", 6)),
     ]);
     let begun = tokio::time::Instant::now();
     let observed = collect_events(&script, ObjectKind::Pods).await;
-    assert_eq!(observed.iter().filter(|word| word.starts_with("failed")).count(), 5, "{observed:?}");
+    assert_eq!(observed.iter().filter(|event| event.starts_with("failed")).count(), 5, "{observed:?}");
     assert_eq!(observed.last().unwrap(), "seen 6");
     assert!(begun.elapsed().as_secs() >= 30, "the server asked for 30 s");
     let queries = script.queries.lock();
@@ -293,7 +296,7 @@ async fn a_failed_watch_is_reported_and_resumes_after_a_backoff() {
 async fn an_undecodable_object_is_reported_by_name_and_skipped() {
     let undecodable = r#"{"type":"MODIFIED","object":{"metadata":{"name":"odd","namespace":"n","resourceVersion":"8"},"status":{"conditions":7}}}"#;
     let list = r#"{"metadata":{"resourceVersion":"5"},"items":[{"metadata":{"name":"bad","namespace":"n"},"spec":7},{"metadata":{"name":"a","resourceVersion":"3"}}]}"#;
-    let events = format!("{undecodable}\n") + &pod("ADDED", "b", 9);
+    let events = format!("{undecodable}\n") + &pod_event("ADDED", "b", 9);
     // The list is requested a second time, to decode each object separately.
     let script = Script::new(&[(200, list), (200, list), (200, &events)]);
     let mut observed = collect_events(&script, ObjectKind::Pods).await;
@@ -305,10 +308,10 @@ async fn an_undecodable_object_is_reported_by_name_and_skipped() {
 #[tokio::test(start_paused = true)]
 async fn an_undecodable_event_is_requested_again_and_reported_by_name() {
     let undecodable = r#"{"type":"MODIFIED","object":{"metadata":{"name":"odd","namespace":"n","resourceVersion":"8"},"status":{"conditions":7}}}"#;
-    let events = format!("{undecodable}\n") + &pod("ADDED", "b", 9);
+    let events = format!("{undecodable}\n") + &pod_event("ADDED", "b", 9);
     let script = Script::new(&[
-        (200, EMPTY),
-        (200, &(pod("ADDED", "a", 6) + &events)),
+        (200, EMPTY_LIST),
+        (200, &(pod_event("ADDED", "a", 6) + &events)),
         (200, &events),
         (200, &undecodable.replace('8', "10")),
     ]);
@@ -331,13 +334,13 @@ async fn an_event_is_decoded_if_its_object_precedes_its_type() {
     };
     let bookmark =
         r#"{"object":{"kind":"Pod","apiVersion":"v1","metadata":{"resourceVersion":"9"}},"type":"BOOKMARK"}"#;
-    let gone = r#"{"object":{"kind":"Status","code":410,"message":"too old"},"type":"ERROR"}"#;
-    let events = object_first("ADDED", 6) + &pod("MODIFIED", "a", 7) + &object_first("DELETED", 8);
+    let expired_error = r#"{"object":{"kind":"Status","code":410,"message":"too old"},"type":"ERROR"}"#;
+    let events = object_first("ADDED", 6) + &pod_event("MODIFIED", "a", 7) + &object_first("DELETED", 8);
     let script = Script::new(&[
-        (200, EMPTY),
+        (200, EMPTY_LIST),
         (200, &format!("{events}{bookmark}\n")),
-        (200, &format!("{gone}\n")),
-        (200, LATER),
+        (200, &format!("{expired_error}\n")),
+        (200, NEWER_EMPTY_LIST),
     ]);
     let observed = collect_events(&script, ObjectKind::Pods).await;
     let failed = "failed: resource version expired: too old";
@@ -357,14 +360,17 @@ async fn a_watch_reports_an_invalid_line_and_resumes_from_the_last_event() {
         "7",
         "<html>",
     ] {
-        let lost = pod("ADDED", "b", 7);
-        let script =
-            Script::new(&[(200, EMPTY), (200, &(pod("ADDED", "a", 6) + line + "\n" + &lost)), (200, &lost)]);
+        let next_event = pod_event("ADDED", "b", 7);
+        let script = Script::new(&[
+            (200, EMPTY_LIST),
+            (200, &(pod_event("ADDED", "a", 6) + line + "\n" + &next_event)),
+            (200, &next_event),
+        ]);
         let observed = collect_events(&script, ObjectKind::Pods).await;
         assert!(observed[3].starts_with("failed: invalid response: "), "{line}: {observed:?}");
-        // The resumed watch delivers the later events again. A real server would also repeat the invalid line if that line were an event.
+        // After the watch resumes, the server sends the next event again. It does not repeat the invalid line, which was not a watch event.
         assert_eq!(
-            observed.iter().filter(|word| !word.starts_with("failed")).collect::<Vec<_>>(),
+            observed.iter().filter(|event| !event.starts_with("failed")).collect::<Vec<_>>(),
             ["list", "end", "seen 6", "seen 7"],
             "{line}"
         );
@@ -376,8 +382,12 @@ async fn a_watch_reports_an_invalid_line_and_resumes_from_the_last_event() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_ignores_a_truncated_last_line() {
     for truncated in [r#"{"type":"ADDED","obj"#, r#"{"object":{"metadata":{"name":"b""#, r#"{"ty"#] {
-        let lost = pod("ADDED", "b", 7);
-        let script = Script::new(&[(200, EMPTY), (200, &(pod("ADDED", "a", 6) + truncated)), (200, &lost)]);
+        let next_event = pod_event("ADDED", "b", 7);
+        let script = Script::new(&[
+            (200, EMPTY_LIST),
+            (200, &(pod_event("ADDED", "a", 6) + truncated)),
+            (200, &next_event),
+        ]);
         let observed = collect_events(&script, ObjectKind::Pods).await;
         assert_eq!(observed, ["list", "end", "seen 6", "seen 7"], "{truncated}");
     }
@@ -386,7 +396,7 @@ async fn a_watch_ignores_a_truncated_last_line() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_limits_the_length_of_a_line() {
     let endless = "x".repeat((64 << 20) + 1);
-    let script = Script::new(&[(200, EMPTY), (200, &endless), (200, &pod("ADDED", "a", 6))]);
+    let script = Script::new(&[(200, EMPTY_LIST), (200, &endless), (200, &pod_event("ADDED", "a", 6))]);
     let observed = collect_events(&script, ObjectKind::Pods).await;
     assert!(observed[2].ends_with("a watch event exceeds 64 MiB"), "{observed:?}");
     assert_eq!(observed.last().unwrap(), "seen 6");
@@ -395,31 +405,31 @@ async fn a_watch_limits_the_length_of_a_line() {
 #[tokio::test(start_paused = true)]
 async fn an_error_without_a_code_is_reported_by_its_message() {
     let error = |rest: &str| format!(r#"{{"type":"ERROR","object":{{"kind":"Status",{rest}}}}}"#) + "\n";
-    let other = error(r#""message":"etcd is away""#);
-    let gone = error(r#""reason":"Expired","message":"too old""#);
+    let other = error(r#""message":"etcd is unreachable""#);
+    let expired_error = error(r#""reason":"Expired","message":"too old""#);
     let empty = r#"{"type":"ERROR","object":{}}"#.to_owned() + "\n";
     let script = Script::new(&[
-        (200, EMPTY),
+        (200, EMPTY_LIST),
         (200, &other),
         (200, &empty),
-        (200, &pod("ADDED", "a", 6)),
-        (200, &gone),
-        (200, LATER),
+        (200, &pod_event("ADDED", "a", 6)),
+        (200, &expired_error),
+        (200, NEWER_EMPTY_LIST),
     ]);
     let observed = collect_events(&script, ObjectKind::Pods).await;
     assert!(
-        observed.iter().any(|word| word.starts_with("failed") && word.ends_with("etcd is away")),
+        observed.iter().any(|event| event.starts_with("failed") && event.ends_with("etcd is unreachable")),
         "{observed:?}"
     );
-    assert!(observed.iter().any(|word| word == "seen 6"), "{observed:?}");
+    assert!(observed.iter().any(|event| event == "seen 6"), "{observed:?}");
     let expired = "failed: resource version expired: too old";
     assert_eq!(observed[observed.len() - 3..], [expired, "list", "end"], "{observed:?}");
-    assert_eq!(observed.iter().filter(|word| **word == expired).count(), 1, "{observed:?}");
+    assert_eq!(observed.iter().filter(|event| **event == expired).count(), 1, "{observed:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_response_without_a_version_is_not_an_empty_list() {
-    let script = Script::new(&[(200, "{}"), (200, r#"{"kind":"Status","metadata":{}}"#), (200, EMPTY)]);
+    let script = Script::new(&[(200, "{}"), (200, r#"{"kind":"Status","metadata":{}}"#), (200, EMPTY_LIST)]);
     let observed = collect_events(&script, ObjectKind::Pods).await;
     let failed = "failed: invalid response: the list has no resourceVersion";
     assert_eq!(observed, ["list", failed, "list", failed, "list", "end"]);
@@ -427,14 +437,19 @@ async fn a_response_without_a_version_is_not_an_empty_list() {
 
 #[tokio::test(start_paused = true)]
 async fn relists_back_off_if_every_version_has_expired() {
-    let gone = (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"too old"}"#);
-    let script = Script::new(&[(200, EMPTY), gone].repeat(10));
+    let expired_error = (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"too old"}"#);
+    let script = Script::new(&[(200, EMPTY_LIST), expired_error].repeat(10));
     let begun = tokio::time::Instant::now();
     collect_events(&script, ObjectKind::Pods).await;
-    assert!(begun.elapsed().as_secs() >= 15, "only {:?} for ten lists", begun.elapsed());
+    assert!(
+        begun.elapsed().as_secs() >= 15,
+        "ten relists took only {:?}, so they did not back off",
+        begun.elapsed()
+    );
 }
 
-fn slices(version: u32, slice: u32, ip: &str) -> String {
+/// Returns a list with the resource version `version`. It contains one EndpointSlice, whose resource version is `slice`.
+fn slice_list(version: u32, slice: u32, ip: &str) -> String {
     let metadata = format!(
         r#"{{"name":"s","namespace":"n","uid":"u","resourceVersion":"{slice}","labels":{{"kubernetes.io/service-name":"web","endpointslice.kubernetes.io/managed-by":"endpointslice-controller.k8s.io"}}}}"#
     );
@@ -445,8 +460,11 @@ fn slices(version: u32, slice: u32, ip: &str) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn a_restored_server_is_relisted() {
-    let script =
-        Script::new(&[(200, &slices(90, 80, "10.0.0.1")), (200, ""), (200, &slices(50, 40, "10.0.0.2"))]);
+    let script = Script::new(&[
+        (200, &slice_list(90, 80, "10.0.0.1")),
+        (200, ""),
+        (200, &slice_list(50, 40, "10.0.0.2")),
+    ]);
     *script.current_versions.lock() = [50].into();
     let observed = collect_events(&script, ObjectKind::Slices).await;
     assert_eq!(
@@ -464,7 +482,7 @@ async fn a_restored_server_is_relisted() {
         ]
     );
     // An event with an older resource version may be the only sign of a restore.
-    let script = Script::new(&[(200, EMPTY), (200, &pod("ADDED", "a", 4)), (200, EMPTY)]);
+    let script = Script::new(&[(200, EMPTY_LIST), (200, &pod_event("ADDED", "a", 4)), (200, EMPTY_LIST)]);
     let observed = collect_events(&script, ObjectKind::Pods).await;
     let failed = "failed: resource version went back from 5 to 4";
     assert_eq!(observed, ["list", "end", "seen 4", failed, "list", "end"]);
@@ -482,7 +500,11 @@ async fn watches_have_different_timeouts_and_resume_without_a_list() {
         requested.lock().push(timeout);
         let body = futures::stream::once(async move {
             tokio::time::sleep(Duration::from_secs(timeout.unwrap_or(0))).await;
-            Ok::<_, Infallible>(http_body::Frame::data(bytes::Bytes::from(if is_watch { "" } else { EMPTY })))
+            Ok::<_, Infallible>(http_body::Frame::data(bytes::Bytes::from(if is_watch {
+                ""
+            } else {
+                EMPTY_LIST
+            })))
         });
         async { Ok::<_, Infallible>(Response::new(http_body_util::StreamBody::new(body))) }
     });

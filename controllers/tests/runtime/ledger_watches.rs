@@ -1,4 +1,6 @@
 //! Tests the ledger's cache when its watches fail. A scripted API server has separate responses for each kind.
+//!
+//! The ledger tracks the allocated cluster IPs and node ports. Its "records" are the IPAddress and NodePort objects.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
@@ -95,30 +97,30 @@ fn node_port(port: u16, version: u32, owner: &str) -> Value {
 struct WatchedLedger {
     ledger: Ledger,
     registry: Registry,
-    complete: CancellationToken,
-    end: CancellationToken,
+    listed: CancellationToken,
+    shutdown: CancellationToken,
 }
 
 impl Drop for WatchedLedger {
     fn drop(&mut self) {
-        self.end.cancel();
+        self.shutdown.cancel();
     }
 }
 
 impl WatchedLedger {
     fn new(script: &Script) -> Self {
-        let (mut registry, end) = (Registry::default(), CancellationToken::new());
+        let (mut registry, shutdown) = (Registry::default(), CancellationToken::new());
         let ledger = Ledger::new("30000-30009".parse().unwrap(), PortSharing::WithinService, |_: Changes| {});
         let metrics = WatchMetrics::register(&mut registry);
-        let wanted = WatchOptions { pools: true };
+        let options = WatchOptions { pools: true };
         let (watches, work) =
-            watch_cluster(&script.client(), &ledger, wanted, metrics, Arc::default(), end.clone());
+            watch_cluster(&script.client(), &ledger, options, metrics, Arc::default(), shutdown.clone());
         tokio::spawn(work);
-        Self { ledger, registry, complete: watches.complete, end }
+        Self { ledger, registry, listed: watches.complete, shutdown }
     }
 
     /// Waits until the condition holds. The paused clock advances only while all tasks are idle.
-    async fn until(&self, what: &str, holds: impl Fn(&LedgerCache) -> bool) {
+    async fn wait_until(&self, what: &str, holds: impl Fn(&LedgerCache) -> bool) {
         for _ in 0..1200 {
             if self.ledger.with(|cache| holds(cache)) {
                 return;
@@ -128,7 +130,7 @@ impl WatchedLedger {
         panic!("timed out after two minutes waiting for: {what}");
     }
 
-    fn series(&self, name: &str, kind: &str) -> Option<u64> {
+    fn counter(&self, name: &str, kind: &str) -> Option<u64> {
         let text = exposition(&self.registry).unwrap();
         let series = format!("service_controller_{name}_total{{kind=\"{kind}\"}} ");
         text.lines().find_map(|line| line.strip_prefix(&series)).map(|count| count.parse().unwrap())
@@ -140,10 +142,10 @@ fn service_key(name: &str) -> ServiceKey {
 }
 
 /// The version and the address of a Service.
-fn cached(cache: &LedgerCache, name: &str) -> Option<(u64, String)> {
-    cache
-        .service(&service_key(name))
-        .map(|facts| (facts.version, facts.addresses().first().map(ToString::to_string).unwrap_or_default()))
+fn version_and_ip(cache: &LedgerCache, name: &str) -> Option<(u64, String)> {
+    cache.service(&service_key(name)).map(|service| {
+        (service.version, service.addresses().first().map(ToString::to_string).unwrap_or_default())
+    })
 }
 
 #[tokio::test(start_paused = true)]
@@ -153,15 +155,22 @@ async fn a_relist_removes_the_objects_that_it_omits() {
         .and("ipaddresses", [list(9, &[address("10.96.0.5", 8, "b")]), expired()])
         .and("nodeports", [list(9, &[node_port(30005, 8, "b")])]);
     let watched = WatchedLedger::new(&script);
-    watched.complete.cancelled().await;
+    watched.listed.cancelled().await;
     watched
-        .until("only b is left", |cache| cached(cache, "a").is_none() && cached(cache, "b").is_some())
+        .wait_until("only Service b is cached", |cache| {
+            version_and_ip(cache, "a").is_none() && version_and_ip(cache, "b").is_some()
+        })
         .await;
-    watched.until("no address", |cache| cache.record(RecordKind::Address, "10.96.0.5").is_none()).await;
+    watched
+        .wait_until("the IPAddress is removed", |cache| {
+            cache.record(RecordKind::Address, "10.96.0.5").is_none()
+        })
+        .await;
     assert!(watched.ledger.with(|cache| cache.record(RecordKind::Port, "30005").is_some()));
 }
 
-/// If the resource version has expired when the watch opens, kube's own watcher would request the same version forever.
+/// If the resource version has already expired when the watch opens, a relist is needed. kube's own watcher would instead request the same
+/// version forever.
 #[tokio::test(start_paused = true)]
 async fn a_rejected_watch_version_triggers_a_relist() {
     let script = Script::of(
@@ -173,11 +182,11 @@ async fn a_rejected_watch_version_triggers_a_relist() {
         ],
     );
     let watched = WatchedLedger::new(&script);
-    watched.until("b is cached", |cache| cached(cache, "b").is_some()).await;
-    assert_eq!(watched.ledger.with(|cache| cached(cache, "a")), Some((15, "10.96.0.8".to_owned())));
+    watched.wait_until("Service b is cached", |cache| version_and_ip(cache, "b").is_some()).await;
+    assert_eq!(watched.ledger.with(|cache| version_and_ip(cache, "a")), Some((15, "10.96.0.8".to_owned())));
 }
 
-/// After etcd is restored from a backup, resource versions continue from the backup, and all later changes are lost.
+/// When etcd is restored from a backup, the resource version goes back to that of the backup, and all changes since the backup are lost.
 #[tokio::test(start_paused = true)]
 async fn a_restored_server_replaces_the_cache() {
     let (modified, created_later) = (service("a", 101, "10.96.0.8"), service("b", 95, "10.96.0.9"));
@@ -206,29 +215,34 @@ async fn a_restored_server_replaces_the_cache() {
             list(50, &[node_port(30005, 30, "c")]),
         ],
     );
-    // Each of the three watches requests the current version after it closes. After that, the server's version is ahead again.
+    // Each of the three watches requests the current version after it closes. These three requests return 50, which reveals the restore.
     *script.current_versions.lock() = [50, 50, 50].into();
     let watched = WatchedLedger::new(&script);
     watched
-        .until("the watch has resumed", |cache| cached(cache, "a") == Some((51, "10.96.0.5".to_owned())))
+        .wait_until("the watch has resumed", |cache| {
+            version_and_ip(cache, "a") == Some((51, "10.96.0.5".to_owned()))
+        })
         .await;
     for (kind, name) in [(RecordKind::Address, "10.96.0.8"), (RecordKind::Port, "30005")] {
         watched
-            .until("the record matches the restored state", |cache| {
+            .wait_until("the record matches the restored state", |cache| {
                 let entry = cache.record(kind, name);
                 entry.is_some_and(|entry| entry.version == 30 && entry.parent == Some(service_key("c")))
             })
             .await;
     }
-    watched.until("b is removed", |cache| cached(cache, "b").is_none()).await;
+    watched.wait_until("Service b is removed", |cache| version_and_ip(cache, "b").is_none()).await;
     watched
-        .until("its address is removed too", |cache| cache.record(RecordKind::Address, "10.96.0.9").is_none())
+        .wait_until("the IPAddress of Service b is removed", |cache| {
+            cache.record(RecordKind::Address, "10.96.0.9").is_none()
+        })
         .await;
 }
 
-/// After a restore with a revision bump, the objects have older resource versions, but the list has a newer resource version.
+/// A restore of etcd can bump the revision. The next list then has a newer resource version than the cache, although the objects in that
+/// list are older than the cached objects.
 #[tokio::test(start_paused = true)]
-async fn a_newer_list_of_older_objects_replaces_the_cache() {
+async fn a_relist_replaces_the_cache_even_with_older_objects() {
     let relisted = |before: Value, after: Value| [list(100, &[before]), expired(), list(500, &[after])];
     let script =
         Script::of("services", relisted(service("a", 90, "10.96.0.7"), service("a", 40, "10.96.0.6")))
@@ -236,9 +250,15 @@ async fn a_newer_list_of_older_objects_replaces_the_cache() {
             .and("nodeports", relisted(node_port(30005, 99, "a"), node_port(30005, 30, "c")));
     let watched = WatchedLedger::new(&script);
     watched
-        .until("the restored Service", |cache| cached(cache, "a") == Some((40, "10.96.0.6".to_owned())))
+        .wait_until("the restored Service", |cache| {
+            version_and_ip(cache, "a") == Some((40, "10.96.0.6".to_owned()))
+        })
         .await;
-    watched.until("the restored entries", |cache| cache.records_of(&service_key("c")).count() == 2).await;
+    watched
+        .wait_until("the restored IPAddress and NodePort", |cache| {
+            cache.records_of(&service_key("c")).count() == 2
+        })
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -257,17 +277,21 @@ async fn an_undecodable_object_does_not_affect_others() {
         ],
     );
     let watched = WatchedLedger::new(&script);
-    watched.complete.cancelled().await;
-    watched.until("b is cached", |cache| cached(cache, "b").is_some()).await;
+    watched.listed.cancelled().await;
+    watched.wait_until("Service b is cached", |cache| version_and_ip(cache, "b").is_some()).await;
     watched.ledger.with(|cache| {
-        assert_eq!(cached(cache, "a"), Some((7, "10.96.0.7".to_owned())), "its cached version stays");
-        assert_eq!(cached(cache, "broken"), None);
+        assert_eq!(
+            version_and_ip(cache, "a"),
+            Some((7, "10.96.0.7".to_owned())),
+            "the last decodable version of the Service stays cached"
+        );
+        assert_eq!(version_and_ip(cache, "broken"), None);
     });
-    assert_eq!(watched.series("unreadable_objects", "services"), Some(2));
+    assert_eq!(watched.counter("unreadable_objects", "services"), Some(2));
 }
 
-/// If the list decoded without errors, the watch fails when it first receives the undecodable event. The watch then reopens, and this time
-/// it skips the object and counts it.
+/// The list decodes without errors, and then the watch receives an undecodable event. The watch fails and reopens. When it receives the
+/// event again, it skips the object and counts it as unreadable.
 #[tokio::test(start_paused = true)]
 async fn an_undecodable_event_does_not_affect_later_ones() {
     let mut undecodable = service("a", 21, "10.96.0.9");
@@ -278,9 +302,9 @@ async fn an_undecodable_event_does_not_affect_later_ones() {
         [list(20, &[service("a", 7, "10.96.0.7")]), events(&watch_events), events(&watch_events)],
     );
     let watched = WatchedLedger::new(&script);
-    watched.until("b is cached", |cache| cached(cache, "b").is_some()).await;
-    assert_eq!(watched.ledger.with(|cache| cached(cache, "a")), Some((7, "10.96.0.7".to_owned())));
-    assert_eq!(watched.series("unreadable_objects", "services"), Some(1));
+    watched.wait_until("Service b is cached", |cache| version_and_ip(cache, "b").is_some()).await;
+    assert_eq!(watched.ledger.with(|cache| version_and_ip(cache, "a")), Some((7, "10.96.0.7".to_owned())));
+    assert_eq!(watched.counter("unreadable_objects", "services"), Some(1));
 }
 
 /// An intermediate proxy may return an empty response, which must not be mistaken for an empty list.
@@ -296,25 +320,25 @@ async fn a_list_without_a_version_is_ignored() {
         ],
     );
     let watched = WatchedLedger::new(&script);
-    watched.until("a is cached", |cache| cached(cache, "a").is_some()).await;
-    let lost = || watched.ledger.with(|cache| cached(cache, "a").is_none());
-    while watched.ledger.with(|cache| cached(cache, "b").is_none()) {
-        assert!(!lost(), "a must stay cached");
+    watched.wait_until("Service a is cached", |cache| version_and_ip(cache, "a").is_some()).await;
+    let service_a_is_missing = || watched.ledger.with(|cache| version_and_ip(cache, "a").is_none());
+    while watched.ledger.with(|cache| version_and_ip(cache, "b").is_none()) {
+        assert!(!service_a_is_missing(), "Service a must stay cached");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    assert!(!lost());
-    assert!(watched.series("watch_errors", "services").is_some_and(|errors| errors >= 2));
+    assert!(!service_a_is_missing());
+    assert!(watched.counter("watch_errors", "services").is_some_and(|errors| errors >= 2));
 }
 
 /// A watch that closes as soon as it opens must not be reopened immediately.
 #[tokio::test(start_paused = true)]
 async fn watches_back_off_if_the_server_closes_each_one() {
-    let nothing = || (200, String::new());
-    let responses = [list(9, &[])].into_iter().chain(std::iter::repeat_with(nothing).take(10_000));
+    let empty_watch = || (200, String::new());
+    let responses = [list(9, &[])].into_iter().chain(std::iter::repeat_with(empty_watch).take(10_000));
     let script = Script::of("services", responses);
     let watched = WatchedLedger::new(&script);
-    watched.complete.cancelled().await;
+    watched.listed.cancelled().await;
     tokio::time::sleep(Duration::from_mins(1)).await;
-    let left = script.responses.lock()["services"].len();
-    assert!(left > 9_950, "{} watches in a minute", 10_000 - left);
+    let unused_responses = script.responses.lock()["services"].len();
+    assert!(unused_responses > 9_950, "{} watches in a minute", 10_000 - unused_responses);
 }

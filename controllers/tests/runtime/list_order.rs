@@ -1,4 +1,5 @@
-//! Tests the order of the first lists. If pods were listed before Nodes, a pod would be published even if its Node has been deleted.
+//! Tests the order in which the kinds are listed at start-up. If pods were listed before Nodes, a pod could become an endpoint although its
+//! Node has been deleted.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Tests the log that an operator reads: each incident gets one line, regardless of the number of retries.
+//! Tests the log that an operator reads: a lasting failure is logged once, and not again for each retry.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -66,19 +66,19 @@ struct Server {
 }
 
 /// The number of kinds that are watched.
-const KINDS: usize = 4;
+const WATCHED_KINDS: usize = 4;
 const SERVICE: &str = r#"{"metadata":{"name":"web","namespace":"n","uid":"u","resourceVersion":"3"},"spec":{"type":"ClusterIP","clusterIP":"10.96.0.9","clusterIPs":["10.96.0.9"],"ipFamilies":["IPv4"],"selector":{"app":"web"},"ports":[{"port":80}]}}"#;
 const CIDR: &str =
     r#"{"metadata":{"name":"range","uid":"c","resourceVersion":"4"},"spec":{"cidrs":["10.96.0.0/24"]}}"#;
 const CREATED_SLICE: &str = r#"{"metadata":{"name":"web-1","uid":"s","resourceVersion":"7"}}"#;
-const FORBIDDEN: &str = r#"{"kind":"Status","status":"Failure","reason":"Forbidden","code":403,"message":"endpointslices.discovery.k8s.io is forbidden: User \"u\" cannot create resource \"endpointslices\" in API group \"discovery.k8s.io\" in the namespace \"n\""}"#;
+const SLICES_FORBIDDEN: &str = r#"{"kind":"Status","status":"Failure","reason":"Forbidden","code":403,"message":"endpointslices.discovery.k8s.io is forbidden: User \"u\" cannot create resource \"endpointslices\" in API group \"discovery.k8s.io\" in the namespace \"n\""}"#;
 
 const UNAUTHORIZED: &str =
     r#"{"kind":"Status","status":"Failure","reason":"Unauthorized","code":401,"message":"Unauthorized"}"#;
-const NO_EVENTS: &str = r#"{"kind":"Status","status":"Failure","reason":"Forbidden","code":403,"message":"events is forbidden: User \"u\" cannot create resource \"events\" in API group \"\" in the namespace \"n\""}"#;
+const EVENTS_FORBIDDEN: &str = r#"{"kind":"Status","status":"Failure","reason":"Forbidden","code":403,"message":"events is forbidden: User \"u\" cannot create resource \"events\" in API group \"\" in the namespace \"n\""}"#;
 const CRD_GROUP_PATH: &str = "/apis/service-control-plane.io/";
-const ABSENT: &str = r#"{"kind":"Status","status":"Failure","reason":"NotFound","code":404,"message":"the server could not find the requested resource"}"#;
-const NO_LEASES: &str = r#"{"kind":"Status","status":"Failure","reason":"Forbidden","code":403,"message":"leases.coordination.k8s.io \"lock\" is forbidden: User \"u\" cannot get resource \"leases\" in API group \"coordination.k8s.io\" in the namespace \"kube-system\""}"#;
+const NOT_FOUND: &str = r#"{"kind":"Status","status":"Failure","reason":"NotFound","code":404,"message":"the server could not find the requested resource"}"#;
+const LEASES_FORBIDDEN: &str = r#"{"kind":"Status","status":"Failure","reason":"Forbidden","code":403,"message":"leases.coordination.k8s.io \"lock\" is forbidden: User \"u\" cannot get resource \"leases\" in API group \"coordination.k8s.io\" in the namespace \"kube-system\""}"#;
 
 impl Server {
     fn respond(self: &Arc<Self>, method: &Method, uri: &Uri) -> io::Result<Response<ResponseBody>> {
@@ -91,27 +91,27 @@ impl Server {
         let query = uri.query().unwrap_or_default();
         let (code, body) = match *method {
             _ if self.lacks_crds.load(Ordering::Relaxed) && uri.path().contains(CRD_GROUP_PATH) => {
-                (404, ABSENT.to_owned())
+                (404, NOT_FOUND.to_owned())
             }
             _ if self.unauthorized.load(Ordering::Relaxed) => (401, UNAUTHORIZED.to_owned()),
             Method::POST if uri.path().ends_with("/events") && self.denies_events.load(Ordering::Relaxed) => {
-                (403, NO_EVENTS.to_owned())
+                (403, EVENTS_FORBIDDEN.to_owned())
             }
             Method::POST if uri.path().ends_with("/events") => {
                 self.events.fetch_add(1, Ordering::Relaxed);
                 (201, CREATED_SLICE.to_owned())
             }
-            Method::POST if self.denies_writes.load(Ordering::Relaxed) => (403, FORBIDDEN.to_owned()),
+            Method::POST if self.denies_writes.load(Ordering::Relaxed) => (403, SLICES_FORBIDDEN.to_owned()),
             Method::POST | Method::PUT => (201, CREATED_SLICE.to_owned()),
             _ if uri.path().contains("/leases") && self.denies_leases.load(Ordering::Relaxed) => {
-                (403, NO_LEASES.to_owned())
+                (403, LEASES_FORBIDDEN.to_owned())
             }
             _ if uri.path().contains("/leases/") && self.has_lease.load(Ordering::Relaxed) => {
                 (200, r#"{"metadata":{"name":"lock"},"spec":{"holderIdentity":"me"}}"#.to_owned())
             }
             _ if uri.path().contains("/leases/") => (404, r#"{"code":404,"reason":"NotFound"}"#.to_owned()),
             _ if uri.path().ends_with("/services/web") => (200, SERVICE.to_owned()),
-            _ if uri.path().contains("/ipaddresses/") => (404, ABSENT.to_owned()),
+            _ if uri.path().contains("/ipaddresses/") => (404, NOT_FOUND.to_owned()),
             _ if query.contains("watch=true") => {
                 let server = Arc::clone(self);
                 server.watches.fetch_add(1, Ordering::Relaxed);
@@ -143,8 +143,8 @@ struct Running {
     server: Arc<Server>,
     lines: Lines,
     shutdown: CancellationToken,
-    renewed: Arc<Notify>,
-    ended: JoinHandle<Result<(), Error>>,
+    credentials_renewed: Arc<Notify>,
+    task: JoinHandle<Result<(), Error>>,
     _log: DefaultGuard,
 }
 
@@ -153,8 +153,12 @@ impl Running {
         Self::start_with(server, leader_election, &[])
     }
 
-    /// Runs the EndpointSlice controller and the controllers in `more` in the same process.
-    fn start_with(server: Server, leader_election: Option<Candidate>, more: &[Controller]) -> Self {
+    /// Runs the EndpointSlice controller and the controllers in `extra_controllers` in the same process.
+    fn start_with(
+        server: Server,
+        leader_election: Option<Candidate>,
+        extra_controllers: &[Controller],
+    ) -> Self {
         let (server, lines, shutdown) = (Arc::new(server), Lines::default(), CancellationToken::new());
         let written = lines.clone();
         let log = tracing_subscriber::fmt()
@@ -171,18 +175,18 @@ impl Running {
             let (method, uri) = (request.method().clone(), request.uri().clone());
             async move { server.respond(&method, &uri) }
         });
-        let (ledger_controllers, more): (Vec<Controller>, Vec<Controller>) =
-            more.iter().partition(|controller| Controller::OF_THE_LEDGER.contains(controller));
-        let controllers = more.into_iter().chain([Controller::Slices]).collect();
+        let (ledger_controllers, extra_controllers): (Vec<Controller>, Vec<Controller>) =
+            extra_controllers.iter().partition(|controller| Controller::OF_THE_LEDGER.contains(controller));
+        let controllers = extra_controllers.into_iter().chain([Controller::Slices]).collect();
         let settings = Settings { controllers, leader_election, ..Settings::default() };
-        let renewed = Arc::clone(&settings.renewed);
+        let credentials_renewed = Arc::clone(&settings.renewed);
         let client = kube::Client::new(service, "default");
         if !ledger_controllers.is_empty() {
             let ledger = ledger_settings(&settings, &ledger_controllers);
             tokio::spawn(allocation::start(client.clone(), ledger, shutdown.clone()));
         }
-        let ended = tokio::spawn(start(client, settings, shutdown.clone()));
-        Self { server, lines, shutdown, renewed, ended, _log: log }
+        let task = tokio::spawn(start(client, settings, shutdown.clone()));
+        Self { server, lines, shutdown, credentials_renewed, task, _log: log }
     }
 
     /// Waits for `seconds`, and returns the lines that were logged in that time.
@@ -222,7 +226,7 @@ async fn an_outage_is_logged_at_its_start_and_its_end() {
 
 #[rstest::rstest]
 #[tokio::test(start_paused = true)]
-async fn a_list_that_keeps_failing_is_a_warning(
+async fn a_list_that_keeps_failing_logs_a_warning(
     #[values(200, 400, 401, 403, 404, 409, 410, 429, 500)] code: u16,
 ) {
     let run = Running::start(Server { failing: vec![("/pods?", code)].into(), ..Server::default() }, None);
@@ -230,25 +234,27 @@ async fn a_list_that_keeps_failing_is_a_warning(
     assert!(lines.iter().any(|line| line.contains("WARN") && line.contains("watch=\"pods\"")), "{lines:#?}");
 }
 
-fn ledger_settings(others: &Settings, controllers: &[Controller]) -> allocation::Settings {
+fn ledger_settings(base: &Settings, controllers: &[Controller]) -> allocation::Settings {
     allocation::Settings {
         controllers: controllers.iter().copied().collect(),
         node_ports: "30000-32767".parse().unwrap(),
         sharing: PortSharing::WithinService,
-        leadership: others.leadership.clone(),
+        leadership: base.leadership.clone(),
         kube_api_qps: 0.0,
         kube_api_burst: 0,
-        metrics: others.metrics.clone(),
-        readiness: others.readiness.clone(),
+        metrics: base.metrics.clone(),
+        readiness: base.readiness.clone(),
         repair: allocation::Repair::Report,
         protect: false,
         gauges: allocation::Gauges::register(&mut Registry::default()),
-        told: others.told.clone(),
-        failures: Arc::clone(&others.failures),
+        // `told` holds the listeners that receive the reports of reconciles.
+        told: base.told.clone(),
+        failures: Arc::clone(&base.failures),
     }
 }
 
-/// The endpoint controllers and the ledger's controllers have separate watches, but share the state of an outage.
+/// The endpoint controllers and the ledger's controllers have separate watches, but share one failure log. (The ledger tracks the allocated
+/// IP addresses and node ports.)
 #[tokio::test(start_paused = true)]
 async fn an_outage_is_logged_once_for_all_controllers() {
     let run = Running::start_with(Server::default(), None, &[Controller::Addresses, Controller::NodePorts]);
@@ -273,7 +279,10 @@ async fn a_missing_kind_is_logged_once_and_again_when_it_is_installed() {
         &ledger_controllers,
     );
     let lines = run.lines_during(200).await;
-    assert!(lines.iter().any(|line| line.contains("wrote slice")), "the others work: {lines:#?}");
+    assert!(
+        lines.iter().any(|line| line.contains("wrote slice")),
+        "the EndpointSlice controller works without the CRDs: {lines:#?}"
+    );
     let count_lines = |lines: &[String], level: &str, needle: &str| {
         let count_for_kind = |kind: &&str| {
             let watch = format!("watch=\"{kind}\"");
@@ -293,7 +302,7 @@ async fn the_first_response_after_an_outage_ends_the_backoff_of_all_watches() {
     let run = Running::start(Server::default(), None);
     run.lines_during(5).await;
     let watches = || run.server.watches.load(Ordering::Relaxed);
-    let all = watches();
+    let initial_watches = watches();
     run.server.is_unreachable.store(true, Ordering::Relaxed);
     run.server.disconnect.notify_waiters();
     run.lines_during(400).await;
@@ -301,8 +310,8 @@ async fn the_first_response_after_an_outage_ends_the_backoff_of_all_watches() {
     // An unreachable server is probed every two seconds.
     run.lines_during(3).await;
     assert_eq!(
-        (all, watches() - all),
-        (KINDS, KINDS),
+        (initial_watches, watches() - initial_watches),
+        (WATCHED_KINDS, WATCHED_KINDS),
         "every watch has restarted, despite a backoff of up to a minute"
     );
 }
@@ -312,16 +321,16 @@ async fn new_credentials_end_the_backoff_of_all_watches() {
     let run = Running::start(Server::default(), None);
     run.lines_during(5).await;
     let watches = || run.server.watches.load(Ordering::Relaxed);
-    let all = watches();
+    let initial_watches = watches();
     run.server.unauthorized.store(true, Ordering::Relaxed);
     run.server.disconnect.notify_waiters();
     let lines = run.lines_during(200).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("does not accept the credentials"), "{lines:?}");
     run.server.unauthorized.store(false, Ordering::Relaxed);
-    run.renewed.notify_one();
+    run.credentials_renewed.notify_one();
     run.lines_during(1).await;
-    assert_eq!(watches() - all, KINDS, "every watch has restarted");
+    assert_eq!(watches() - initial_watches, WATCHED_KINDS, "every watch has restarted");
 }
 
 #[tokio::test(start_paused = true)]
@@ -329,12 +338,12 @@ async fn the_backoff_of_a_watch_is_reset_after_an_outage() {
     let run = Running::start(Server::default(), None);
     run.lines_during(5).await;
     let watches = || run.server.watches.load(Ordering::Relaxed);
-    let all = watches();
+    let initial_watches = watches();
     run.server.is_unreachable.store(true, Ordering::Relaxed);
     run.server.disconnect.notify_waiters();
     run.lines_during(400).await;
     run.server.is_unreachable.store(false, Ordering::Relaxed);
-    while watches() < all + KINDS {
+    while watches() < initial_watches + WATCHED_KINDS {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     // Within a second of its recovery, the server is briefly unreachable again.
@@ -343,7 +352,11 @@ async fn the_backoff_of_a_watch_is_reset_after_an_outage() {
     run.lines_during(1).await;
     run.server.is_unreachable.store(false, Ordering::Relaxed);
     run.lines_during(3).await;
-    assert_eq!(watches(), all + 2 * KINDS, "the watches restart without their backoff of up to a minute");
+    assert_eq!(
+        watches(),
+        initial_watches + 2 * WATCHED_KINDS,
+        "the watches restart without their backoff of up to a minute"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -442,7 +455,7 @@ async fn a_leader_that_cannot_reach_the_server_logs_why_it_exits() {
     let lines = run.lines_during(30).await;
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("cannot be reached"), "{lines:?}");
-    let error = (&mut run.ended).await.unwrap().unwrap_err().to_string();
+    let error = (&mut run.task).await.unwrap().unwrap_err().to_string();
     assert!(error.contains("kube-system/lock was lost: it was not renewed within 10s"), "{error}");
 }
 
@@ -460,11 +473,11 @@ async fn a_long_outage_is_logged_periodically_and_its_end_immediately() {
     run.server.is_unreachable.store(false, Ordering::Relaxed);
     let lines = run.lines_during(5).await;
     let [line] = &lines[..] else { panic!("{lines:?}") };
-    // The first failure follows the disconnect after a random backoff of about 50 ms.
+    // The logged duration can be just under an hour, because the first failure occurs about 50 ms (a random backoff) after the disconnect.
     let lasted_an_hour = line.contains("lasted=360") || line.contains("lasted=3599.9s");
     assert!(line.contains("can be reached again") && lasted_an_hour, "{line}");
-    let again = run.server.watches.load(Ordering::Relaxed) - watches;
-    assert_eq!(again, KINDS, "all watches are open again");
+    let reopened = run.server.watches.load(Ordering::Relaxed) - watches;
+    assert_eq!(reopened, WATCHED_KINDS, "all watches are open again");
 }
 
 fn count(lines: &[String], needle: &str) -> usize {
@@ -472,7 +485,7 @@ fn count(lines: &[String], needle: &str) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_upgrade_starts_the_cidr_controller_once_both_kinds_are_served() {
+async fn the_cidr_controller_starts_once_servicecidrs_and_ipaddresses_are_served() {
     let failing = vec![("/ipaddresses", 404), ("/servicecidrs", 404)].into();
     let run = Running::start_with(Server { failing, ..Server::default() }, None, &[Controller::Cidrs]);
     let lines = run.lines_during(200).await;
@@ -486,13 +499,17 @@ async fn an_upgrade_starts_the_cidr_controller_once_both_kinds_are_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_standby_with_a_stale_cache_takes_only_a_lease_that_stays_free() {
+async fn a_standby_with_a_stale_cache_waits_before_it_takes_a_free_lease() {
     let run = Running::start(Server { denies_leases: true.into(), ..Server::default() }, Some(candidate()));
     run.lines_during(5).await;
     run.server.failing.lock().push(("/pods", 500));
     run.server.disconnect.notify_waiters();
     run.server.denies_leases.store(false, Ordering::Relaxed);
-    assert_eq!(count(&run.lines_during(4).await, "leading"), 0, "another replica gets two attempts");
+    assert_eq!(
+        count(&run.lines_during(4).await, "leading"),
+        0,
+        "the standby leaves the Lease free for two retry periods"
+    );
     assert_eq!(count(&run.lines_during(4).await, "leading"), 1);
 }
 
@@ -504,7 +521,7 @@ async fn a_leader_with_a_stale_cache_keeps_leading(#[values(403, 429, 500)] code
     run.server.failing.lock().push(("/pods", code));
     run.server.disconnect.notify_waiters();
     let lines = run.lines_during(200).await;
-    assert!(!run.ended.is_finished());
+    assert!(!run.task.is_finished());
     assert_eq!(count(&lines, r#"watch="pods" affects="endpointslice-controller""#), 1, "{lines:#?}");
 }
 
@@ -557,7 +574,7 @@ async fn an_event_is_retried() {
 async fn a_lasting_warning_is_repeated_before_its_event_expires() {
     let pods = r#"{"metadata":{"name":"p","namespace":"n","uid":"p","resourceVersion":"2","labels":{"app":"web"}},
         "spec":{"nodeName":"missing"},"status":{"phase":"Running","podIP":"10.0.0.1","podIPs":[{"ip":"10.0.0.1"}]}}"#;
-    // One warning for the pod without a Node, and one for the cluster IP without an IPAddress.
+    // There are two warnings: the pod's Node does not exist, and the cluster IP has no IPAddress. Both are repeated after 30 minutes.
     let run = Running::start_with(Server { pods, ..Server::default() }, None, &[Controller::Addresses]);
     for events in [2, 4] {
         let lines = run.lines_during(25 * 60).await;

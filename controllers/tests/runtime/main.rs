@@ -23,7 +23,8 @@ use tracing::subscriber::{DefaultGuard, NoSubscriber, Subscriber};
 
 /// Sends this thread's log to `subscriber` until the guard is dropped.
 fn capture_log(subscriber: impl Subscriber + Send + Sync) -> DefaultGuard {
-    // While only one subscriber exists, a thread that has no subscriber can disable a call site for every thread.
+    // `tracing` caches whether each log statement is enabled, and all threads share that cache. If only one subscriber exists, a test
+    // thread without a subscriber can cache "disabled" and so hide lines from this test. A second, global subscriber prevents that.
     let _ = tracing::subscriber::set_global_default(NoSubscriber::new());
     tracing::subscriber::set_default(subscriber)
 }

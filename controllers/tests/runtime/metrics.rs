@@ -129,7 +129,7 @@ fn families(text: &str) -> BTreeMap<String, (String, String)> {
 }
 
 #[tokio::test]
-async fn every_series_is_listed() {
+async fn a_scrape_has_exactly_the_expected_metrics() {
     let mut registry = Registry::default();
     let metrics = Metrics::register(&mut registry);
     let fixed: std::sync::Arc<dyn Measured> = std::sync::Arc::new(FixedSizes);
@@ -145,6 +145,7 @@ async fn every_series_is_listed() {
     let hinted = |hinting| Planned { hinting, ..Planned::default() };
     metrics.planned(Controller::Slices, &hinted(Hinting::TopologyMode), 4);
     metrics.planned(Controller::Slices, &hinted(Hinting::Field(Traffic::SameZone)), 8);
+    // Eight endpoint changes took two writes, and were stored 30 ms after their first watch event.
     metrics.wrote_for(8, 2);
     metrics.in_slices(Duration::from_millis(30), Some(Duration::from_secs(1)));
     metrics.retried(Controller::Cidrs);

@@ -9,6 +9,7 @@ use service_controllers::servicecidr::plan::{GRACE, Hold, Range, hold};
 
 #[test]
 fn only_managed_addresses_block_the_deletion_of_a_range() {
+    // An IPAddress counts as managed only if its IP family label matches its address.
     for (family, is_blocked) in [(Some("IPv4"), true), (Some("IPv6"), false), (None, false)] {
         let range = Range {
             name: "extra".into(),
@@ -21,6 +22,8 @@ fn only_managed_addresses_block_the_deletion_of_a_range() {
         let metadata = MetaWire { name: ip.to_string(), labels: Pairs(labels), ..MetaWire::default() };
         let mut index = Index::default();
         index.apply_address(&IpAddressWire { metadata, ..IpAddressWire::default() });
+        // `hold` returns the reason to keep the deleted range, or `Hold::Free`. The last argument is the current time, an hour after the
+        // deletion.
         let found = hold(&range, std::slice::from_ref(&range), &index.addresses, GRACE, 1_893_459_600.0);
         assert_eq!(found != Hold::Free, is_blocked, "{family:?}: {found:?}");
     }

@@ -1,10 +1,11 @@
-//! Checks that comparing a cached pod in place gives the same result as converting the pod again.
+//! Tests a shortcut in the cache: an updated pod is compared with the cached pod without first being converted by `Pod::read`. The shortcut
+//! must give the same result as converting the pod and then comparing it.
 
 use proptest::prelude::*;
 use service_controllers::cache::{Interners, Pod};
 use service_controllers::objects::PodWire;
 
-/// Generates pods from few distinct values, so that equal pods are common.
+/// Generates pods from a small set of values, so that equal pods are common.
 fn pod() -> impl Strategy<Value = serde_json::Value> {
     let word = || prop_oneof![Just("a"), Just("b")];
     let container = (word(), 1..3, any::<bool>()).prop_map(|(name, number, udp)| {
@@ -13,8 +14,8 @@ fn pod() -> impl Strategy<Value = serde_json::Value> {
             "ports": [{"name": name, "containerPort": number, "protocol": protocol}, {"containerPort": 9}]})
     });
     let condition = (prop_oneof![Just("Ready"), Just("Initialized")], any::<bool>(), 0..2).prop_map(
-        |(kind, yes, second)| {
-            serde_json::json!({"type": kind, "status": if yes { "True" } else { "False" },
+        |(kind, is_true, second)| {
+            serde_json::json!({"type": kind, "status": if is_true { "True" } else { "False" },
                 "lastTransitionTime": format!("2026-11-01T00:00:0{second}Z")})
         },
     );
@@ -41,13 +42,13 @@ fn pod() -> impl Strategy<Value = serde_json::Value> {
 /// replaced.
 fn pair() -> impl Strategy<Value = (serde_json::Value, serde_json::Value)> {
     let parts = ["metadata", "spec", "status"];
-    (pod(), pod(), 0..6_usize).prop_map(move |(a, b, mix)| match parts.get(mix) {
+    (pod(), pod(), 0..6_usize).prop_map(move |(a, b, choice)| match parts.get(choice) {
         Some(part) => {
             let mut mixed = a.clone();
             mixed[*part] = b[*part].clone();
             (a, mixed)
         }
-        None => (a.clone(), if mix == 3 { b } else { a }),
+        None => (a.clone(), if choice == 3 { b } else { a }),
     })
 }
 
@@ -56,9 +57,9 @@ proptest! {
     fn in_place_comparison_agrees_with_converting_the_pod_again((before, after) in pair()) {
         let read = |value: &serde_json::Value| serde_json::from_value::<PodWire>(value.clone()).unwrap();
         let (before, after) = (read(&before), read(&after));
-        let mut shared = Interners::default();
-        let (old, old_labels) = Pod::read(&before, &mut shared);
-        let (new, new_labels) = Pod::read(&after, &mut shared);
+        let mut interners = Interners::default();
+        let (old, old_labels) = Pod::read(&before, &mut interners);
+        let (new, new_labels) = Pod::read(&after, &mut interners);
         let is_same_spec = old.has_same_spec(&after);
         prop_assert_eq!(is_same_spec && old.has_same_status(&after), old == new);
         if is_same_spec {

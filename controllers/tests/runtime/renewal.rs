@@ -1,4 +1,4 @@
-//! Tests that the leader keeps its Lease under the faults that kube-controller-manager's leader survives.
+//! Tests that the leader keeps its Lease despite API server faults. It must tolerate the same faults as kube-controller-manager.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +22,10 @@ enum Fault {
     LateResponse(Duration, u16),
 }
 
-/// Wins the election, and holds the Lease for up to five minutes. For each request after the election, `fault` gets the request's number
-/// and the time since the election. Returns how the leadership ended, if it ended, and the HTTP methods of those requests.
+/// Wins the election, and holds the Lease for up to five minutes. For each request after the election, `fault` gets the request's
+/// number and the time since the election, and returns the fault to inject.
+///
+/// Returns how the leadership ended (`None` if it did not), and the HTTP methods of the requests after the election.
 async fn hold_lease(
     fault: impl Fn(usize, Duration) -> Fault + Send + Sync + 'static,
 ) -> (Option<TermEnd>, Vec<Method>) {

@@ -1,5 +1,6 @@
-//! Runs service-cidr-controller on each state that upstream's controller left in the recorded cases. Its writes are recorded but not
-//! applied.
+//! Compares our service-cidr-controller with upstream's. The conformance cases are recordings of what upstream's controller wrote.
+//!
+//! Our controller runs on each recorded state. Its writes are collected but not applied, and every write is a difference from upstream.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -21,11 +22,11 @@ use tower::service_fn;
 
 const SERVICE_CIDRS_PATH: &str = "/apis/networking.k8s.io/v1/servicecidrs";
 
-/// An API server whose objects never change, and the writes that it received.
+/// An API server whose objects never change. It records the writes that it receives.
 #[derive(Clone, Default)]
 struct Server {
     objects: BTreeMap<&'static str, Vec<Value>>,
-    withheld: Arc<Mutex<BTreeMap<(String, String), Value>>>,
+    writes: Arc<Mutex<BTreeMap<(String, String), Value>>>,
 }
 
 impl Server {
@@ -40,7 +41,7 @@ impl Server {
             let body = body.collect().await.unwrap().to_bytes();
             if !path.ends_with("/events") {
                 let body = serde_json::from_slice(&body).unwrap_or_default();
-                self.withheld.lock().insert((parts.method.to_string(), path.to_owned()), body);
+                self.writes.lock().insert((parts.method.to_string(), path.to_owned()), body);
             }
             return respond(
                 429,
@@ -56,7 +57,7 @@ impl Server {
     }
 
     /// Runs the controller for a minute, and returns the writes that it attempted, by method and path.
-    async fn withheld(&self) -> BTreeMap<(String, String), Value> {
+    async fn attempted_writes(&self) -> BTreeMap<(String, String), Value> {
         let (server, shutdown) = (self.clone(), CancellationToken::new());
         let client = kube::Client::new(service_fn(move |request| server.clone().respond(request)), "default");
         let settings = Settings { controllers: [Controller::Cidrs].into(), ..Settings::default() };
@@ -64,13 +65,15 @@ impl Server {
         tokio::time::sleep(Duration::from_mins(1)).await;
         shutdown.cancel();
         running.await.unwrap().unwrap();
-        self.withheld.lock().clone()
+        self.writes.lock().clone()
     }
 }
 
-/// Builds a ServiceCIDR from its recording. If addresses block its deletion, its deletion time is a minute ago. Any other deleted
-/// ServiceCIDR gets the current time, so it is within the ten seconds in which upstream also leaves it alone.
-fn range(recorded: &Value) -> Value {
+/// Builds a ServiceCIDR from its recording. If it is being deleted, its `deletionTimestamp` is set as follows:
+///
+/// * If addresses block the deletion, the timestamp is a minute ago.
+/// * Otherwise it is the current time. The ServiceCIDR is then within upstream's grace period of ten seconds, and keeps its finalizer.
+fn service_cidr(recorded: &Value) -> Value {
     let mut object = recorded.clone();
     let is_blocked =
         object.pointer("/status/conditions/0/reason").is_some_and(|reason| reason == "Terminating");
@@ -95,25 +98,25 @@ fn address(ip: &str, service: &str) -> Value {
         "spec": {"parentRef": {"resource": "services", "namespace": "default", "name": service}}})
 }
 
-/// Returns the recorded states of a case: the ServiceCIDRs, and the IPAddresses that Services and other owners had at that time.
+/// Returns a server for each recorded state of a case. It has the recorded ServiceCIDRs, and the IPAddresses that existed at that step.
 fn states(case: &Value) -> Vec<Server> {
     let mut addresses = BTreeMap::from([("kubernetes".to_owned(), address("10.96.0.1", "kubernetes"))]);
     let mut states = Vec::new();
     for step in case["steps"].as_array().unwrap() {
         let path = step["path"].as_str().unwrap_or_default();
-        let named = step["body"]["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+        let object_name = step["body"]["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         match (step["method"].as_str(), path.rsplit('/').next().unwrap_or_default()) {
             (Some("POST"), "services") => {
                 let ip = step["body"]["spec"]["clusterIP"].as_str().unwrap();
-                addresses.insert(named.clone(), address(ip, &named));
+                addresses.insert(object_name.clone(), address(ip, &object_name));
             }
-            (Some("POST"), "ipaddresses") => drop(addresses.insert(named, step["body"].clone())),
+            (Some("POST"), "ipaddresses") => drop(addresses.insert(object_name, step["body"].clone())),
             (Some("DELETE"), service) if path.contains("/services/") => drop(addresses.remove(service)),
             _ => {}
         }
         let lists = step["expectObjects"].as_array().into_iter().flatten();
         states.extend(lists.filter(|list| list["path"] == SERVICE_CIDRS_PATH).map(|list| {
-            let ranges = list["items"].as_array().unwrap().iter().map(range).collect();
+            let ranges = list["items"].as_array().unwrap().iter().map(service_cidr).collect();
             let objects = [("servicecidrs", ranges), ("ipaddresses", addresses.values().cloned().collect())];
             Server { objects: objects.into(), ..Server::default() }
         }));
@@ -131,9 +134,9 @@ fn cases() -> BTreeMap<String, Value> {
         .collect()
 }
 
-/// The only difference from upstream is that a ServiceCIDR whose deletion is blocked names the owners of the addresses that block it.
+/// There is only one difference from upstream. If addresses block the deletion of a ServiceCIDR, our controller reports who owns them.
 #[tokio::test(start_paused = true)]
-async fn shadowing_upstream_finds_only_known_differences_of_ranges() {
+async fn the_cidr_controller_differs_from_upstream_only_as_documented() {
     let (mut checked, mut failures) = (0, Vec::new());
     let mut rows: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let cases = cases();
@@ -141,12 +144,13 @@ async fn shadowing_upstream_finds_only_known_differences_of_ranges() {
     for (case, recorded) in &cases {
         for (i, server) in states(recorded).iter().enumerate() {
             checked += 1;
-            for ((method, path), body) in server.withheld().await {
+            for ((method, path), body) in server.attempted_writes().await {
                 let cidr_name = path.strip_suffix("/status").unwrap_or(&path).rsplit('/').next().unwrap();
                 let live = server.objects["servicecidrs"]
                     .iter()
                     .find(|range| range["metadata"]["name"] == cidr_name);
                 let difference = Difference { method: &method, path: &path, body: &body, live };
+                // `name` finds the row of `docs/differences.md` that explains the write. `Around` holds related objects; none are needed.
                 match name(&difference, &Around::new()) {
                     Named::Known(row) => rows.entry(row).or_default().push(case.clone()),
                     named => failures.push(format!("{case}, state {i}: {method} {path} {body}: {named:?}")),

@@ -1,4 +1,4 @@
-//! Tests that a standby that takes over lists every kind again, and still removes endpoints if a kind cannot be listed.
+//! Tests the takeover by a standby replica. The new leader must relist every kind, and must remove endpoints even if a list fails.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ fn pod(ready: bool) -> Value {
             "conditions": [{"type": "Ready", "status": status}]}})
 }
 
-/// The slice that publishes [`pod`].
+/// The slice that has the endpoint of [`pod`].
 fn slice(ready: bool) -> Value {
     json!({"metadata": {"name": "web-1", "namespace": "n", "uid": "s", "resourceVersion": if ready { "4" } else { "7" },
             "labels": {"endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io",
@@ -67,24 +67,24 @@ enum Fault {
     ReadsFail,
 }
 
-/// A server whose Lease another replica holds. When that replica leaves, the pod has become unready.
+/// An API server on which another replica is the leader at first. By the time that replica releases the Lease, the pod has become unready.
 #[derive(Default)]
 struct Server {
     /// Whether the other replica has already marked the pod as unready in the slice.
-    is_published: bool,
+    is_slice_up_to_date: bool,
     /// Whether the watch of pods fails to deliver the event in which the pod becomes unready.
-    lags: bool,
+    pod_watch_lags: bool,
     /// Whether the pod was also deleted. The watch delivers the deletion only after the new leader's first write.
     is_deleted: bool,
     /// Whether the pod's Node does not exist.
     lacks_node: bool,
-    /// A resource, and the fault that affects it once the other replica has left.
+    /// A resource, and the fault that affects it once the other replica has released the Lease.
     fault: Option<(&'static str, Fault)>,
     leader_has_left: AtomicBool,
     lease_taken: CancellationToken,
-    /// The resources that were listed in full since the other replica left.
+    /// The resources that were listed in full since the other replica released the Lease.
     lists: Mutex<Vec<String>>,
-    /// The readiness in each write of the slice.
+    /// For each write of the slice, the condition `ready` of its endpoint, or `null` if the slice has no endpoint.
     writes: Mutex<Vec<Value>>,
 }
 
@@ -122,7 +122,8 @@ impl Server {
             _ => {}
         }
         if is_watch {
-            let delivers = !self.lags && resource == "pods" && query.ends_with("resourceVersion=5");
+            let delivers_pod_events =
+                !self.pod_watch_lags && resource == "pods" && query.ends_with("resourceVersion=5");
             let event = format!("{}\n", json!({"type": "MODIFIED", "object": pod(false)}));
             let lease_taken = self.lease_taken.clone();
             let after_takeover = async move {
@@ -136,8 +137,8 @@ impl Server {
                 Ok(Frame::data(Bytes::from(event)))
             });
             let events = stream::once(after_takeover)
-                .take(delivers.into())
-                .chain(deletion.take((delivers && self.is_deleted).into()));
+                .take(delivers_pod_events.into())
+                .chain(deletion.take((delivers_pod_events && self.is_deleted).into()));
             return Response::new(UnsyncBoxBody::new(StreamBody::new(events.chain(stream::pending()))));
         }
         if leader_has_left && query != "limit=1" {
@@ -146,7 +147,7 @@ impl Server {
         let item = match resource {
             "services" => service(),
             "pods" => pod(!leader_has_left),
-            "endpointslices" => slice(!(leader_has_left && self.is_published)),
+            "endpointslices" => slice(!(leader_has_left && self.is_slice_up_to_date)),
             _ if self.lacks_node => json!({"metadata": {"name": "other", "resourceVersion": "1"}}),
             _ => json!({"metadata": {"name": "node", "resourceVersion": "1"}}),
         };
@@ -156,7 +157,7 @@ impl Server {
         )
     }
 
-    /// Starts a standby, and returns its lists and its writes once it has led for `seconds` of paused time.
+    /// Starts a standby, which takes over and then leads for `seconds` of virtual time. Returns the recorded `lists` and `writes`.
     async fn take_over(self, seconds: u64) -> (Vec<String>, Vec<Value>) {
         let server = Arc::new(self);
         let shared = Arc::clone(&server);
@@ -170,29 +171,31 @@ impl Server {
             ..Settings::default()
         };
         let shutdown = CancellationToken::new();
-        let set = tokio::spawn(start(kube::Client::new(service, "default"), settings, shutdown.clone()));
+        let controllers =
+            tokio::spawn(start(kube::Client::new(service, "default"), settings, shutdown.clone()));
         sleep(Duration::from_secs(20)).await;
-        assert!(server.writes.lock().is_empty(), "a standby wrote");
+        assert!(server.writes.lock().is_empty(), "a standby must not write slices");
         server.leader_has_left.store(true, Relaxed);
         server.lease_taken.cancelled().await;
         sleep(Duration::from_secs(seconds)).await;
         shutdown.cancel();
-        set.await.unwrap().unwrap();
+        controllers.await.unwrap().unwrap();
         server.lists.lock().sort();
         (server.lists.lock().clone(), server.writes.lock().clone())
     }
 }
 
 #[rstest]
-#[case::unpublished(false, &[false])]
-#[case::published(true, &[])]
+#[case::slice_is_outdated(false, &[false])]
+#[case::slice_is_up_to_date(true, &[])]
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_lists_each_kind_once_and_writes_only_what_is_missing(
-    #[case] is_published: bool,
+    #[case] is_slice_up_to_date: bool,
     #[case] expected: &[bool],
     #[values(1, 60)] seconds: u64,
 ) {
-    let (lists, writes) = Server { is_published, lags: true, ..Server::default() }.take_over(seconds).await;
+    let (lists, writes) =
+        Server { is_slice_up_to_date, pod_watch_lags: true, ..Server::default() }.take_over(seconds).await;
     assert_eq!(lists, ["endpointslices", "nodes", "pods", "services"]);
     assert_eq!(writes, expected);
 }
@@ -208,15 +211,17 @@ async fn a_failing_list_does_not_delay_the_removal_of_an_endpoint(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_that_cannot_read_pods_does_not_publish_its_old_ones() {
-    let server = Server { is_published: true, fault: Some(("pods", Fault::ReadsFail)), ..Server::default() };
+async fn a_new_leader_that_cannot_read_pods_writes_nothing_from_its_stale_pod_cache() {
+    let server =
+        Server { is_slice_up_to_date: true, fault: Some(("pods", Fault::ReadsFail)), ..Server::default() };
     let (lists, writes) = server.take_over(120).await;
     assert_eq!(lists, ["endpointslices", "nodes", "services"]);
     assert!(writes.is_empty(), "{writes:?}");
 }
 
+/// After its first write, the new leader must not wait for its pod cache to reach the resource version of that write.
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_does_not_wait_for_the_pod_cache_to_reach_its_own_write() {
+async fn a_new_leader_removes_a_deleted_pod_while_the_relist_of_pods_is_throttled() {
     let server =
         Server { is_deleted: true, fault: Some(("pods", Fault::ListsAreThrottled)), ..Server::default() };
     let (_, writes) = server.take_over(4).await;

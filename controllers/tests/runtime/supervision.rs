@@ -26,9 +26,12 @@ use tokio_util::sync::CancellationToken;
 
 use self::Group::{Health, Ledger, LoadBalancer, Upstream};
 
+/// A group of controllers that share their watches.
 #[derive(Clone, Copy, Debug)]
 enum Group {
+    /// Our replacements for the controllers in kube-controller-manager.
     Upstream,
+    /// The controllers that track the allocated cluster IPs and node ports.
     Ledger,
     LoadBalancer,
     Health,
@@ -56,12 +59,12 @@ impl Group {
         }
     }
 
-    fn set(self, settings: &Settings) -> ControllerSet {
+    fn controller_set(self, settings: &Settings) -> ControllerSet {
         let mut set = ControllerSet::new(settings.clone());
         set.settings.controllers.clear();
         match self {
             Upstream => set.settings.controllers = Controller::ALL.into(),
-            Ledger => set.ledger = Some(ledger(settings)),
+            Ledger => set.ledger = Some(ledger_settings(settings)),
             LoadBalancer => {
                 let balancer = set.load_balancer.insert(load_balancer::Settings::default());
                 balancer.metallb_namespace = Some("metallb-system".to_owned());
@@ -72,7 +75,7 @@ impl Group {
     }
 }
 
-fn ledger(shared: &Settings) -> allocation::Settings {
+fn ledger_settings(shared: &Settings) -> allocation::Settings {
     allocation::Settings {
         controllers: [Controller::Addresses].into(),
         node_ports: "30000-32767".parse().unwrap(),
@@ -85,6 +88,7 @@ fn ledger(shared: &Settings) -> allocation::Settings {
         repair: allocation::Repair::default(),
         protect: false,
         gauges: allocation::Gauges::default(),
+        // `told` holds the listeners that receive the reports of reconciles.
         told: shared.told.clone(),
         failures: Arc::clone(&shared.failures),
     }
@@ -119,7 +123,7 @@ fn respond(
             return Response::builder().status(403).body(json_body(json!({"message": "denied"}))).unwrap();
         }
         (Some(Fault::ObjectIsUndecodable), false) => list(json!([{"metadata": 7}])),
-        // The task of the watch polls this body, so that is the task that panics.
+        // The panic occurs in the task of the watch, because that task polls this body.
         (Some(Fault::ListPanics), false) | (Some(Fault::WatchPanics), true) => {
             UnsyncBoxBody::new(StreamBody::new(stream::poll_fn(|_| -> Poll<_> { panic!("on purpose") })))
         }
@@ -139,7 +143,7 @@ fn start(set: ControllerSet, resource: &'static str, fault: Fault) -> JoinHandle
 async fn observe(group: Group, resource: &'static str, fault: Fault, series: &str) -> (Option<f64>, String) {
     let mut registry = Registry::default();
     let settings = Settings { metrics: Metrics::register(&mut registry), ..Settings::default() };
-    let running = start(group.set(&settings), resource, fault);
+    let running = start(group.controller_set(&settings), resource, fault);
     sleep(Duration::from_secs(10)).await;
     let prefix = format!("service_controller_{series}{{kind=\"{resource}\"}} ");
     let value =
@@ -187,7 +191,8 @@ async fn a_panic_stops_the_controllers(
     for resource in group.resources() {
         let settings =
             Settings { leader_election: is_standby.then(crate::standby::candidate), ..Settings::default() };
-        let ended = timeout(Duration::from_secs(10), start(group.set(&settings), resource, fault)).await;
+        let ended =
+            timeout(Duration::from_secs(10), start(group.controller_set(&settings), resource, fault)).await;
         assert!(matches!(ended, Ok(Ok(Err(Error::Task(_))))), "{resource}: {ended:?}");
     }
 }

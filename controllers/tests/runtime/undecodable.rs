@@ -1,4 +1,4 @@
-//! An object that cannot be decoded still exists: a new process must not delete the objects that depend on it.
+//! Tests that an undecodable object is not mistaken for a deleted object. At start-up, the controllers must keep its dependents.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -14,13 +14,14 @@ use service_controllers::objects::ObjectKind;
 use service_controllers::runtime::{Settings, start};
 use tokio_util::sync::CancellationToken;
 
-fn web(field: &str, value: &Value) -> Value {
+/// An object named `web` that has only metadata and the given top-level field.
+fn object_with(field: &str, value: &Value) -> Value {
     json!({"metadata": {"name": "web", "namespace": "n", "uid": "u", "resourceVersion": "3"}, field: value})
 }
 
-/// The writes of a process that finds these objects and one mirrored slice.
-async fn writes(services: &[Value], endpoints: &[Value]) -> Vec<String> {
-    let mut slice = web("addressType", &json!("IPv4"));
+/// Starts the controllers against a server with these objects and one mirrored slice. Returns the method and resource of each write.
+async fn startup_writes(services: &[Value], endpoints: &[Value]) -> Vec<String> {
+    let mut slice = object_with("addressType", &json!("IPv4"));
     slice["metadata"]["labels"] = json!({"kubernetes.io/service-name": "web",
         "endpointslice.kubernetes.io/managed-by": "endpointslicemirroring-controller.k8s.io"});
     let lists = json!({"services": services, "endpoints": endpoints, "endpointslices": [slice], "pods": [], "nodes": []});
@@ -53,16 +54,16 @@ async fn writes(services: &[Value], endpoints: &[Value]) -> Vec<String> {
 
 #[tokio::test(start_paused = true)]
 async fn an_undecodable_service_keeps_its_endpoints_and_slices() {
-    let endpoints = [web("subsets", &json!([]))];
-    assert_eq!(writes(&[], &endpoints).await, ["DELETE endpoints", "DELETE endpointslices"]);
-    assert_eq!(writes(&[web("spec", &json!(7))], &endpoints).await, [""; 0]);
+    let endpoints = [object_with("subsets", &json!([]))];
+    assert_eq!(startup_writes(&[], &endpoints).await, ["DELETE endpoints", "DELETE endpointslices"]);
+    assert_eq!(startup_writes(&[object_with("spec", &json!(7))], &endpoints).await, [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn undecodable_endpoints_keep_their_mirrored_slices() {
-    let services = [web("spec", &json!({}))];
-    assert_eq!(writes(&services, &[]).await, ["DELETE endpointslices"]);
-    assert_eq!(writes(&services, &[web("subsets", &json!(7))]).await, [""; 0]);
+    let services = [object_with("spec", &json!({}))];
+    assert_eq!(startup_writes(&services, &[]).await, ["DELETE endpointslices"]);
+    assert_eq!(startup_writes(&services, &[object_with("subsets", &json!(7))]).await, [""; 0]);
 }
 
 #[test]

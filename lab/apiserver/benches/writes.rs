@@ -25,6 +25,7 @@ struct Bench {
 impl Bench {
     fn new() -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        // The server listens on no port, and this router does not check the bearer token.
         let router = Portless::open(&LabConfig::local()).unwrap().trusting();
         Self { runtime, router }
     }

@@ -17,8 +17,8 @@ pub(crate) fn published(bound: SocketAddr, family: Family) -> SocketAddr {
     choose(bound, family, || host_address(family))
 }
 
-/// Returns the known addresses at which other machines reach a server that listens on all addresses.
-pub(crate) fn of_machine(bound: SocketAddr) -> Vec<SocketAddr> {
+/// Returns the addresses at which other machines can reach a server that listens on all addresses: at most one for each IP family.
+pub(crate) fn external_addresses(bound: SocketAddr) -> Vec<SocketAddr> {
     if !bound.ip().is_unspecified() {
         return Vec::new();
     }
@@ -72,10 +72,10 @@ mod tests {
     #[case::loopback("127.0.0.1:6443", Family::V4, None, "192.168.10.10:6443")]
     #[case::loopback_for_ipv6("127.0.0.1:6443", Family::V6, None, "[fd00:192:168:10::10]:6443")]
     #[case::loopback_ipv6("[::1]:6443", Family::V6, None, "[fd00:192:168:10::10]:6443")]
-    #[case::its_own("10.0.0.5:6443", Family::V4, None, "10.0.0.5:6443")]
+    #[case::bound_address("10.0.0.5:6443", Family::V4, None, "10.0.0.5:6443")]
     #[case::of_the_other_family("10.0.0.5:6443", Family::V6, None, "[fd00:192:168:10::10]:6443")]
     #[case::link_local("[fe80::1]:6443", Family::V6, None, "[fd00:192:168:10::10]:6443")]
-    #[case::all("0.0.0.0:6443", Family::V4, Some("10.0.0.7"), "10.0.0.7:6443")]
+    #[case::wildcard("0.0.0.0:6443", Family::V4, Some("10.0.0.7"), "10.0.0.7:6443")]
     #[case::wildcard_without_host_address("[::]:6443", Family::V4, None, "192.168.10.10:6443")]
     #[case::wildcard_with_loopback_only("[::]:6443", Family::V4, Some("127.0.0.1"), "192.168.10.10:6443")]
     fn choose_returns_a_publishable_address(

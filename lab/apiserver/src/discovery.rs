@@ -74,7 +74,7 @@ pub fn resources(registry: &Registry, group: &str, version: &str) -> Option<Valu
     Some(out)
 }
 
-/// Aggregated `GET /api` (`core`) or `GET /apis`.
+/// Returns the aggregated document of `GET /api` if `core` is true, and of `GET /apis` otherwise.
 pub fn aggregated(registry: &Registry, core: bool) -> Value {
     let groups = group_versions(registry).into_iter().filter(|(group, _)| group.is_empty() == core);
     let items: Vec<_> = groups

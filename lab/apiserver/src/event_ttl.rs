@@ -35,38 +35,39 @@ pub async fn run(api: Arc<Api>, ttl: Duration, closing: CancellationToken) {
         view.list(id, None, None).cloned().collect::<Vec<_>>()
     });
     loop {
-        let next = expiries.next();
+        let next = expiries.next_expiry();
         tokio::select! {
-                    () = closing.cancelled() => return,
-                    update = events.next() => match update {
-                        Update::Listed(listed) => {
-                            expiries = Expiries::new(ttl);
-                            expiries.add_listed(&listed, Timestamp::now(), Instant::now());
-                        }
-                        Update::Events(events) => {
-                            for event in &events {
-                                expiries.observe(event, Instant::now());
-                            }
-                        }
-                    },
-                    () = tokio::time::sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {
-                        let due = expiries.due(Instant::now(), BATCH_SIZE);
-                        let (task_api, keys) = (Arc::clone(&api), due.clone());
-                        let deleted = tokio::task::spawn_blocking(move || delete(&task_api.store, id, &keys)).await;
-                        let error = match deleted {
-        Ok(result) => result.err().map(|error| error.to_string()),
-        Err(error) => Some(error.to_string()),
-        };
-        if let Some(error) = error { tracing::error!(deleted = false, error, events = due.len(), "failed to delete expired Events");
-                            expiries.postpone(due, Instant::now() + RETRY_DELAY);
-                        }
+            () = closing.cancelled() => return,
+            update = events.next() => match update {
+                Update::Listed(listed) => {
+                    expiries = Expiries::new(ttl);
+                    expiries.add_listed(&listed, Timestamp::now(), Instant::now());
+                }
+                Update::Events(events) => {
+                    for event in &events {
+                        expiries.observe(event, Instant::now());
                     }
                 }
+            },
+            () = tokio::time::sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {
+                let due = expiries.take_due(Instant::now(), BATCH_SIZE);
+                let (task_api, keys) = (Arc::clone(&api), due.clone());
+                let deleted = tokio::task::spawn_blocking(move || delete(&task_api.store, id, &keys)).await;
+                let error = match deleted {
+                    Ok(result) => result.err().map(|error| error.to_string()),
+                    Err(error) => Some(error.to_string()),
+                };
+                if let Some(error) = error {
+                    tracing::error!(deleted = false, error, events = due.len(), "failed to delete expired Events");
+                    expiries.postpone(due, Instant::now() + RETRY_DELAY);
+                }
+            }
+        }
     }
 }
 
-/// Deletes the expired Events, except the Events that have been written again since they were found to be due, and therefore have a new
-/// expiry time.
+/// Deletes the expired Events. `due` has the revision at which each Event expired. An Event that has been written since then has a new
+/// expiry time, and is kept.
 fn delete(store: &Store<LabIndex>, id: ResourceId, due: &[(Key, u64)]) -> Result<(), WriteError<ApiError>> {
     store.write(|tx| {
         for (Key { namespace, name }, revision) in due {
@@ -120,29 +121,29 @@ impl Expiries {
     }
 
     /// Adds listed Events. Their last write was not observed, so their age is taken from their timestamps.
-    fn add_listed(&mut self, stored: &[Arc<Stored>], now: Timestamp, at: Instant) {
+    fn add_listed(&mut self, stored: &[Arc<Stored>], now: Timestamp, now_instant: Instant) {
         for stored in stored {
             let written = last_written(&object::parse(&stored.body)).unwrap_or(now);
             let age = Duration::try_from(now.duration_since(written)).unwrap_or_default();
-            self.set(Key::of(stored), at + self.ttl.saturating_sub(age), stored.revision);
+            self.set(Key::of(stored), now_instant + self.ttl.saturating_sub(age), stored.revision);
         }
     }
 
-    fn observe(&mut self, event: &Event, at: Instant) {
+    fn observe(&mut self, event: &Event, now_instant: Instant) {
         let key = Key::of(&event.object);
         if event.ty == EventType::Deleted {
             self.forget(&key);
         } else {
-            self.set(key, at + self.ttl, event.object.revision);
+            self.set(key, now_instant + self.ttl, event.object.revision);
         }
     }
 
-    fn next(&self) -> Option<Instant> {
+    fn next_expiry(&self) -> Option<Instant> {
         self.order.first().map(|(expiry, _)| *expiry)
     }
 
     /// Removes and returns at most `limit` expired Events.
-    fn due(&mut self, now: Instant, limit: usize) -> Vec<(Key, u64)> {
+    fn take_due(&mut self, now: Instant, limit: usize) -> Vec<(Key, u64)> {
         let mut due = Vec::new();
         while due.len() < limit
             && let Some((expiry, key)) = self.order.pop_first()
@@ -165,10 +166,10 @@ impl Expiries {
     }
 }
 
-/// Returns the latest of the Event's timestamps that indicate a write.
+/// Estimates when the Event was last written, by taking the latest of its timestamps.
 fn last_written(event: &Value) -> Option<Timestamp> {
     let times = ["/metadata/creationTimestamp", "/lastTimestamp", "/eventTime", "/series/lastObservedTime"];
-    let timestamps = times.iter().filter_map(|at| event.pointer(at));
+    let timestamps = times.iter().filter_map(|pointer| event.pointer(pointer));
     let managed = event.pointer("/metadata/managedFields").and_then(Value::as_array).into_iter().flatten();
     timestamps
         .chain(managed.filter_map(|entry| entry.get("time")))
@@ -217,31 +218,31 @@ mod tests {
         }
 
         /// Waits for `time`, then asserts which Events remain.
-        async fn assert_remaining_after(&self, time: Duration, left: &[&str]) {
+        async fn assert_remaining_after(&self, time: Duration, expected: &[&str]) {
             tokio::time::sleep(time).await;
             // The paused clock does not advance while the deletions run on their blocking thread.
             tokio::time::sleep(Duration::from_millis(1)).await;
-            assert_eq!(self.names(), left);
+            assert_eq!(self.names(), expected);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_event_expires_after_its_last_write() {
-        let fixture = Fixture::start(TTL, &["found"]);
-        fixture.write("once");
-        fixture.write("again");
+        let fixture = Fixture::start(TTL, &["listed"]);
+        fixture.write("written-once");
+        fixture.write("updated");
         tokio::time::sleep(TTL / 2).await;
-        fixture.local.update(EVENTS, ("default", "again"), |event| event["count"] = json!(2)).unwrap();
-        fixture.assert_remaining_after(TTL / 4, &["again", "found", "once"]).await;
-        fixture.assert_remaining_after(TTL / 2, &["again"]).await;
+        fixture.local.update(EVENTS, ("default", "updated"), |event| event["count"] = json!(2)).unwrap();
+        fixture.assert_remaining_after(TTL / 4, &["listed", "updated", "written-once"]).await;
+        fixture.assert_remaining_after(TTL / 2, &["updated"]).await;
         fixture.assert_remaining_after(TTL / 2, &[]).await;
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_zero_ttl_disables_expiry() {
-        let fixture = Fixture::start(Duration::ZERO, &["found"]);
-        fixture.write("kept");
-        fixture.assert_remaining_after(Duration::from_hours(1000), &["found", "kept"]).await;
+        let fixture = Fixture::start(Duration::ZERO, &["listed"]);
+        fixture.write("new");
+        fixture.assert_remaining_after(Duration::from_hours(1000), &["listed", "new"]).await;
     }
 
     #[tokio::test]
@@ -268,13 +269,13 @@ mod tests {
     fn failed_deletions_are_retried() {
         let (mut expiries, now) = (Expiries::new(TTL), Instant::now());
         let key = |name: &str| Key { namespace: "default".into(), name: name.into() };
-        for (at, name) in ["a", "b", "c"].iter().enumerate() {
-            expiries.set(key(name), now + Duration::from_secs(at as u64), 7);
+        for (index, name) in ["a", "b", "c"].iter().enumerate() {
+            expiries.set(key(name), now + Duration::from_secs(index as u64), 7);
         }
-        assert_eq!(expiries.due(now + TTL, 2), [(key("a"), 7), (key("b"), 7)]);
+        assert_eq!(expiries.take_due(now + TTL, 2), [(key("a"), 7), (key("b"), 7)]);
         expiries.postpone(vec![(key("a"), 7)], now + Duration::from_secs(1));
-        assert_eq!(expiries.next(), Some(now + Duration::from_secs(1)));
-        assert_eq!(expiries.due(now + Duration::from_secs(1), 9), [(key("a"), 7)]);
+        assert_eq!(expiries.next_expiry(), Some(now + Duration::from_secs(1)));
+        assert_eq!(expiries.take_due(now + Duration::from_secs(1), 9), [(key("a"), 7)]);
         assert_eq!(expiries.by_key.len(), 1);
     }
 
@@ -292,13 +293,15 @@ mod tests {
                 body: body.to_string().into(),
             })
         };
-        let (mut expiries, at) = (Expiries::new(TTL), Instant::now());
+        let (mut expiries, now_instant) = (Expiries::new(TTL), Instant::now());
         let now: Timestamp = "2026-01-01T12:00:00Z".parse().unwrap();
         let times = ["2026-01-01T11:00:00Z", "2026-01-01T11:55:00Z", "2026-01-01T13:00:00Z"];
-        let stored: Vec<_> = ["old", "young", "ahead"].iter().zip(times).map(|(n, t)| stored(n, t)).collect();
-        expiries.add_listed(&stored, now, at);
-        let expiry =
-            |name: &str| expiries.by_key[&Key { namespace: "default".into(), name: name.into() }].0 - at;
-        assert_eq!((expiry("old"), expiry("young"), expiry("ahead")), (Duration::ZERO, TTL / 2, TTL));
+        let stored: Vec<_> =
+            ["old", "young", "future"].iter().zip(times).map(|(n, t)| stored(n, t)).collect();
+        expiries.add_listed(&stored, now, now_instant);
+        let expiry = |name: &str| {
+            expiries.by_key[&Key { namespace: "default".into(), name: name.into() }].0 - now_instant
+        };
+        assert_eq!((expiry("old"), expiry("young"), expiry("future")), (Duration::ZERO, TTL / 2, TTL));
     }
 }

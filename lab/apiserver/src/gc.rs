@@ -2,10 +2,12 @@
 //!
 //! When an owner is deleted, its dependents are deleted after it (background), deleted before it (foreground), or orphaned. The collector
 //! reads the store's owner index and writes through the ordinary verbs, so each write is validated and watched like a client's write. The
-//! collector leaves alone objects that have neither owners nor dependents.
+//! collector ignores objects that have neither owners nor dependents.
 //!
 //! ```text
-//! event of any kind -> check (an owner was deleted | an object waits for its dependents | an object has owners) -> verbs
+//! an object is deleted       -> check its dependents, and the owners that wait for it
+//! an object is being deleted -> orphan or delete its dependents, then remove the collector's finalizer
+//! an object gets owners      -> delete it if none of the owners exists
 //! ```
 
 use std::collections::{BTreeSet, HashSet};
@@ -29,7 +31,7 @@ use crate::store::{Event, EventType, ResourceId, Stored};
 /// The interval at which all objects that have an owner are checked again, regardless of events.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The field manager of the collector's writes, which is the User-Agent of upstream's collector.
+/// The field manager of the collector's writes. The name is the User-Agent of upstream's collector.
 const MANAGER: &str = "kube-controller-manager";
 
 /// Runs the garbage collector until `closing` is cancelled.
@@ -80,25 +82,25 @@ impl Collector {
         for key in &owned {
             self.check_owners(&ObjectRef::from(key));
         }
-        let waiting: Vec<ObjectRef> = self.api.store.read(|view| {
+        let being_deleted: Vec<ObjectRef> = self.api.store.read(|view| {
             let ids = self.api.registry.ids().map(|(id, _)| id);
             ids.flat_map(|id| view.list(id, None, None).map(move |stored| (id, stored)).collect::<Vec<_>>())
                 .filter(|(_, stored)| contains(&stored.body, b"\"deletionTimestamp\""))
                 .map(|(id, stored)| ObjectRef::new(id, &stored.namespace, &stored.name))
                 .collect()
         });
-        for object_ref in &waiting {
+        for object_ref in &being_deleted {
             self.finish_deletion(object_ref);
         }
     }
 
     /// Handles a deleted object: checks its dependents, and the owners that wait for its deletion.
     fn handle_deletion(&self, event: &Event) {
-        let is_owner = |uid: &str| self.api.store.read(|view| view.index().owners.has_dependents(uid));
+        let has_dependents = |uid: &str| self.api.store.read(|view| view.index().owners.has_dependents(uid));
         let owned = has_owners(&event.object);
         let body = object::parse(&event.object.body);
         let uid = meta(&body, "uid");
-        if is_owner(uid) {
+        if has_dependents(uid) {
             for key in self.dependents(uid) {
                 self.check_owners(&ObjectRef::from(&key));
             }
@@ -129,9 +131,9 @@ impl Collector {
         }
         let has_live_owner = states.contains(&OwnerState::Exists);
         let has_deleted_owner = states.contains(&OwnerState::Gone);
-        let waiting = states.contains(&OwnerState::WaitsForDependents);
+        let has_waiting_owner = states.contains(&OwnerState::WaitsForDependents);
         if has_live_owner {
-            if has_deleted_owner || waiting {
+            if has_deleted_owner || has_waiting_owner {
                 let kept: Vec<&str> = owners
                     .iter()
                     .zip(&states)
@@ -143,7 +145,7 @@ impl Collector {
             return;
         }
         // Foreground deletion of an owner propagates to each dependent that has dependents of its own.
-        let propagation = if waiting && self.has_dependents(&body) {
+        let propagation = if has_waiting_owner && self.has_dependents(&body) {
             Propagation::Foreground
         } else {
             finalizer_policy(&body)
@@ -171,7 +173,7 @@ impl Collector {
                 self.drop_finalizer(object_ref, ORPHAN);
             }
         } else if finalizers.contains(&FOREGROUND) {
-            let blocking = |key: &&ObjectKey| self.blocks(&ObjectRef::from(*key), &uid);
+            let blocking = |key: &&ObjectKey| self.blocks_owner_deletion(&ObjectRef::from(*key), &uid);
             let dependents = self.dependents(&uid);
             for key in dependents.iter().filter(blocking) {
                 self.check_owners(&ObjectRef::from(key));
@@ -183,9 +185,11 @@ impl Collector {
         }
     }
 
-    fn blocks(&self, dependent: &ObjectRef, uid: &str) -> bool {
+    fn blocks_owner_deletion(&self, dependent: &ObjectRef, uid: &str) -> bool {
         let body = self.read(dependent);
-        body.is_some_and(|body| owners_of(&body).iter().any(|owner| owner.uid == uid && owner.blocks))
+        body.is_some_and(|body| {
+            owners_of(&body).iter().any(|owner| owner.uid == uid && owner.blocks_owner_deletion)
+        })
     }
 
     fn state_of(&self, owner: &Owner, dependent: &Value) -> OwnerState {
@@ -249,10 +253,10 @@ impl Collector {
 
     fn drop_finalizer(&self, object_ref: &ObjectRef, finalizer: &str) {
         self.edit(object_ref, |object| {
-            let left: Vec<&str> =
-                meta_list(object, "finalizers").into_iter().filter(|known| *known != finalizer).collect();
-            let left = (!left.is_empty()).then(|| json!(left));
-            object::set_meta(object, "finalizers", left);
+            let remaining: Vec<&str> =
+                meta_list(object, "finalizers").into_iter().filter(|name| *name != finalizer).collect();
+            let remaining = (!remaining.is_empty()).then(|| json!(remaining));
+            object::set_meta(object, "finalizers", remaining);
         });
     }
 
@@ -274,7 +278,7 @@ impl Collector {
     }
 }
 
-/// Logs an error, unless the object was deleted or changed concurrently, in which case another event follows.
+/// Logs a failed write. A concurrent deletion (404) or change (409) is not logged, because it causes another event for the object.
 fn log_failure(object_ref: &ObjectRef, result: Result<(), ApiError>) {
     if let Err(error) = result.or_else(|e| if matches!(e.code(), 404 | 409) { Ok(()) } else { Err(e) }) {
         tracing::warn!(namespace = %object_ref.namespace, name = %object_ref.name, %error, "garbage collection failed");
@@ -288,7 +292,7 @@ enum OwnerState {
     Exists,
     /// The owner is being deleted in the foreground and waits for this dependent.
     WaitsForDependents,
-    /// The owner does not exist, or another object has its name.
+    /// The owner does not exist, or was replaced by another object of the same name.
     Gone,
 }
 
@@ -299,7 +303,8 @@ struct Owner {
     kind: String,
     name: String,
     uid: String,
-    blocks: bool,
+    /// `blockOwnerDeletion`.
+    blocks_owner_deletion: bool,
 }
 
 fn owners_of(object: &Value) -> Vec<Owner> {
@@ -313,7 +318,7 @@ fn owners_of(object: &Value) -> Vec<Owner> {
                 kind: text("kind"),
                 name: text("name"),
                 uid: text("uid"),
-                blocks: owner["blockOwnerDeletion"] == true,
+                blocks_owner_deletion: owner["blockOwnerDeletion"] == true,
             }
         })
         .collect()

@@ -1,4 +1,4 @@
-//! Renders the kubeconfig that points kubectl at the lab, and decides which existing files that kubeconfig may replace.
+//! Renders the kubeconfig that points kubectl at the lab, and decides whether it may overwrite an existing file.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -11,13 +11,13 @@ use serde_json::{Value, json};
 
 use crate::http::auth::Token;
 
-/// The common name of every lab's CA. It identifies a lab's kubeconfig, because a YAML comment would not survive an edit with
-/// `kubectl config`.
+/// The common name of every lab's CA. A lab's kubeconfig is recognized by this name. A marker in a YAML comment would not work, because
+/// `kubectl config` drops comments when it edits the file.
 const CA_NAME: &[u8] = b"service-lab-ca";
-/// A lab's kubeconfig has about 1 KiB, so a file that exceeds this limit cannot be a lab's kubeconfig and is not read.
+/// A file larger than this is not read. It cannot be a lab's kubeconfig, which has about 1 KiB.
 const MAX_BYTES: u64 = 64 << 10;
 
-/// Returns the text of a kubeconfig for a server, as YAML. If that serialization fails, it returns JSON, which is also valid YAML.
+/// Returns a kubeconfig for a server, as YAML. Falls back to JSON, which is also valid YAML, if the YAML serializer fails.
 pub fn render(server: &str, ca_pem: &str, token: &Token) -> String {
     let config = json!({
         "apiVersion": "v1",
@@ -36,7 +36,7 @@ pub fn render(server: &str, ca_pem: &str, token: &Token) -> String {
 /// The file to write for `path`, with symbolic links resolved.
 ///
 /// # Errors
-/// If something exists there that is neither an empty file nor a lab's kubeconfig.
+/// If `path` exists and is neither an empty file nor a lab's kubeconfig.
 pub(crate) fn destination(path: &Path) -> io::Result<PathBuf> {
     if path.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
         return Ok(path.to_owned());
@@ -49,7 +49,7 @@ pub(crate) fn destination(path: &Path) -> io::Result<PathBuf> {
             return Ok(file);
         }
     }
-    let reason = "it exists and holds something other than a lab's context, so it was left unchanged";
+    let reason = "it exists and is not a kubeconfig with only a lab's context, so it was left unchanged";
     Err(io::Error::new(io::ErrorKind::AlreadyExists, reason))
 }
 
@@ -71,6 +71,7 @@ mod tests {
     #[test]
     fn the_kubeconfig_contains_the_server_and_token() {
         let text = render("https://127.0.0.1:6443", "PEM", &Token::new("secret"));
+        // `UEVN` is "PEM" in base64.
         assert!(
             text.contains("https://127.0.0.1:6443") && text.contains("secret") && text.contains("UEVN"),
             "{text}"

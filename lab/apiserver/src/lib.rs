@@ -6,7 +6,7 @@
 //! ```text
 //! http (router, auth, params, encode) -> registry (resources, strategy, verbs) -> store (view, tx, log, watch)
 //!                                             |                                  |
-//!                                         machinery                        allocators::Ledger (an index of the store)
+//!                                         machinery                        allocators::Ledger (allocated IPs and ports)
 //! ```
 //!
 //! This crate is internal. The documented libraries are `service-api` and `service-allocators`.

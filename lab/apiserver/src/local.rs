@@ -17,7 +17,7 @@ use crate::registry::verbs::{self, Answer, Api, Computed, Rules, WriteOutcome};
 use crate::registry::{LabIndex, Target};
 use crate::store::{ResourceId, Stored, Watch};
 
-/// An in-process client of the lab with a fixed field manager.
+/// An in-process client of the lab. All its writes use the same field manager.
 #[derive(Clone)]
 pub struct Local {
     api: Arc<Api>,

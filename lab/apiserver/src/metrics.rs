@@ -1,7 +1,7 @@
 //! The allocator metrics in `/metrics`: the usage of the IP and node port ranges, and the number of allocations.
 //!
-//! The gauges have no state of their own. Each scrape reads the ledger's counters, so the gauges are correct from the first scrape,
-//! and a deleted range has no series. The names and labels are upstream's.
+//! The gauges have no state of their own. Each scrape reads the counters of the ledger (the index of allocated addresses and ports), so the
+//! gauges are correct from the first scrape, and a deleted range has no series. The names and labels are upstream's.
 
 use std::fmt;
 
@@ -19,7 +19,7 @@ use crate::store::Store;
 pub fn render(store: &Store<LabIndex>) -> Result<String, fmt::Error> {
     let mut metrics = Metrics::default();
     let usage = store.read(|view| {
-        view.index().services.attempts.show(&mut metrics);
+        view.index().services.attempts.register(&mut metrics);
         view.index().services.usage()
     });
     metrics.register_collector(Box::new(Allocations(usage)));

@@ -2,7 +2,7 @@
 //! the ConfigMap `kube-root-ca.crt` (like `root-ca-certificate-publisher-controller`).
 //!
 //! Operators and test suites wait for both objects. Deleted objects are recreated, and an edited certificate is repaired. Terminating
-//! namespaces are skipped. Like upstream's controller, this module removes any other data from the ConfigMap.
+//! namespaces are skipped. Like upstream's controller, this module removes all data except the certificate from the ConfigMap.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::registry::verbs::Api;
 use crate::store::Event;
 
 /// The interval at which all namespaces are checked, regardless of events.
-const SWEEP_EVERY: Duration = Duration::from_secs(30);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 const ACCOUNT: &str = "default";
 const ROOT_CA: &str = "kube-root-ca.crt";
 const CA_KEY: &str = "ca.crt";
@@ -44,7 +44,7 @@ pub async fn run(api: Arc<Api>, defaults: Defaults, closing: CancellationToken) 
     let kinds = [NAMESPACES, SERVICE_ACCOUNTS, CONFIG_MAPS];
     let ids: Vec<_> = kinds.iter().filter_map(|(group, resource)| api.registry.id(group, resource)).collect();
     let mut events = follow(&api, ids);
-    let mut sweep = tokio::time::interval(SWEEP_EVERY);
+    let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
     let local = Local::new(api, "kube-controller-manager");
     loop {
         tokio::select! {
@@ -116,9 +116,9 @@ fn create(local: &Local, kind: GroupResource, namespace: &str, object: &Value) {
     log_failure(namespace, local.create(kind, namespace, object));
 }
 
-/// Logs an error, unless the namespace is being deleted or another client has already created the object.
-fn log_failure<T>(namespace: &str, done: Result<T, ApiError>) {
-    if let Err(error) = done
+/// Logs a failed write. Expected failures are ignored: the namespace is being deleted, or another client has already created the object.
+fn log_failure<T>(namespace: &str, result: Result<T, ApiError>) {
+    if let Err(error) = result
         && !matches!(error.code(), 403 | 404 | 409)
     {
         tracing::warn!(namespace, %error, "failed to create the default objects of a namespace");
@@ -168,6 +168,7 @@ mod tests {
         let closing = CancellationToken::new();
         let running = tokio::spawn(run(Arc::clone(&api), defaults(), closing.clone()));
         let local = Local::new(api, "test");
+        // The first iteration creates a namespace. Each later iteration deletes one default object.
         for deletion in [None, Some(SERVICE_ACCOUNTS), Some(CONFIG_MAPS)] {
             match deletion {
                 Some(SERVICE_ACCOUNTS) => {

@@ -20,13 +20,13 @@ pub fn millis(text: &str) -> Option<i64> {
     i64::try_from(length.as_millis()).ok()
 }
 
-/// Returns a warning for each lab annotation of a pod or pod template that has an unknown name or an invalid value.
-pub(crate) fn invalid(pod: &Value) -> impl Iterator<Item = String> {
+/// Checks the lab's annotations of a pod or pod template, and returns a warning for each unknown name or invalid value.
+pub(crate) fn invalid_annotation_warnings(pod: &Value) -> impl Iterator<Item = String> {
     annotations(pod).filter_map(|(name, value)| Some(warning(name, &value_error(name, value)?)))
 }
 
 /// Returns a warning for each lab annotation in a workload's own metadata. Only the annotations of the pod template reach the pods.
-pub(crate) fn misplaced(workload: &Value) -> impl Iterator<Item = String> {
+pub(crate) fn misplaced_annotation_warnings(workload: &Value) -> impl Iterator<Item = String> {
     annotations(workload).map(|(name, _)| warning(name, "move it to spec.template.metadata.annotations"))
 }
 

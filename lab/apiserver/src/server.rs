@@ -157,7 +157,7 @@ pub fn open(config: &LabConfig, bound: SocketAddr) -> Result<Arc<Api>, BuildErro
     let store = Store::open(&options, index)?;
     let settings = bootstrap_settings(config, bound);
     for notice in bootstrap::run(&store, &registry, &settings, Timestamp::now())? {
-        tracing::warn!(%notice, "start");
+        tracing::warn!(%notice, "found a problem with a system object at startup");
     }
     registry.load_definitions(&store);
     Ok(Arc::new(Api { registry, store }))
@@ -181,7 +181,7 @@ fn bootstrap_settings(config: &LabConfig, bound: SocketAddr) -> bootstrap::Setti
 
 /// Binds the port, opens the store and writes the kubeconfig.
 pub async fn build(config: LabConfig) -> Result<Bound, BuildError> {
-    // Check the kubeconfig path first, so that a start that fails because of it does not change the data directory.
+    // Check the kubeconfig path first, so that the data directory is still unchanged if the path is unusable.
     if let Some(path) = &config.kubeconfig {
         kubeconfig::destination(path)
             .map_err(|source| BuildError::Kubeconfig { path: path.clone(), source })?;
@@ -210,7 +210,7 @@ fn local_address(listener: &TcpListener, config: &LabConfig) -> Result<SocketAdd
 }
 
 /// Returns the address at which local clients reach a server that listens on `address`.
-fn advertised(address: SocketAddr) -> SocketAddr {
+fn local_client_address(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         ip if !ip.is_unspecified() => ip,
         IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::LOCALHOST),
@@ -219,8 +219,8 @@ fn advertised(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, address.port())
 }
 
-/// A lab without a port or background tasks, for clients in this process. Its state depends only on their requests and on the
-/// clock, which a test may pause.
+/// A lab without a port or background tasks, for clients in this process. The lab's state depends only on the requests of
+/// those clients and on the clock, which a test may pause.
 pub struct Portless {
     app: Arc<App>,
 }
@@ -286,7 +286,7 @@ impl Bound {
         api: Arc<Api>,
         keeper: Keeper,
     ) -> Result<Self, BuildError> {
-        let client_address = advertised(address);
+        let client_address = local_client_address(address);
         let bootstrap_settings = bootstrap_settings(&config, address);
         let authority = match &config.data_dir {
             Some(dir) => Authority::load_or_generate(dir)?,
@@ -295,9 +295,10 @@ impl Bound {
         let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
         let mut names = loopback.to_vec();
         let machine_ips =
-            address::of_machine(address).into_iter().map(|machine_address| machine_address.ip());
-        let more = [client_address.ip(), bootstrap_settings.advertise.ip()].into_iter().chain(machine_ips);
-        names.extend(more.filter(|ip| !loopback.contains(ip)));
+            address::external_addresses(address).into_iter().map(|machine_address| machine_address.ip());
+        let extra_ips =
+            [client_address.ip(), bootstrap_settings.advertise.ip()].into_iter().chain(machine_ips);
+        names.extend(extra_ips.filter(|ip| !loopback.contains(ip)));
         names.extend(config.service_cidrs.iter().filter_map(|range| range.hosts().next()));
         let tls = authority.server_config(&names)?;
         let token = config.token.unwrap_or_else(Token::random);
@@ -328,13 +329,13 @@ impl Bound {
 
     /// The URL for clients on this machine.
     pub fn url(&self) -> String {
-        format!("https://{}", advertised(self.address))
+        format!("https://{}", local_client_address(self.address))
     }
 
-    /// Returns the known addresses at which other machines reach a server that listens on all addresses. The list is empty if the
+    /// Returns the addresses at which other machines can reach a server that listens on all addresses. The list is empty if the
     /// server listens on a single address.
     pub fn addresses_of_machine(&self) -> Vec<SocketAddr> {
-        address::of_machine(self.address)
+        address::external_addresses(self.address)
     }
 
     /// Returns the address that the server listens on.
@@ -362,8 +363,8 @@ impl Bound {
         let _ = self.app.pods.set(pods);
     }
 
-    /// Serves `root`, which has no trailing slash, and all paths under it with a router that does its own authentication. Only
-    /// the first call has an effect.
+    /// Passes the requests for `root` and all paths under it to `router`, which must do its own authentication. `root` must not end with a
+    /// slash. Only the first call has an effect.
     pub fn serve_beside(&self, root: &'static str, router: Router) {
         let _ = self.app.beside.set(Beside { root, router });
     }
@@ -383,7 +384,7 @@ impl Bound {
     /// Serves until `shutdown` is cancelled. Then closes the watches, gives requests in flight a moment to finish, and returns.
     pub async fn run(self, shutdown: CancellationToken) {
         let app = Arc::clone(&self.app);
-        let _ends_watches = app.shared.closing.clone().drop_guard();
+        let _close_watches_on_drop = app.shared.closing.clone().drop_guard();
         let mut tasks = JoinSet::new();
         if self.controllers.garbage_collector {
             tasks.spawn(gc::run(self.api(), app.shared.closing.clone()));

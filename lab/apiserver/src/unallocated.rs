@@ -1,7 +1,7 @@
-//! Warns when Services wait for their cluster IPs and node ports because no allocation controller is running.
+//! Logs a warning if Services do not get their cluster IPs and node ports because no allocation controller is running.
 //!
 //! With `--allocation=reconcile`, this server stores a Service without its cluster IP and node ports. The controller usually runs in
-//! another process, so the only evidence that it is running is the IPAddress and NodePort objects that it creates.
+//! another process, so this server can detect the controller only by the IPAddress and NodePort objects that it creates.
 
 use std::collections::{BTreeMap, HashMap};
 use std::mem::{replace, take};
@@ -24,7 +24,8 @@ use crate::registry::verbs::Api;
 use crate::registry::{Allocation, LabIndex};
 use crate::store::{EventType, ListWatch, Stored, Update, View};
 
-/// A Service is overdue when it has been unchanged for a whole period, and no value has been allocated in that period.
+/// How long a Service may wait for a value (a cluster IP or a node port) before it is overdue. The wait restarts when the Service
+/// changes, and when any Service gets a value.
 const PERIOD: Duration = Duration::from_secs(3);
 
 /// Stored Services by namespace and name.
@@ -40,14 +41,14 @@ pub(crate) async fn run(api: Arc<Api>, closing: CancellationToken) {
     let mut services = ListWatch::new(&api.store, services_id, |view: &View<'_, LabIndex>| {
         view.list(services_id, None, None).cloned().collect::<Vec<_>>()
     });
-    let record_kinds = [(ipaddress::GROUP, ipaddress::RESOURCE), (crds::GROUP, nodeport::RESOURCE)];
-    let mut records =
-        follow(&api, record_kinds.iter().filter_map(|(group, name)| api.registry.id(group, name)));
+    let allocation_kinds = [(ipaddress::GROUP, ipaddress::RESOURCE), (crds::GROUP, nodeport::RESOURCE)];
+    let mut allocation_events =
+        follow(&api, allocation_kinds.iter().filter_map(|(group, name)| api.registry.id(group, name)));
     let mut periods = tokio::time::interval(PERIOD);
     periods.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
     // The Services that changed in this period, and the Services that changed earlier and have not been examined yet.
-    let (mut recent, mut older) = (Services::new(), Services::new());
+    let (mut recent, mut unchanged) = (Services::new(), Services::new());
     // The Services that were examined, and are waiting for a free value.
     let mut blocked = Services::new();
     let mut has_warned = false;
@@ -56,13 +57,13 @@ pub(crate) async fn run(api: Arc<Api>, closing: CancellationToken) {
             () = closing.cancelled() => return,
             update = services.next() => match update {
                 Update::Listed(all) => {
-                    older.clear();
+                    unchanged.clear();
                     blocked.clear();
                     recent = all.into_iter().map(|service| (key(&service), service)).collect();
                 }
                 Update::Events(events) => {
                     for event in events {
-                        older.remove(&key(&event.object));
+                        unchanged.remove(&key(&event.object));
                         blocked.remove(&key(&event.object));
                         if event.ty == EventType::Deleted {
                             recent.remove(&key(&event.object));
@@ -72,25 +73,25 @@ pub(crate) async fn run(api: Arc<Api>, closing: CancellationToken) {
                     }
                 }
             },
-            Some(events) = records.next() => {
+            Some(events) = allocation_events.next() => {
                 // A new IPAddress or NodePort object shows that an allocator is running, although the allocator may have a backlog.
                 if events.iter().any(|event| event.ty == EventType::Added) {
-                    recent.extend(older.drain());
+                    recent.extend(unchanged.drain());
                     has_warned = false;
                 }
             }
             _ = periods.tick() => {
-                for (key, service) in replace(&mut older, take(&mut recent)) {
+                for (key, service) in replace(&mut unchanged, take(&mut recent)) {
                     match state_of(&api, &service) {
                         State::Blocked => _ = blocked.insert(key, service),
                         State::Allocatable if !has_warned => {
                             has_warned = true;
                             warn(&service);
                         }
-                        State::Allocatable | State::Settled => {}
+                        State::Allocatable | State::NothingToDo => {}
                     }
                 }
-                // When a value becomes free, give the allocator as much time for the unblocked Service as for a new Service.
+                // When a value becomes free for a blocked Service, restart its wait, as if the Service were new.
                 recent.extend(blocked.extract_if(|_, service| state_of(&api, service) != State::Blocked));
             }
         }
@@ -101,8 +102,8 @@ fn key(service: &Stored) -> (Arc<str>, Arc<str>) {
     (Arc::clone(&service.namespace), Arc::clone(&service.name))
 }
 
-/// Logs the warning. It also suggests restarting `run`, because a second `run` process would only stand by while the first process
-/// holds the Lease.
+/// Logs the warning. In its text, `run` is the subcommand that runs the controllers. The text says "or restart" because starting a second
+/// `run` process would not help: that process would only wait for the leader's Lease.
 fn warn(service: &Stored) {
     tracing::warn!(
         namespace = &*service.namespace,
@@ -116,7 +117,7 @@ fn warn(service: &Stored) {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     /// The allocator would do nothing until the Service changes.
-    Settled,
+    NothingToDo,
     /// The allocator would find no free value, and would report that failure itself.
     Blocked,
     /// The allocator would give the Service a value that the Service still lacks.
@@ -124,21 +125,21 @@ enum State {
 }
 
 fn state_of(api: &Api, stored: &Stored) -> State {
-    let Ok(service) = serde_json::from_slice::<Service>(&stored.body) else { return State::Settled };
+    let Ok(service) = serde_json::from_slice::<Service>(&stored.body) else { return State::NothingToDo };
     let mut planned = service.clone();
     let result = api.store.read(|view| {
         let namespace = api.registry.id("", "namespaces").and_then(|id| view.get(id, "", &stored.namespace));
         let labels = namespace.into_iter().flat_map(|namespace| namespace.labels.iter());
         let labels: BTreeMap<_, _> =
             labels.map(|(key, value)| (key.to_string(), value.to_string())).collect();
-        let (live, mut rng) = (&view.index().services.live, rand::rng());
-        let mut chooser = Chooser::new(&live.pools, &service, &labels, now(), &mut rng);
-        live.ledger.plan_missing(&mut planned, &TakenBefore::default(), &mut chooser)
+        let (tracker, mut rng) = (&view.index().services.live, rand::rng());
+        let mut chooser = Chooser::new(&tracker.pools, &service, &labels, now(), &mut rng);
+        tracker.ledger.plan_missing(&mut planned, &TakenBefore::default(), &mut chooser)
     });
     match result {
-        _ if service.metadata.deletion_timestamp.is_some() => State::Settled,
+        _ if service.metadata.deletion_timestamp.is_some() => State::NothingToDo,
         Ok(()) if values_of(&planned) != values_of(&service) => State::Allocatable,
         Err(PlanError::Internal(_)) => State::Blocked,
-        Ok(()) | Err(PlanError::Invalid(_)) => State::Settled,
+        Ok(()) | Err(PlanError::Invalid(_)) => State::NothingToDo,
     }
 }

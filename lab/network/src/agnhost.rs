@@ -1,6 +1,6 @@
 //! An emulation of `agnhost` for commands that run in pods. It implements the documented subcommands that run to completion.
 //!
-//! The lab itself runs the servers of an `agnhost` pod, so the server subcommands do not go through this module.
+//! Subcommands that start a server, such as `netexec`, are not handled here, because the lab runs its built-in servers in their place.
 
 use std::{
     fmt::Write as _,
@@ -30,9 +30,9 @@ pub(crate) fn runs_to_completion(subcommand: &str) -> bool {
 ///
 /// # Errors
 /// Returns the error output. For `connect`, the output starts with the keyword from agnhost's documentation, such as `TIMEOUT`.
-pub fn run(words: &[String]) -> Result<String, String> {
+pub fn run(args: &[String]) -> Result<String, String> {
     let read = |path: &str| fs::read_to_string(path).map_err(|error| format!("{path}: {error}\n"));
-    match words.split_first().map(|(first, rest)| (first.as_str(), rest)) {
+    match args.split_first().map(|(first, rest)| (first.as_str(), rest)) {
         Some(("connect", rest)) => connect(rest).map(|()| String::new()),
         Some(("dns-suffix", _)) => read("/etc/resolv.conf").map(|text| resolv_conf_values(&text, "search")),
         Some(("dns-server-list", _)) => {
@@ -41,8 +41,8 @@ pub fn run(words: &[String]) -> Result<String, String> {
         Some(("etc-hosts", _)) => read("/etc/hosts"),
         Some(("entrypoint-tester", rest)) => Ok(format!("{}\n", rest.join(" "))),
         other => {
-            let known = SUPPORTED_SUBCOMMANDS.join(", ");
-            Err(format!("unsupported command {:?}; available: {known}\n", other.map(|(first, _)| first)))
+            let names = SUPPORTED_SUBCOMMANDS.join(", ");
+            Err(format!("unsupported command {:?}; available: {names}\n", other.map(|(first, _)| first)))
         }
     }
 }
@@ -50,25 +50,25 @@ pub fn run(words: &[String]) -> Result<String, String> {
 /// Returns the values after `keyword` in a `resolv.conf`, separated by commas.
 fn resolv_conf_values(text: &str, keyword: &str) -> String {
     let lines = text.lines().filter_map(|line| line.trim().strip_prefix(keyword));
-    let words: Vec<&str> = lines.flat_map(str::split_whitespace).collect();
-    words.join(",") + "\n"
+    let values: Vec<&str> = lines.flat_map(str::split_whitespace).collect();
+    values.join(",") + "\n"
 }
 
 /// The arguments of `connect`.
 #[derive(Debug, PartialEq, Eq)]
 struct ConnectOptions {
-    to: String,
+    target: String,
     time_limit: Duration,
     sctp: bool,
 }
 
 impl ConnectOptions {
-    fn of(words: &[String]) -> Result<Self, String> {
-        let mut options = Self { to: String::new(), time_limit: DEFAULT_TIMEOUT, sctp: false };
-        let mut rest = words.iter();
+    fn parse(args: &[String]) -> Result<Self, String> {
+        let mut options = Self { target: String::new(), time_limit: DEFAULT_TIMEOUT, sctp: false };
+        let mut rest = args.iter();
         while let Some(word) = rest.next() {
             let Some(flag) = word.strip_prefix("--") else {
-                options.to.clone_from(word);
+                options.target.clone_from(word);
                 continue;
             };
             let (name, value) = match flag.split_once('=') {
@@ -88,42 +88,42 @@ impl ConnectOptions {
                 (other, _) => return Err(format!("unknown flag for connect: --{other}")),
             }
         }
-        if options.to.is_empty() { Err("HOST:PORT is required".to_owned()) } else { Ok(options) }
+        if options.target.is_empty() { Err("HOST:PORT is required".to_owned()) } else { Ok(options) }
     }
 }
 
-fn connect(words: &[String]) -> Result<(), String> {
-    let options = ConnectOptions::of(words).map_err(|why| format!("UNKNOWN: {why}\n"))?;
-    let found = options.to.to_socket_addrs().map_err(|error| match error.kind() {
+fn connect(args: &[String]) -> Result<(), String> {
+    let options = ConnectOptions::parse(args).map_err(|reason| format!("UNKNOWN: {reason}\n"))?;
+    let addresses = options.target.to_socket_addrs().map_err(|error| match error.kind() {
         io::ErrorKind::InvalidInput => format!("UNKNOWN: {error}\n"),
         _ => format!("DNS: {error}\n"),
     })?;
-    let mut failed = "DNS: no address\n".to_owned();
-    for to in found {
-        match try_connect(to, &options) {
+    let mut last_error = "DNS: no address\n".to_owned();
+    for target in addresses {
+        match try_connect(target, &options) {
             Ok(()) => return Ok(()),
-            Err(why) => failed = why,
+            Err(reason) => last_error = reason,
         }
     }
-    Err(failed)
+    Err(last_error)
 }
 
-fn try_connect(to: SocketAddr, options: &ConnectOptions) -> Result<(), String> {
-    let reached = if options.sctp {
-        sctp::connect(to, options.time_limit)
+fn try_connect(target: SocketAddr, options: &ConnectOptions) -> Result<(), String> {
+    let connection = if options.sctp {
+        sctp::connect(target, options.time_limit)
     } else {
-        TcpStream::connect_timeout(&to, options.time_limit)
+        TcpStream::connect_timeout(&target, options.time_limit)
     };
-    let Err(failed) = reached else { return Ok(()) };
-    let word = match failed.kind() {
-        io::ErrorKind::Unsupported => return Err(format!("UNKNOWN: {failed}\n")),
+    let Err(error) = connection else { return Ok(()) };
+    let word = match error.kind() {
+        io::ErrorKind::Unsupported => return Err(format!("UNKNOWN: {error}\n")),
         io::ErrorKind::TimedOut => "TIMEOUT",
         io::ErrorKind::ConnectionRefused => "REFUSED",
         _ => "OTHER",
     };
     let mut text = word.to_owned();
     if word == "OTHER" {
-        let _ = write!(text, ": {failed}");
+        let _ = write!(text, ": {error}");
     }
     Err(text + "\n")
 }
@@ -134,7 +134,7 @@ mod tests {
 
     use super::*;
 
-    fn words(line: &str) -> Vec<String> {
+    fn args(line: &str) -> Vec<String> {
         line.split_whitespace().map(str::to_owned).collect()
     }
 
@@ -147,9 +147,9 @@ mod tests {
     #[case("--protocol=udp web:80", Err(()))]
     #[case("", Err(()))]
     fn connect_arguments_are_parsed(#[case] line: &str, #[case] expected: Result<(&str, u64, bool), ()>) {
-        let options = ConnectOptions::of(&words(line)).map_err(|_| ());
-        let expected = expected.map(|(to, seconds, sctp)| ConnectOptions {
-            to: to.to_owned(),
+        let options = ConnectOptions::parse(&args(line)).map_err(|_| ());
+        let expected = expected.map(|(target, seconds, sctp)| ConnectOptions {
+            target: target.to_owned(),
             time_limit: Duration::from_secs(seconds),
             sctp,
         });
@@ -159,12 +159,12 @@ mod tests {
     #[test]
     fn connect_reports_its_outcome_in_one_word() {
         let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let to = listener.local_addr().unwrap();
-        assert_eq!(run(&words(&format!("connect {to}"))), Ok(String::new()));
-        let (_socket, to) = crate::testing::refusing_address();
-        assert_eq!(run(&words(&format!("connect {to}"))), Err("REFUSED\n".to_owned()));
-        assert!(run(&words("connect here")).unwrap_err().starts_with("UNKNOWN"));
-        assert!(run(&words("netexec")).is_err());
+        let target = listener.local_addr().unwrap();
+        assert_eq!(run(&args(&format!("connect {target}"))), Ok(String::new()));
+        let (_socket, target) = crate::testing::refusing_address();
+        assert_eq!(run(&args(&format!("connect {target}"))), Err("REFUSED\n".to_owned()));
+        assert!(run(&args("connect here")).unwrap_err().starts_with("UNKNOWN"));
+        assert!(run(&args("netexec")).is_err());
     }
 
     #[test]

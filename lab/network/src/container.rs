@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::{
     program::{environment, program},
     sandbox::Sandbox,
-    serving::listens,
+    serving::listening_ports,
 };
 
 /// What the lab runs for a container.
@@ -15,7 +15,7 @@ use crate::{
 pub(crate) enum Workload {
     /// The container's own command.
     Command,
-    /// The built-in servers.
+    /// The lab's built-in servers, which listen on the container's ports in place of the image's program.
     Servers,
     /// Neither a command nor a server, so the container never has output.
     Nothing,
@@ -40,7 +40,7 @@ impl Container {
     pub(crate) fn new(pod: &Value, spec: &Value, service_links: &[(String, String)]) -> Self {
         let workload = match program(pod, spec) {
             Some(_) => Workload::Command,
-            None if listens(spec).is_empty() => Workload::Nothing,
+            None if listening_ports(spec).is_empty() => Workload::Nothing,
             None => Workload::Servers,
         };
         Self {
@@ -54,8 +54,7 @@ impl Container {
         }
     }
 
-    /// If a command's argument refers to a volume, returns a hint that the lab does not mount volumes. The hint is printed if the command
-    /// fails.
+    /// If `argument` contains a mount path, returns a hint to explain that the lab mounts no volumes. It is printed when a command fails.
     pub(crate) fn volume_hint(&self, argument: &str) -> Option<String> {
         let path = self.mount_paths.iter().find(|path| argument.contains(path.as_str()))?;
         Some(format!(

@@ -65,7 +65,7 @@ pub enum NetworkError {
         /// The underlying error.
         source: io::Error,
     },
-    /// An address has an IP family that the node or route does not have.
+    /// An address cannot be routed, for example because a pod has an IPv6 address and its node has only IPv4.
     #[error("{0} is not routable in the lab's network")]
     Family(IpAddr),
 }

@@ -12,7 +12,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 use crate::{
     error::NetworkError,
-    layout::{self, NodePlace, host_prefix_len, machine, node_network_prefix_len},
+    layout::{self, NodePlace, host_address, host_prefix_len, node_network_prefix_len},
     leftovers::{self, LockFile},
     links::Links,
     namespace::{self, Namespace},
@@ -33,14 +33,17 @@ pub struct Settings {
 pub struct Fabric {
     id: String,
     nodes: Vec<Node>,
-    services: Vec<IpNet>,
-    machine: Links,
-    pods: AtomicU64,
+    service_ranges: Vec<IpNet>,
+    /// The netlink connection to the host's network namespace.
+    host_links: Links,
+    /// A counter that gives each pod's namespace and link a unique number.
+    next_pod_number: AtomicU64,
     _lock_file: LockFile,
 }
 
 #[derive(Debug)]
 struct Node {
+    /// The node's name, addresses and pod CIDRs.
     place: NodePlace,
     namespace: Namespace,
     links: Links,
@@ -51,30 +54,32 @@ struct Node {
 pub(crate) struct PodLink {
     /// The pod's network namespace.
     pub namespace: Namespace,
+    /// The name of the node's end of the veth pair.
     link: String,
+    /// The index of the pod's node in `Fabric::nodes`.
     node: usize,
 }
 
 impl Fabric {
     /// Creates the nodes' namespaces and connects them. First removes any networks left behind by labs that were killed.
     pub async fn make(settings: Settings) -> Result<Self, NetworkError> {
-        layout::check(&settings.nodes)?;
+        layout::check_node_count(&settings.nodes)?;
         if !nix::unistd::geteuid().is_root() {
             return Err(NetworkError::NotRoot);
         }
-        let machine = Links::of_machine()
+        let host_links = Links::of_current_thread()
             .map_err(|source| NetworkError::Namespace { name: "of the host".to_owned(), source })?;
-        leftovers::remove(&machine).await;
-        let needed = layout::needed(&settings.nodes, &settings.service_ranges);
-        layout::check_no_overlap(&needed, &machine.route_destinations().await?)?;
+        leftovers::remove(&host_links).await;
+        let needed = layout::required_networks(&settings.nodes, &settings.service_ranges);
+        layout::check_no_overlap(&needed, &host_links.route_destinations().await?)?;
         let id = std::process::id().to_string();
-        let lock_file = LockFile::set(&id)?;
+        let lock_file = LockFile::acquire(&id)?;
         let mut fabric = Self {
             id,
             nodes: Vec::new(),
-            services: settings.service_ranges.clone(),
-            machine,
-            pods: AtomicU64::new(0),
+            service_ranges: settings.service_ranges.clone(),
+            host_links,
+            next_pod_number: AtomicU64::new(0),
             _lock_file: lock_file,
         };
         match fabric.connect_nodes(settings).await {
@@ -87,10 +92,10 @@ impl Fabric {
     }
 
     async fn connect_nodes(&mut self, settings: Settings) -> Result<(), NetworkError> {
-        let bridge = self.machine.bridge(&layout::bridge(&self.id)).await?;
+        let bridge = self.host_links.create_bridge(&layout::bridge(&self.id)).await?;
         let node_addresses = settings.nodes.first().map(|node| node.addresses.clone()).unwrap_or_default();
         for ip in node_addresses {
-            self.machine.address(bridge, machine(ip), node_network_prefix_len(ip)).await?;
+            self.host_links.add_address(bridge, host_address(ip), node_network_prefix_len(ip)).await?;
         }
         for (number, place) in settings.nodes.iter().enumerate() {
             let node = self.create_node(number, place, bridge).await?;
@@ -101,27 +106,30 @@ impl Fabric {
             for other in settings.nodes.iter().filter(|other| **other != node.place) {
                 add_pod_routes(&node.links, eth0, other).await?;
             }
-            add_pod_routes(&self.machine, bridge, &node.place).await?;
+            add_pod_routes(&self.host_links, bridge, &node.place).await?;
         }
-        let first = settings.nodes.first().map(|node| node.addresses.clone()).unwrap_or_default();
+        let first_node_addresses =
+            settings.nodes.first().map(|node| node.addresses.clone()).unwrap_or_default();
         for range in &settings.service_ranges {
-            if let Some(next_hop) = first.iter().find(|ip| ip.is_ipv4() == range.addr().is_ipv4()) {
-                self.machine.route(*range, bridge, Some(*next_hop)).await?;
+            if let Some(next_hop) =
+                first_node_addresses.iter().find(|ip| ip.is_ipv4() == range.addr().is_ipv4())
+            {
+                self.host_links.add_route(*range, bridge, Some(*next_hop)).await?;
             }
         }
         Ok(())
     }
 
     async fn create_node(&self, number: usize, place: &NodePlace, bridge: u32) -> Result<Node, NetworkError> {
-        let namespace = Namespace::make(&layout::node_namespace(&self.id, &place.name))?;
+        let namespace = Namespace::create(&layout::node_namespace(&self.id, &place.name))?;
         set_sysctls(&namespace, true)?;
-        self.machine.pair(&layout::uplink(&self.id, number), &namespace, Some(bridge)).await?;
+        self.host_links.create_veth_pair(&layout::uplink(&self.id, number), &namespace, Some(bridge)).await?;
         let links = Links::of(&namespace)?;
-        links.up("lo").await?;
-        let eth0 = links.up("eth0").await?;
+        links.bring_up("lo").await?;
+        let eth0 = links.bring_up("eth0").await?;
         for ip in &place.addresses {
-            links.address(eth0, *ip, node_network_prefix_len(*ip)).await?;
-            links.route(default_route(*ip), eth0, Some(machine(*ip))).await?;
+            links.add_address(eth0, *ip, node_network_prefix_len(*ip)).await?;
+            links.add_route(default_route(*ip), eth0, Some(host_address(*ip))).await?;
         }
         Ok(Node { place: place.clone(), namespace, links })
     }
@@ -133,17 +141,17 @@ impl Fabric {
 
     /// Returns the ranges of cluster IPs.
     pub(crate) fn service_ranges(&self) -> &[IpNet] {
-        &self.services
+        &self.service_ranges
     }
 
     /// Returns the host's addresses in the node network.
     pub fn machine_addresses(&self) -> Vec<IpAddr> {
         let node_addresses = self.nodes.first().into_iter().flat_map(|node| &node.place.addresses);
-        node_addresses.map(|ip| machine(*ip)).collect()
+        node_addresses.map(|ip| host_address(*ip)).collect()
     }
 
     /// Creates a pod's network namespace and connects it to its node. Returns `None` if the node does not exist.
-    pub(crate) async fn pod(
+    pub(crate) async fn add_pod(
         &self,
         node: &str,
         (namespace, name): (&str, &str),
@@ -152,8 +160,8 @@ impl Fabric {
         let Some(node_number) = self.nodes.iter().position(|candidate| candidate.place.name == node) else {
             return Ok(None);
         };
-        let number = self.pods.fetch_add(1, Ordering::Relaxed);
-        let pod_netns = Namespace::make(&layout::pod_namespace(&self.id, number, namespace, name))?;
+        let number = self.next_pod_number.fetch_add(1, Ordering::Relaxed);
+        let pod_netns = Namespace::create(&layout::pod_namespace(&self.id, number, namespace, name))?;
         let link = PodLink { namespace: pod_netns, link: format!("pod{number}"), node: node_number };
         match self.connect_pod(&link, addresses).await {
             Ok(()) => Ok(Some(link)),
@@ -167,29 +175,30 @@ impl Fabric {
     async fn connect_pod(&self, pod: &PodLink, addresses: &[IpAddr]) -> Result<(), NetworkError> {
         let node = &self.nodes[pod.node];
         set_sysctls(&pod.namespace, false)?;
-        let pod_index = node.links.pair(&pod.link, &pod.namespace, None).await?;
+        let node_end_index = node.links.create_veth_pair(&pod.link, &pod.namespace, None).await?;
         let links = Links::of(&pod.namespace)?;
-        links.up("lo").await?;
-        let eth0 = links.up("eth0").await?;
+        links.bring_up("lo").await?;
+        let eth0 = links.bring_up("eth0").await?;
         for ip in addresses {
             let host_route =
                 |ip: IpAddr| IpNet::new(ip, host_prefix_len(ip)).map_err(|_| NetworkError::Family(ip));
-            let family = |candidate: &&IpAddr| candidate.is_ipv4() == ip.is_ipv4();
-            let gateway = *node.place.addresses.iter().find(family).ok_or(NetworkError::Family(*ip))?;
+            let has_same_family = |candidate: &&IpAddr| candidate.is_ipv4() == ip.is_ipv4();
+            let gateway =
+                *node.place.addresses.iter().find(has_same_family).ok_or(NetworkError::Family(*ip))?;
             // The node's address is the pod's gateway, so it is added to the node's end of every pod link.
-            node.links.address(pod_index, gateway, host_prefix_len(gateway)).await?;
-            node.links.route(host_route(*ip)?, pod_index, None).await?;
-            links.address(eth0, *ip, host_prefix_len(*ip)).await?;
-            links.route(host_route(gateway)?, eth0, None).await?;
-            links.route(default_route(*ip), eth0, Some(gateway)).await?;
+            node.links.add_address(node_end_index, gateway, host_prefix_len(gateway)).await?;
+            node.links.add_route(host_route(*ip)?, node_end_index, None).await?;
+            links.add_address(eth0, *ip, host_prefix_len(*ip)).await?;
+            links.add_route(host_route(gateway)?, eth0, None).await?;
+            links.add_route(default_route(*ip), eth0, Some(gateway)).await?;
         }
         Ok(())
     }
 
     /// Removes a pod's namespace.
     pub(crate) async fn remove_pod(&self, pod: &PodLink) {
-        // Deleting the node's end of the link removes the veth pair immediately. The kernel would clean up a removed namespace only
-        // asynchronously.
+        // Deleting the node's end of the link removes the veth pair immediately. Removing only the namespace would leave the pair in
+        // place for a while, because the kernel cleans up namespaces asynchronously.
         let _ = self.nodes[pod.node].links.delete(&pod.link).await;
         if let Err(error) = pod.namespace.remove() {
             tracing::warn!(%error, "failed to remove pod network");
@@ -199,11 +208,11 @@ impl Fabric {
     /// Removes all namespaces and links of this lab.
     pub async fn remove(self) {
         namespace::remove_all(&layout::prefix(&self.id));
-        if let Err(error) = self.machine.delete(&layout::bridge(&self.id)).await {
+        if let Err(error) = self.host_links.delete(&layout::bridge(&self.id)).await {
             tracing::warn!(%error, "failed to remove the lab's bridge");
         }
         for number in 0..self.nodes.len() {
-            let _ = self.machine.delete(&layout::uplink(&self.id, number)).await;
+            let _ = self.host_links.delete(&layout::uplink(&self.id, number)).await;
         }
     }
 }
@@ -212,7 +221,7 @@ impl Fabric {
 async fn add_pod_routes(links: &Links, link: u32, node: &NodePlace) -> Result<(), NetworkError> {
     for range in &node.pod_ranges {
         if let Some(next_hop) = node.addresses.iter().find(|ip| ip.is_ipv4() == range.addr().is_ipv4()) {
-            links.route(*range, link, Some(*next_hop)).await?;
+            links.add_route(*range, link, Some(*next_hop)).await?;
         }
     }
     Ok(())
@@ -225,11 +234,11 @@ fn default_route(same_family_ip: IpAddr) -> IpNet {
     }
 }
 
-/// Sets a namespace's sysctls. Addresses are usable without duplicate address detection, routing may be asymmetric, and a node forwards
-/// packets.
-fn set_sysctls(namespace: &Namespace, node: bool) -> Result<(), NetworkError> {
+/// Sets a namespace's sysctls. They turn off duplicate address detection and allow asymmetric routing. On a node, they also turn on
+/// packet forwarding.
+fn set_sysctls(namespace: &Namespace, is_node: bool) -> Result<(), NetworkError> {
     let mut settings = vec![("net/ipv4/conf/all/rp_filter", "0"), ("net/ipv4/conf/default/rp_filter", "0")];
-    if node {
+    if is_node {
         settings.push(("net/ipv4/ip_forward", "1"));
     }
     // A kernel without IPv6 has none of these sysctls.
@@ -239,7 +248,7 @@ fn set_sysctls(namespace: &Namespace, node: bool) -> Result<(), NetworkError> {
             ("net/ipv6/conf/default/accept_dad", "0"),
             ("net/ipv6/conf/default/dad_transmits", "0"),
         ]);
-        if node {
+        if is_node {
             settings.push(("net/ipv6/conf/all/forwarding", "1"));
         }
     }

@@ -1,5 +1,5 @@
-//! Watches pods. When a pod gets its IP addresses, this module creates the pod's network namespace and starts its servers. It removes both
-//! when the pod terminates or is deleted.
+//! Watches pods. When a pod gets its IP addresses, this module creates the pod's network namespace and starts its servers. When the pod
+//! terminates or is deleted, the module stops the servers and removes the namespace.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -36,10 +36,10 @@ use crate::{
     namespace::Namespace,
     process,
     program::program,
-    sandbox::Place,
-    server::{self, Ended, PodTermination, Served},
+    sandbox::CommandContext,
+    server::{self, ContainerContext, Ended, PodTermination},
     service_links,
-    serving::{self, Listen},
+    serving::{self, PortConfig},
     upload::Uploads,
 };
 
@@ -62,25 +62,25 @@ struct ConnectedPod {
     node: Namespace,
     log: Arc<Log>,
     /// Whether the pod is being deleted.
-    ending: Arc<AtomicBool>,
+    is_terminating: Arc<AtomicBool>,
     /// The running containers, by name.
-    running: HashMap<String, Running>,
+    running: HashMap<String, RunningContainer>,
     /// All containers. The main containers come before the init containers.
     containers: Vec<Container>,
     /// The files that were uploaded to the pod.
     uploads: Uploads,
     labels: Value,
-    /// The spec of the container that is the pod's [`serving::default_server`], if there is such a container.
+    /// The spec of the container that listens on behalf of a pod without declared ports. See [`serving::default_server`].
     default_server: Option<Value>,
 }
 
 impl ConnectedPod {
-    /// If the pod declares no ports, opens the ports that the pod's probes and these Services need.
+    /// If the pod declares no ports, opens the ports that are targeted by the pod's probes or by `services`.
     fn open_undeclared_ports(&mut self, services: &[Value]) {
         if let Some(spec) = &self.default_server
             && let Some(running) = self.running.get_mut(text(spec, "/name"))
         {
-            running.listen(serving::undeclared(spec, &self.labels, services));
+            running.listen(serving::undeclared_ports(spec, &self.labels, services));
         }
     }
 
@@ -92,33 +92,34 @@ impl ConnectedPod {
 
 /// A running container. Dropping it stops its servers and its command.
 #[derive(Debug)]
-struct Running {
+struct RunningContainer {
     restarts: u64,
-    served: Served,
+    context: ContainerContext,
+    /// The protocol and port number of each open socket, as returned by [`PortConfig::socket`].
     sockets: HashSet<(u8, u16)>,
     tasks: Vec<JoinSet<()>>,
 }
 
-impl Running {
+impl RunningContainer {
     /// Starts the container's own command if the lab can run it, and otherwise starts the built-in servers for the container.
-    fn start(served: Served, pod: &Value, restarts: u64) -> Self {
-        let spec = containers(pod).find(|spec| spec["name"] == *served.container).unwrap_or(&Value::Null);
-        let mut running = Self { restarts, served, sockets: HashSet::new(), tasks: Vec::new() };
+    fn start(context: ContainerContext, pod: &Value, restarts: u64) -> Self {
+        let spec = containers(pod).find(|spec| spec["name"] == *context.container).unwrap_or(&Value::Null);
+        let mut running = Self { restarts, context, sockets: HashSet::new(), tasks: Vec::new() };
         // The command of an init container does not run. Instead, the init container completes after a delay.
         let is_main = pod["spec"]["containers"].as_array().is_some_and(|all| all.contains(spec));
         if let Some(program) = program(pod, spec).filter(|_| is_main) {
-            running.tasks.push([process::run(running.served.clone(), program)].into_iter().collect());
+            running.tasks.push([process::run(running.context.clone(), program)].into_iter().collect());
         } else {
-            running.listen(serving::listens(spec));
+            running.listen(serving::listening_ports(spec));
         }
         running
     }
 
     /// Opens each of `ports` that is not open yet.
-    fn listen(&mut self, mut ports: Vec<Listen>) {
+    fn listen(&mut self, mut ports: Vec<PortConfig>) {
         ports.retain(|port| self.sockets.insert(port.socket()));
         if !ports.is_empty() {
-            self.tasks.push(server::serve(&self.served, ports));
+            self.tasks.push(server::serve(&self.context, ports));
         }
     }
 }
@@ -129,30 +130,31 @@ pub struct Pods(Arc<PodsState>);
 
 struct PodsState {
     local: Local,
-    joined: RwLock<HashMap<Key, ConnectedPod>>,
+    connected: RwLock<HashMap<Key, ConnectedPod>>,
     resolver: OnceLock<IpAddr>,
     round_robin_counter: AtomicUsize,
     /// Notified whenever a container starts.
     container_started: watch::Sender<()>,
-    exits: mpsc::UnboundedSender<PodTermination>,
-    exited: Mutex<mpsc::UnboundedReceiver<PodTermination>>,
+    /// Reports container exits and pod evictions. [`Pods::ended`] receives them.
+    termination_sender: mpsc::UnboundedSender<PodTermination>,
+    termination_receiver: Mutex<mpsc::UnboundedReceiver<PodTermination>>,
     /// The logs of pods that have terminated but are not deleted yet.
-    ended: RwLock<HashMap<Key, Arc<Log>>>,
+    terminated_logs: RwLock<HashMap<Key, Arc<Log>>>,
 }
 
 impl Pods {
     /// Creates an empty set of pods for the API server behind `local`.
     pub fn new(local: Local) -> Self {
-        let (exits, exited) = mpsc::unbounded_channel();
+        let (termination_sender, termination_receiver) = mpsc::unbounded_channel();
         Self(Arc::new(PodsState {
             local,
-            joined: RwLock::default(),
+            connected: RwLock::default(),
             resolver: OnceLock::new(),
             round_robin_counter: AtomicUsize::new(0),
             container_started: watch::Sender::new(()),
-            exits,
-            exited: Mutex::new(exited),
-            ended: RwLock::default(),
+            termination_sender,
+            termination_receiver: Mutex::new(termination_receiver),
+            terminated_logs: RwLock::default(),
         }))
     }
 
@@ -161,17 +163,17 @@ impl Pods {
         &self.0.local
     }
 
-    fn with_pod<T>(&self, namespace: &str, name: &str, what: impl FnOnce(&ConnectedPod) -> T) -> Option<T> {
-        let pods = self.0.joined.read();
-        pods.get(&(namespace.to_owned(), name.to_owned())).map(what)
+    fn with_pod<T>(&self, namespace: &str, name: &str, read: impl FnOnce(&ConnectedPod) -> T) -> Option<T> {
+        let pods = self.0.connected.read();
+        pods.get(&(namespace.to_owned(), name.to_owned())).map(read)
     }
 
     /// Returns the environment in which a container's commands run. An empty name selects the pod's first container.
-    pub(crate) fn place(&self, namespace: &str, name: &str, container: &str) -> Option<Place> {
-        let resolver = self.resolver().map(|ip| dns::resolver_file(ip, namespace));
+    pub(crate) fn place(&self, namespace: &str, name: &str, container: &str) -> Option<CommandContext> {
+        let resolver = self.resolver().map(|ip| dns::resolv_conf(ip, namespace));
         self.with_pod(namespace, name, |pod| {
             let container = pod.container(container)?;
-            Some(Place {
+            Some(CommandContext {
                 namespace: pod.namespace.clone(),
                 host: pod.host.clone(),
                 resolver,
@@ -201,10 +203,10 @@ impl Pods {
     /// Reports that a container has terminated because its command could not be started.
     pub(crate) fn report_not_started(&self, (namespace, name): (&str, &str), container: &str) {
         let ended = Ended::Container { name: container.to_owned(), code: process::NOT_STARTED };
-        let _ = self.0.exits.send((namespace.to_owned(), name.to_owned(), ended));
+        let _ = self.0.termination_sender.send((namespace.to_owned(), name.to_owned(), ended));
     }
 
-    /// Waits until the container runs, and returns the network namespace of its node and the pod's address.
+    /// Waits until the container runs. Returns the node's network namespace and the pod's address.
     pub(crate) async fn running_target(
         &self,
         (namespace, name): (&str, &str),
@@ -212,26 +214,26 @@ impl Pods {
     ) -> Option<(Namespace, IpAddr)> {
         let mut container_started = self.0.container_started.subscribe();
         loop {
-            let place = self.with_pod(namespace, name, |pod| {
+            let target = self.with_pod(namespace, name, |pod| {
                 let address = pod.addresses.first().copied()?;
                 pod.running.contains_key(container).then(|| (pod.node.clone(), address))
             });
-            if let Some(Some(place)) = place {
-                return Some(place);
+            if let Some(Some(target)) = target {
+                return Some(target);
             }
             container_started.changed().await.ok()?;
         }
     }
 
-    /// Waits for the network of a running pod. A client that watches the pod can see its status before the network is set up.
-    pub(crate) async fn catch_up(&self, namespace: &str, name: &str) {
+    /// Waits until the network of a running pod is set up. A client may see the phase `Running` before the network is ready.
+    pub(crate) async fn wait_for_network(&self, namespace: &str, name: &str) {
         let pod = self.local().get(PODS, namespace, name).unwrap_or_default();
         if text(&pod, "/status/phase") == "Running" {
             let mut container_started = self.0.container_started.subscribe();
-            let joined = async {
+            let connected = async {
                 while self.log(namespace, name).is_none() && container_started.changed().await.is_ok() {}
             };
-            let _ = timeout(SETUP_TIMEOUT, joined).await;
+            let _ = timeout(SETUP_TIMEOUT, connected).await;
         }
     }
 
@@ -241,27 +243,28 @@ impl Pods {
     }
 
     /// Returns the next value of a counter, for round-robin selection.
-    pub(crate) fn choice(&self) -> usize {
+    pub(crate) fn next_round_robin(&self) -> usize {
         self.0.round_robin_counter.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Returns a pod's log, even after the pod has terminated.
     pub(crate) fn log(&self, namespace: &str, name: &str) -> Option<Arc<Log>> {
-        let ended = || self.0.ended.read().get(&(namespace.to_owned(), name.to_owned())).cloned();
-        self.with_pod(namespace, name, |pod| Arc::clone(&pod.log)).or_else(ended)
+        let terminated_log =
+            || self.0.terminated_logs.read().get(&(namespace.to_owned(), name.to_owned())).cloned();
+        self.with_pod(namespace, name, |pod| Arc::clone(&pod.log)).or_else(terminated_log)
     }
 
     /// Waits for the next container exit or pod eviction, and returns it with the pod's namespace and name.
     pub async fn ended(&self) -> (String, String, Ended) {
-        match self.0.exited.lock().await.recv().await {
+        match self.0.termination_receiver.lock().await.recv().await {
             Some(ended) => ended,
             None => std::future::pending().await,
         }
     }
 }
 
-/// Connects pods to the network, disconnects them, and serves cluster DNS until `closing` is cancelled. If another process holds the DNS
-/// port, everything else still runs.
+/// Connects and disconnects pods as they come and go, and serves cluster DNS. Runs until `closing` is cancelled. If the DNS port is already
+/// in use, the pods are still connected to the network, but cluster DNS is not served.
 ///
 /// # Errors
 /// Fails if the API server does not serve pods or Services.
@@ -269,14 +272,14 @@ pub async fn follow(fabric: &Fabric, pods: &Pods, closing: CancellationToken) ->
     let local = pods.local();
     let _dns_tasks = start_dns(local, fabric, pods).await;
     let nodes = fabric.nodes();
-    let follower = Follower { fabric, nodes, pods };
+    let syncer = PodSyncer { fabric, nodes, pods };
     loop {
         let (_, mut services) = local.list_and_watch(SERVICES)?;
         let (listed, mut watch) = local.list_and_watch(PODS)?;
         let listed: Vec<Value> = listed.iter().map(|pod| parse(&pod.body)).collect();
-        follower.forget_unlisted_pods(&listed).await;
+        syncer.forget_unlisted_pods(&listed).await;
         for pod in &listed {
-            follower.sync_pod(pod).await;
+            syncer.sync_pod(pod).await;
         }
         loop {
             let batch = tokio::select! {
@@ -285,7 +288,7 @@ pub async fn follow(fabric: &Fabric, pods: &Pods, closing: CancellationToken) ->
                 batch = services.next_batch() => {
                     let Ok(events) = batch else { break };
                     for event in events {
-                        follower.sync_service(&parse(&event.object.body));
+                        syncer.sync_service(&parse(&event.object.body));
                     }
                     continue;
                 }
@@ -295,8 +298,8 @@ pub async fn follow(fabric: &Fabric, pods: &Pods, closing: CancellationToken) ->
             for event in events {
                 let pod = parse(&event.object.body);
                 match event.ty {
-                    EventType::Deleted => follower.forget(&key(&pod)).await,
-                    _ => follower.sync_pod(&pod).await,
+                    EventType::Deleted => syncer.forget(&key(&pod)).await,
+                    _ => syncer.sync_pod(&pod).await,
                 }
             }
         }
@@ -327,36 +330,41 @@ async fn start_dns(local: &Local, fabric: &Fabric, pods: &Pods) -> Option<JoinSe
     Some(serving)
 }
 
-struct Follower<'a> {
+struct PodSyncer<'a> {
     fabric: &'a Fabric,
     nodes: HashMap<String, Namespace>,
     pods: &'a Pods,
 }
 
-impl Follower<'_> {
+impl PodSyncer<'_> {
     async fn forget_unlisted_pods(&self, listed: &[Value]) {
-        let connected: Vec<Key> = self.pods.0.joined.read().keys().cloned().collect();
-        for gone in connected.iter().filter(|connected| !listed.iter().any(|pod| key(pod) == **connected)) {
-            self.forget(gone).await;
+        let connected: Vec<Key> = self.pods.0.connected.read().keys().cloned().collect();
+        for removed in connected.iter().filter(|connected| !listed.iter().any(|pod| key(pod) == **connected))
+        {
+            self.forget(removed).await;
         }
-        self.pods.0.ended.write().retain(|connected, _| listed.iter().any(|pod| key(pod) == *connected));
+        self.pods
+            .0
+            .terminated_logs
+            .write()
+            .retain(|log_key, _| listed.iter().any(|pod| key(pod) == *log_key));
     }
 
     /// Removes the network and the log of a deleted pod.
     async fn forget(&self, key: &Key) {
         self.disconnect_pod(key).await;
-        self.pods.0.ended.write().remove(key);
+        self.pods.0.terminated_logs.write().remove(key);
     }
 
     fn sync_service(&self, service: &Value) {
-        let mut pods = self.pods.0.joined.write();
+        let mut pods = self.pods.0.connected.write();
         for (_, pod) in pods.iter_mut().filter(|(key, _)| key.0 == meta(service, "namespace")) {
             pod.open_undeclared_ports(std::slice::from_ref(service));
         }
     }
 
-    /// Returns the environment variables that describe Services to a pod. They cover the `kubernetes` Service and, unless the pod sets
-    /// `enableServiceLinks` to false, the Services in the pod's namespace.
+    /// Returns the environment variables that describe Services to a pod. They always cover the `kubernetes` Service. They also cover the
+    /// Services in the pod's namespace, unless the pod sets `enableServiceLinks` to false.
     fn service_links(&self, pod: &Value) -> Vec<(String, String)> {
         let local = self.pods.local();
         let mut services = Vec::from_iter(local.get(SERVICES, "default", "kubernetes"));
@@ -368,15 +376,16 @@ impl Follower<'_> {
 
     async fn sync_pod(&self, pod: &Value) {
         let (key, addresses) = (key(pod), addresses(pod));
-        let ended = matches!(text(pod, "/status/phase"), "Succeeded" | "Failed");
-        let same = |joined: &ConnectedPod| joined.uid == meta(pod, "uid") && joined.addresses == addresses;
-        if !ended && self.pods.0.joined.read().get(&key).is_some_and(same) {
+        let has_terminated = matches!(text(pod, "/status/phase"), "Succeeded" | "Failed");
+        let is_same_pod =
+            |connected: &ConnectedPod| connected.uid == meta(pod, "uid") && connected.addresses == addresses;
+        if !has_terminated && self.pods.0.connected.read().get(&key).is_some_and(is_same_pod) {
             return self.sync_containers(&key, pod);
         }
-        if ended {
+        if has_terminated {
             // The log must stay readable while the pod's network is removed.
             if let Some(log) = self.pods.log(&key.0, &key.1) {
-                self.pods.0.ended.write().insert(key.clone(), log);
+                self.pods.0.terminated_logs.write().insert(key.clone(), log);
             }
             return self.disconnect_pod(&key).await;
         }
@@ -385,8 +394,8 @@ impl Follower<'_> {
             return;
         }
         match self.connect_pod(&key, pod, addresses).await {
-            Ok(Some(joined)) => {
-                self.pods.0.joined.write().insert(key.clone(), joined);
+            Ok(Some(connected)) => {
+                self.pods.0.connected.write().insert(key.clone(), connected);
                 self.sync_containers(&key, pod);
             }
             Ok(None) => {}
@@ -407,7 +416,7 @@ impl Follower<'_> {
         let (link, namespace) = if host_network {
             (None, self.nodes.get(node).cloned())
         } else {
-            let link = self.fabric.pod(node, (&key.0, &key.1), &addresses).await?;
+            let link = self.fabric.add_pod(node, (&key.0, &key.1), &addresses).await?;
             let namespace = link.as_ref().map(|link| link.namespace.clone());
             (link, namespace)
         };
@@ -428,7 +437,7 @@ impl Follower<'_> {
             namespace,
             node,
             log: Arc::default(),
-            ending: Arc::default(),
+            is_terminating: Arc::default(),
             running: HashMap::new(),
             containers: containers(pod).map(|spec| Container::new(pod, spec, &service_links)).collect(),
             uploads: Uploads::default(),
@@ -439,27 +448,29 @@ impl Follower<'_> {
 
     /// Starts the containers that the pod's status shows as running, and stops the containers that have terminated or restarted.
     fn sync_containers(&self, key: &Key, pod: &Value) {
-        let restart_counts: HashMap<String, u64> = statuses(pod).filter_map(running).collect();
+        let restart_counts: HashMap<String, u64> =
+            statuses(pod).filter_map(restart_count_if_running).collect();
         let services = match serving::default_server(pod) {
             Some(_) => self.pods.local().list(SERVICES, Some(&key.0)),
             None => Vec::new(),
         };
-        let mut pods = self.pods.0.joined.write();
-        let Some(joined) = pods.get_mut(key) else { return };
-        joined.ending.store(!meta(pod, "deletionTimestamp").is_empty(), Ordering::Relaxed);
-        let (ending, addresses) = (Arc::clone(&joined.ending), joined.addresses.clone());
-        let uploads = joined.uploads.clone();
-        for container in &mut joined.containers {
-            let run = joined.running.get(&container.name);
+        let mut pods = self.pods.0.connected.write();
+        let Some(connected) = pods.get_mut(key) else { return };
+        connected.is_terminating.store(!meta(pod, "deletionTimestamp").is_empty(), Ordering::Relaxed);
+        let (is_terminating, addresses) =
+            (Arc::clone(&connected.is_terminating), connected.addresses.clone());
+        let uploads = connected.uploads.clone();
+        for container in &mut connected.containers {
+            let run = connected.running.get(&container.name);
             if run.is_some_and(|run| restart_counts.get(&container.name) != Some(&run.restarts)) {
-                joined.running.remove(&container.name);
+                connected.running.remove(&container.name);
                 container.reset();
             }
         }
-        joined.labels = pod["metadata"]["labels"].clone();
-        joined.open_undeclared_ports(&services);
+        connected.labels = pod["metadata"]["labels"].clone();
+        connected.open_undeclared_ports(&services);
         let new: Vec<(String, u64)> =
-            restart_counts.into_iter().filter(|(name, _)| !joined.running.contains_key(name)).collect();
+            restart_counts.into_iter().filter(|(name, _)| !connected.running.contains_key(name)).collect();
         if new.is_empty() {
             return;
         }
@@ -467,21 +478,21 @@ impl Follower<'_> {
         for (name, restarts) in new {
             let Some(place) = self.pods.place(&key.0, &key.1, &name) else { return };
             let Some(log) = self.pods.log(&key.0, &key.1) else { return };
-            let served = Served {
+            let context = ContainerContext {
                 place,
                 namespace: key.0.as_str().into(),
                 name: key.1.as_str().into(),
                 container: name.as_str().into(),
                 log,
-                ending: Arc::clone(&ending),
-                exits: self.pods.0.exits.clone(),
+                is_terminating: Arc::clone(&is_terminating),
+                termination_sender: self.pods.0.termination_sender.clone(),
                 addresses: addresses.clone(),
                 uploads: uploads.clone(),
             };
-            let running = Running::start(served, pod, restarts);
-            if let Some(joined) = self.pods.0.joined.write().get_mut(key) {
-                joined.running.insert(name, running);
-                joined.open_undeclared_ports(&services);
+            let running = RunningContainer::start(context, pod, restarts);
+            if let Some(connected) = self.pods.0.connected.write().get_mut(key) {
+                connected.running.insert(name, running);
+                connected.open_undeclared_ports(&services);
             }
         }
         self.pods.0.container_started.send_replace(());
@@ -489,10 +500,10 @@ impl Follower<'_> {
 
     /// Stops a pod's containers and removes its network.
     async fn disconnect_pod(&self, key: &Key) {
-        let Some(gone) = self.pods.0.joined.write().remove(key) else { return };
-        gone.log.close();
-        drop(gone.running);
-        if let Some(link) = gone.link {
+        let Some(removed) = self.pods.0.connected.write().remove(key) else { return };
+        removed.log.close();
+        drop(removed.running);
+        if let Some(link) = removed.link {
             self.fabric.remove_pod(&link).await;
         }
     }
@@ -503,7 +514,7 @@ fn key(pod: &Value) -> Key {
 }
 
 /// Returns the name and restart count from a container status, if the container is running.
-fn running(status: &Value) -> Option<(String, u64)> {
+fn restart_count_if_running(status: &Value) -> Option<(String, u64)> {
     status.pointer("/state/running")?;
     let restarts = status.get("restartCount").and_then(Value::as_u64).unwrap_or_default();
     Some((text(status, "/name").to_owned(), restarts))

@@ -1,9 +1,9 @@
-//! `kubectl port-forward`: tunnels connections to a pod's ports through the connection to the API server.
+//! `kubectl port-forward`: lets a client reach a pod's ports through the client's connection to the API server.
 //!
 //! kubectl uses SPDY. Since 1.30, it tunnels SPDY through a WebSocket (`SPDY/3.1+portforward.k8s.io`). Older versions use SPDY directly,
 //! and so do newer versions if a proxy on the path does not support WebSockets. Each forwarded connection has two streams with the same
-//! request ID: one for data and one for errors. Other clients use WebSocket channels, two for each port that the request lists
-//! (`v4.channel.k8s.io`).
+//! request ID: one for data and one for errors. Clients other than kubectl use WebSocket channels (`v4.channel.k8s.io`), with
+//! two channels for each port that the request lists.
 
 use std::{
     collections::HashMap,
@@ -31,13 +31,13 @@ use tokio::{
 use crate::{
     namespace::Namespace,
     parameters::{Parameters, error_response},
-    spdy::{Outgoing, SPDY, Session, Stream, switching},
+    spdy::{Outgoing, SPDY, Session, Stream, switching_protocols_response},
 };
 
 const PROTOCOL: &str = "portforward.k8s.io";
-const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
-const CHANNELS: [&str; 2] = ["v4.channel.k8s.io", PROTOCOL];
-const CHUNK: usize = 32 * 1024;
+const TUNNEL_PROTOCOL: &str = "SPDY/3.1+portforward.k8s.io";
+const CHANNEL_PROTOCOLS: [&str; 2] = ["v4.channel.k8s.io", PROTOCOL];
+const CHUNK_BYTES: usize = 32 * 1024;
 /// The maximum number of ports in one request.
 const MAX_PORTS: usize = 100;
 /// The number of frames that a channel buffers.
@@ -51,11 +51,11 @@ pub(crate) async fn upgrade(request: Request, namespace: Namespace, query: &Para
         .get(header::UPGRADE)
         .is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(SPDY.as_bytes()))
     {
-        return over_spdy(Request::from_parts(parts, body), namespace);
+        return upgrade_to_spdy(Request::from_parts(parts, body), namespace);
     }
     let ports = match ports(query) {
         Ok(ports) => ports,
-        Err(why) => return error_response(StatusCode::BAD_REQUEST, &why),
+        Err(reason) => return error_response(StatusCode::BAD_REQUEST, &reason),
     };
     let Ok(upgrade) = WebSocketUpgrade::from_request_parts(&mut parts, &()).await else {
         return error_response(
@@ -63,21 +63,24 @@ pub(crate) async fn upgrade(request: Request, namespace: Namespace, query: &Para
             "port forwarding requires an upgrade to WebSocket or SPDY/3.1",
         );
     };
-    let upgrade = upgrade.protocols(std::iter::once(TUNNEL).chain(CHANNELS));
-    match upgrade.selected_protocol().map(|chosen| chosen.as_bytes() == TUNNEL.as_bytes()) {
+    let upgrade = upgrade.protocols(std::iter::once(TUNNEL_PROTOCOL).chain(CHANNEL_PROTOCOLS));
+    match upgrade.selected_protocol().map(|chosen| chosen.as_bytes() == TUNNEL_PROTOCOL.as_bytes()) {
         Some(true) => upgrade
             .on_upgrade(move |socket| async move {
-                let (near, far) = tokio::io::duplex(CHUNK);
-                tokio::join!(tunnel(socket, far), serve(near, namespace));
+                let (session_end, websocket_end) = tokio::io::duplex(CHUNK_BYTES);
+                tokio::join!(tunnel(socket, websocket_end), serve(session_end, namespace));
             })
             .into_response(),
         Some(false) if !ports.is_empty() => {
-            upgrade.on_upgrade(move |socket| channels(socket, namespace, ports)).into_response()
+            upgrade.on_upgrade(move |socket| serve_channels(socket, namespace, ports)).into_response()
         }
         Some(false) => error_response(StatusCode::BAD_REQUEST, "query parameter \"ports\" is required"),
         None => error_response(
             StatusCode::BAD_REQUEST,
-            &format!("unsupported WebSocket subprotocol; supported: {TUNNEL}, {}", CHANNELS.join(", ")),
+            &format!(
+                "unsupported WebSocket subprotocol; supported: {TUNNEL_PROTOCOL}, {}",
+                CHANNEL_PROTOCOLS.join(", ")
+            ),
         ),
     }
 }
@@ -92,17 +95,21 @@ fn ports(query: &Parameters) -> Result<Vec<u16>, String> {
             .ok_or_else(|| format!("ports: {text:?} is not a valid port"))
     };
     let ports: Vec<u16> = all.map(parse_port).collect::<Result<_, _>>()?;
-    if ports.len() > MAX_PORTS { Err(format!("ports: more than {MAX_PORTS}")) } else { Ok(ports) }
+    if ports.len() > MAX_PORTS {
+        Err(format!("ports: more than {MAX_PORTS} ports were requested"))
+    } else {
+        Ok(ports)
+    }
 }
 
-fn over_spdy(mut request: Request, namespace: Namespace) -> Response {
+fn upgrade_to_spdy(mut request: Request, namespace: Namespace) -> Response {
     let upgraded = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         if let Ok(io) = upgraded.await {
             serve(TokioIo::new(io), namespace).await;
         }
     });
-    switching(PROTOCOL)
+    switching_protocols_response(PROTOCOL)
 }
 
 /// Relays bytes between the messages of a WebSocket and a stream, in both directions.
@@ -120,7 +127,7 @@ async fn tunnel(socket: WebSocket, stream: DuplexStream) {
         let _ = writer.shutdown().await;
     };
     let from_pod = async {
-        let mut buffer = vec![0; CHUNK];
+        let mut buffer = vec![0; CHUNK_BYTES];
         while let Ok(length) = reader.read(&mut buffer).await {
             if length == 0 || to.send(Message::Binary(buffer[..length].to_vec().into())).await.is_err() {
                 break;
@@ -172,18 +179,18 @@ async fn serve<T: AsyncRead + AsyncWrite + Send + 'static>(io: T, namespace: Nam
 async fn connect(namespace: Namespace, error: Outgoing, data: Stream) {
     let port = data.header("port").unwrap_or_default().to_owned();
     let Stream { incoming, outgoing, .. } = data;
-    let done = match port.parse() {
+    let result = match port.parse() {
         Ok(port) => relay(&namespace, port, incoming, &outgoing).await,
         Err(_) => Err(io::Error::other("invalid port")),
     };
-    if let Err(why) = done {
-        error.send(format!("error forwarding port {port} to pod: {why}").into_bytes()).await;
+    if let Err(reason) = result {
+        error.send(format!("error forwarding port {port} to pod: {reason}").into_bytes()).await;
     }
     outgoing.finish().await;
     error.finish().await;
 }
 
-/// The destination of the bytes from a pod.
+/// A stream or channel that carries a pod's bytes to the client. `send` returns whether the bytes were accepted.
 trait Sink {
     async fn send(&self, bytes: Vec<u8>) -> bool;
 }
@@ -212,7 +219,7 @@ async fn relay(
         std::future::pending::<()>().await;
     };
     let from_pod = async {
-        let mut buffer = vec![0; CHUNK];
+        let mut buffer = vec![0; CHUNK_BYTES];
         loop {
             let length = from.read(&mut buffer).await?;
             if length == 0 || !outgoing.send(buffer[..length].to_vec()).await {
@@ -222,7 +229,7 @@ async fn relay(
     };
     tokio::select! {
         () = to_pod => Ok(()),
-        done = from_pod => done,
+        result = from_pod => result,
     }
 }
 
@@ -245,48 +252,48 @@ pub(crate) async fn dial(namespace: &Namespace, port: u16) -> io::Result<TcpStre
 /// A channel of a WebSocket.
 struct Channel {
     number: u8,
-    out: mpsc::Sender<Message>,
+    to_client: mpsc::Sender<Message>,
 }
 
 impl Sink for Channel {
     async fn send(&self, bytes: Vec<u8>) -> bool {
         let bytes = [&[self.number], bytes.as_slice()].concat();
-        self.out.send(Message::Binary(bytes.into())).await.is_ok()
+        self.to_client.send(Message::Binary(bytes.into())).await.is_ok()
     }
 }
 
 /// Forwards the ports over WebSocket channels. Each port has a data and an error channel, and the first message on each channel is the port
 /// number.
-async fn channels(socket: WebSocket, namespace: Namespace, ports: Vec<u16>) {
+async fn serve_channels(socket: WebSocket, namespace: Namespace, ports: Vec<u16>) {
     let (mut to, mut from) = socket.split();
-    let (out, mut queue) = mpsc::channel::<Message>(CHANNEL_CAPACITY);
-    let mut readers = Vec::new();
+    let (to_client, mut queue) = mpsc::channel::<Message>(CHANNEL_CAPACITY);
+    let mut to_pod_senders = Vec::new();
     let mut connections = JoinSet::new();
     for (port_index, port) in (0u8..).zip(ports) {
-        let (reader, incoming) = mpsc::channel(CHANNEL_CAPACITY);
-        readers.push(reader);
-        let (namespace, out) = (namespace.clone(), out.clone());
+        let (sender, incoming) = mpsc::channel(CHANNEL_CAPACITY);
+        to_pod_senders.push(sender);
+        let (namespace, to_client) = (namespace.clone(), to_client.clone());
         connections.spawn(async move {
-            let data = Channel { number: port_index * 2, out: out.clone() };
-            let error = Channel { number: port_index * 2 + 1, out };
+            let data = Channel { number: port_index * 2, to_client: to_client.clone() };
+            let error = Channel { number: port_index * 2 + 1, to_client };
             for channel in [&data, &error] {
                 channel.send(port.to_le_bytes().to_vec()).await;
             }
-            if let Err(why) = relay(&namespace, port, incoming, &data).await {
-                error.send(format!("error forwarding port {port} to pod: {why}").into_bytes()).await;
+            if let Err(reason) = relay(&namespace, port, incoming, &data).await {
+                error.send(format!("error forwarding port {port} to pod: {reason}").into_bytes()).await;
             }
         });
     }
-    drop(out);
+    drop(to_client);
     let receiving = async {
         while let Some(Ok(message)) = from.next().await {
             match message {
                 Message::Binary(bytes) => {
                     if let Some((channel, bytes)) = bytes.split_first()
                         && channel % 2 == 0
-                        && let Some(reader) = readers.get(usize::from(channel / 2))
+                        && let Some(sender) = to_pod_senders.get(usize::from(channel / 2))
                     {
-                        let _ = reader.send(bytes.to_vec()).await;
+                        let _ = sender.send(bytes.to_vec()).await;
                     }
                 }
                 Message::Close(_) => return,
@@ -316,8 +323,8 @@ mod tests {
     fn ports_are_read_from_the_query() {
         assert_eq!(ports(&Parameters::of("ports=80&ports=8080,9090")), Ok(vec![80, 8080, 9090]));
         assert_eq!(ports(&Parameters::of("")), Ok(Vec::new()));
-        for wrong in ["ports=0", "ports=x", "ports=65536", &"ports=1&".repeat(MAX_PORTS + 1)] {
-            assert!(ports(&Parameters::of(wrong)).is_err(), "{wrong}");
+        for invalid_query in ["ports=0", "ports=x", "ports=65536", &"ports=1&".repeat(MAX_PORTS + 1)] {
+            assert!(ports(&Parameters::of(invalid_query)).is_err(), "{invalid_query}");
         }
     }
 }

@@ -15,7 +15,8 @@ use tokio::{
 use crate::{fabric::Fabric, namespace::Namespace};
 
 impl Fabric {
-    /// Forwards connections from each node's loopback address to the API server at `server` on the host, until the returned set is dropped.
+    /// Listens on each node's loopback address and forwards the connections to `server`, the API server's address on the host.
+    /// Dropping the returned set stops the forwarding.
     pub fn pass_on_to(&self, server: SocketAddr) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         for (node, namespace) in self.nodes() {

@@ -7,8 +7,8 @@ use ipnet::IpNet;
 use crate::error::NetworkError;
 
 /// The host's address in the node network.
-const MACHINE_V4: Ipv4Addr = Ipv4Addr::new(192, 168, 10, 50);
-const MACHINE_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x192, 0x168, 0x10, 0, 0, 0, 0x50);
+const HOST_V4: Ipv4Addr = Ipv4Addr::new(192, 168, 10, 50);
+const HOST_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x192, 0x168, 0x10, 0, 0, 0, 0x50);
 /// The prefix length of the node network.
 const NODE_PREFIX_LEN_V4: u8 = 24;
 const NODE_PREFIX_LEN_V6: u8 = 64;
@@ -33,12 +33,12 @@ pub(crate) fn prefix(id: &str) -> String {
     format!("scm-lab-{id}-")
 }
 
-/// Returns the name of a lab's bridge. The kernel allows 15 characters.
+/// Returns the name of a lab's bridge. The kernel limits interface names to 15 characters.
 pub(crate) fn bridge(id: &str) -> String {
     format!("scm{id}")
 }
 
-/// Returns the name of the host's end of the link between a node and the bridge.
+/// Returns the name of the host-side interface that connects a node to the bridge.
 pub(crate) fn uplink(id: &str, node: usize) -> String {
     format!("scm{id}n{node}")
 }
@@ -59,10 +59,10 @@ fn truncate_name(mut name: String) -> String {
 }
 
 /// Returns the host's address in the IP family of `address`.
-pub(crate) const fn machine(address: IpAddr) -> IpAddr {
+pub(crate) const fn host_address(address: IpAddr) -> IpAddr {
     match address {
-        IpAddr::V4(_) => IpAddr::V4(MACHINE_V4),
-        IpAddr::V6(_) => IpAddr::V6(MACHINE_V6),
+        IpAddr::V4(_) => IpAddr::V4(HOST_V4),
+        IpAddr::V6(_) => IpAddr::V6(HOST_V6),
     }
 }
 
@@ -83,17 +83,17 @@ pub(crate) const fn host_prefix_len(address: IpAddr) -> u8 {
 }
 
 /// Returns the networks that a lab with these nodes and Service ranges needs exclusively.
-pub(crate) fn needed(nodes: &[NodePlace], services: &[IpNet]) -> Vec<IpNet> {
+pub(crate) fn required_networks(nodes: &[NodePlace], services: &[IpNet]) -> Vec<IpNet> {
     let node_networks = nodes.first().into_iter().flat_map(|node| &node.addresses);
     let node_networks = node_networks
-        .filter_map(|ip| IpNet::new(machine(*ip), node_network_prefix_len(*ip)).ok())
+        .filter_map(|ip| IpNet::new(host_address(*ip), node_network_prefix_len(*ip)).ok())
         .map(|net| net.trunc());
     let pods = nodes.iter().flat_map(|node| &node.pod_ranges);
     node_networks.chain(pods.copied()).chain(services.iter().copied()).collect()
 }
 
 /// Checks that there is at least one node, and not more than the limit.
-pub(crate) fn check(nodes: &[NodePlace]) -> Result<(), NetworkError> {
+pub(crate) fn check_node_count(nodes: &[NodePlace]) -> Result<(), NetworkError> {
     match nodes.len() {
         0 => Err(NetworkError::NoNodes),
         asked if asked > MAX_NODES => Err(NetworkError::TooManyNodes { asked, most: MAX_NODES }),
@@ -108,7 +108,9 @@ pub(crate) fn check_no_overlap(needed: &[IpNet], host_routes: &[IpNet]) -> Resul
             net.prefix_len() > 0 && (net.contains(&wanted.network()) || wanted.contains(&net.network()))
         };
         if let Some(route) = host_routes.iter().find(overlaps) {
-            let hint = if route.addr() == machine(route.addr()) || route.contains(&machine(route.addr())) {
+            let hint = if route.addr() == host_address(route.addr())
+                || route.contains(&host_address(route.addr()))
+            {
                 "another lab is running with --network, or the host's network uses these addresses"
             } else {
                 "choose another --service-cluster-ip-range, or omit --network"
@@ -142,10 +144,13 @@ mod tests {
     #[case(&["192.168.0.0/16"], false)]
     #[case(&["10.244.1.7/32"], false)]
     #[case(&["10.100.0.0/16"], false)]
-    fn networks_that_overlap_a_host_route_are_rejected(#[case] host_routes: &[&str], #[case] fits: bool) {
-        let needed = needed(&[node()], &nets(&["10.96.0.0/12"]));
+    fn networks_that_overlap_a_host_route_are_rejected(
+        #[case] host_routes: &[&str],
+        #[case] is_accepted: bool,
+    ) {
+        let needed = required_networks(&[node()], &nets(&["10.96.0.0/12"]));
         assert_eq!(needed, nets(&["192.168.10.0/24", "10.244.1.0/24", "10.96.0.0/12"]));
-        assert_eq!(check_no_overlap(&needed, &nets(host_routes)).is_ok(), fits);
+        assert_eq!(check_no_overlap(&needed, &nets(host_routes)).is_ok(), is_accepted);
     }
 
     #[test]
@@ -158,8 +163,8 @@ mod tests {
 
     #[test]
     fn zero_or_too_many_nodes_are_rejected() {
-        assert!(matches!(check(&[]), Err(NetworkError::NoNodes)));
-        assert!(check(&vec![node(); 30]).is_ok());
-        assert!(matches!(check(&vec![node(); 31]), Err(NetworkError::TooManyNodes { .. })));
+        assert!(matches!(check_node_count(&[]), Err(NetworkError::NoNodes)));
+        assert!(check_node_count(&vec![node(); 30]).is_ok());
+        assert!(matches!(check_node_count(&vec![node(); 31]), Err(NetworkError::TooManyNodes { .. })));
     }
 }

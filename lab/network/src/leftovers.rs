@@ -23,15 +23,15 @@ pub(crate) struct LockFile {
 
 impl LockFile {
     /// Marks the lab with this ID as running.
-    pub(crate) fn set(id: &str) -> Result<Self, NetworkError> {
+    pub(crate) fn acquire(id: &str) -> Result<Self, NetworkError> {
         let path = Path::new(LOCK_DIRECTORY).join(id);
-        let locked = || -> io::Result<File> {
+        let create_and_lock = || -> io::Result<File> {
             fs::create_dir_all(LOCK_DIRECTORY)?;
             let file = File::create(&path)?;
             file.lock()?;
             Ok(file)
         };
-        match locked() {
+        match create_and_lock() {
             Ok(locked) => Ok(Self { path, _locked: locked }),
             Err(source) => Err(NetworkError::Mark { path, source }),
         }
@@ -53,9 +53,9 @@ pub(crate) async fn remove(links: &Links) {
             continue;
         }
         let namespaces = namespace::remove_all(&layout::prefix(&id));
-        let bridge = links.delete(&layout::bridge(&id)).await.is_ok();
+        let had_bridge = links.delete(&layout::bridge(&id)).await.is_ok();
         let _ = fs::remove_file(entry.path());
-        if namespaces > 0 || bridge {
+        if namespaces > 0 || had_bridge {
             tracing::warn!(lab = id, namespaces, "removed the network of a lab that did not exit cleanly");
         }
     }

@@ -29,13 +29,13 @@ impl Drop for Links {
     }
 }
 
-fn failed(what: impl Into<String>) -> impl FnOnce(rtnetlink::Error) -> NetworkError {
+fn link_error(what: impl Into<String>) -> impl FnOnce(rtnetlink::Error) -> NetworkError {
     |source| NetworkError::Link { what: what.into(), source: Box::new(source) }
 }
 
 impl Links {
     /// Opens a connection in the calling thread's namespace, which is normally the host's namespace.
-    pub(crate) fn of_machine() -> io::Result<Self> {
+    pub(crate) fn of_current_thread() -> io::Result<Self> {
         let (connection, handle, _) = new_connection()?;
         Ok(Self { handle, connection: tokio::spawn(connection).abort_handle() })
     }
@@ -45,7 +45,7 @@ impl Links {
         let runtime = tokio::runtime::Handle::current();
         let open = || {
             let _runtime = runtime.enter();
-            Self::of_machine()
+            Self::of_current_thread()
         };
         namespace
             .within(open)
@@ -55,7 +55,7 @@ impl Links {
     /// Returns the interface index of a link.
     pub(crate) async fn index(&self, name: &str) -> Result<u32, NetworkError> {
         let found = self.handle.link().get().match_name(name.to_owned()).execute().try_next().await;
-        let link = found.map_err(failed(format!("link {name}")))?;
+        let link = found.map_err(link_error(format!("link {name}")))?;
         link.map(|link| link.header.index).ok_or_else(|| NetworkError::Link {
             what: format!("link {name}"),
             source: Box::new(rtnetlink::Error::RequestFailed),
@@ -63,21 +63,22 @@ impl Links {
     }
 
     /// Creates a bridge, brings it up and returns its index.
-    pub(crate) async fn bridge(&self, name: &str) -> Result<u32, NetworkError> {
+    pub(crate) async fn create_bridge(&self, name: &str) -> Result<u32, NetworkError> {
         let message = LinkBridge::new(name).up().build();
-        self.handle.link().add(message).execute().await.map_err(failed(format!("bridge {name}")))?;
+        self.handle.link().add(message).execute().await.map_err(link_error(format!("bridge {name}")))?;
         self.index(name).await
     }
 
     /// Creates a veth pair and returns the index of the local end. That end is up and optionally attached to a bridge. The other end is
-    /// `eth0` in the namespace `other`.
-    pub(crate) async fn pair(
+    /// `eth0` in the namespace `peer_namespace`.
+    pub(crate) async fn create_veth_pair(
         &self,
         name: &str,
-        other: &Namespace,
+        peer_namespace: &Namespace,
         bridge: Option<u32>,
     ) -> Result<u32, NetworkError> {
-        let peer = LinkMessageBuilder::<LinkUnspec>::new().name("eth0").setns_by_fd(other.fd()).build();
+        let peer =
+            LinkMessageBuilder::<LinkUnspec>::new().name("eth0").setns_by_fd(peer_namespace.fd()).build();
         let mut message = LinkMessageBuilder::<LinkVeth>::new_with_info_kind(InfoKind::Veth)
             .name(name)
             .set_info_data(InfoData::Veth(InfoVeth::Peer(peer)))
@@ -86,53 +87,58 @@ impl Links {
             message = message.controller(bridge);
         }
         let created = self.handle.link().add(message.build()).execute().await;
-        created.map_err(failed(format!("link {name} to {}", other.name())))?;
+        created.map_err(link_error(format!("link {name} to {}", peer_namespace.name())))?;
         self.index(name).await
     }
 
     /// Brings a link up and returns its index.
-    pub(crate) async fn up(&self, name: &str) -> Result<u32, NetworkError> {
+    pub(crate) async fn bring_up(&self, name: &str) -> Result<u32, NetworkError> {
         let index = self.index(name).await?;
         let message = LinkUnspec::new_with_index(index).up().build();
-        self.handle.link().set(message).execute().await.map_err(failed(format!("link {name}")))?;
+        self.handle.link().set(message).execute().await.map_err(link_error(format!("link {name}")))?;
         Ok(index)
     }
 
     /// Removes a link.
     pub(crate) async fn delete(&self, name: &str) -> Result<(), NetworkError> {
         let index = self.index(name).await?;
-        self.handle.link().del(index).execute().await.map_err(failed(format!("link {name}")))
+        self.handle.link().del(index).execute().await.map_err(link_error(format!("link {name}")))
     }
 
     /// Adds an address to a link.
-    pub(crate) async fn address(&self, link: u32, ip: IpAddr, bits: u8) -> Result<(), NetworkError> {
-        let mut request = self.handle.address().add(link, ip, bits);
+    pub(crate) async fn add_address(
+        &self,
+        link: u32,
+        ip: IpAddr,
+        prefix_len: u8,
+    ) -> Result<(), NetworkError> {
+        let mut request = self.handle.address().add(link, ip, prefix_len);
         if ip.is_ipv6() {
             // The address is unique, so skip duplicate address detection. Sockets can then bind to it immediately.
             request.message_mut().header.flags |= AddressHeaderFlags::Nodad;
         }
-        request.execute().await.map_err(failed(format!("address {ip}/{bits}")))
+        request.execute().await.map_err(link_error(format!("address {ip}/{prefix_len}")))
     }
 
     /// Adds a route to a network, either directly over a link or through the gateway `next_hop`.
-    pub(crate) async fn route(
+    pub(crate) async fn add_route(
         &self,
-        to: IpNet,
+        network: IpNet,
         link: u32,
         next_hop: Option<IpAddr>,
     ) -> Result<(), NetworkError> {
-        let family_error = |_| NetworkError::Family(to.network());
+        let family_error = |_| NetworkError::Family(network.network());
         let mut route = RouteMessageBuilder::<IpAddr>::new()
             .output_interface(link)
-            .destination_prefix(to.network(), to.prefix_len())
+            .destination_prefix(network.network(), network.prefix_len())
             .map_err(family_error)?;
         match next_hop {
             Some(next_hop) => route = route.gateway(next_hop).map_err(family_error)?,
-            // The kernel looks up gateways among the routes with link scope.
+            // Another route may use this destination as its gateway, and the kernel accepts a gateway only if its route has link scope.
             None => route = route.scope(RouteScope::Link),
         }
         let added = self.handle.route().add(route.build()).execute().await;
-        added.map_err(failed(format!("route to {to}")))
+        added.map_err(link_error(format!("route to {network}")))
     }
 
     /// Returns the destinations of all routes, in both IP families.
@@ -144,7 +150,7 @@ impl Links {
                 IpAddr::V6(_) => RouteMessageBuilder::<std::net::Ipv6Addr>::new().build(),
             };
             let mut routes = std::pin::pin!(self.handle.route().get(message).execute());
-            while let Some(route) = routes.try_next().await.map_err(failed("host routes"))? {
+            while let Some(route) = routes.try_next().await.map_err(link_error("host routes"))? {
                 all.extend(destination(&route));
             }
         }

@@ -12,6 +12,7 @@ const MAX_LINES: usize = 10_000;
 /// The lines that a pod has written.
 #[derive(Debug)]
 pub(crate) struct Log {
+    /// The number, timestamp and text of each line.
     lines: Mutex<VecDeque<(u64, Timestamp, String)>>,
     written: watch::Sender<Written>,
 }
@@ -48,7 +49,7 @@ impl Log {
         self.written.send_modify(|written| written.closed = true);
     }
 
-    /// Returns the lines after line `number`, and the log's progress.
+    /// Returns the lines after line `number`, together with the number of the last line and whether the log is closed.
     pub(crate) fn after(&self, number: u64) -> (Vec<(Timestamp, String)>, Written) {
         let lines = self.lines.lock();
         let new = lines.iter().filter(|(line_number, ..)| *line_number > number);

@@ -28,11 +28,11 @@ pub struct Namespace {
 
 impl Namespace {
     /// Creates a namespace. Its loopback interface is down.
-    pub(crate) fn make(name: &str) -> Result<Self, NetworkError> {
-        let failed = |source| NetworkError::Namespace { name: name.to_owned(), source };
+    pub(crate) fn create(name: &str) -> Result<Self, NetworkError> {
+        let namespace_error = |source| NetworkError::Namespace { name: name.to_owned(), source };
         let path = path_of(name);
-        fs::create_dir_all(NETNS_DIRECTORY).map_err(failed)?;
-        File::create_new(&path).map_err(failed)?;
+        fs::create_dir_all(NETNS_DIRECTORY).map_err(namespace_error)?;
+        File::create_new(&path).map_err(namespace_error)?;
         // Use a separate thread, so that all other threads stay in their namespace.
         let created = thread::scope(|scope| {
             let path = path.as_path();
@@ -48,7 +48,7 @@ impl Namespace {
             Ok(file) => Ok(Self { name: name.into(), file: Arc::new(file) }),
             Err(source) => {
                 let _ = remove(&path);
-                Err(failed(source))
+                Err(namespace_error(source))
             }
         }
     }

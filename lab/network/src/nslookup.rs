@@ -33,16 +33,16 @@ pub fn run(words: &[String]) -> Result<String, String> {
         }
         None => resolver.server.ok_or("nslookup: /etc/resolv.conf has no nameserver\n")?,
     };
-    let head = format!("Server:\t\t{server}\nAddress:\t{}\n\n", SocketAddr::new(server, PORT));
-    let mut last = String::new();
+    let header = format!("Server:\t\t{server}\nAddress:\t{}\n\n", SocketAddr::new(server, PORT));
+    let mut last_error = String::new();
     for candidate in resolver.candidates(name) {
         match look_up(server, &candidate) {
-            Ok(found) if !found.is_empty() => return Ok(head + &found),
-            Ok(_) => last = format!("*** Can't find {name}: No answer\n"),
-            Err(why) => last = format!("** server can't find {candidate}: {why}\n"),
+            Ok(found) if !found.is_empty() => return Ok(header + &found),
+            Ok(_) => last_error = format!("*** Can't find {name}: No answer\n"),
+            Err(reason) => last_error = format!("** server can't find {candidate}: {reason}\n"),
         }
     }
-    Err(head + &last)
+    Err(header + &last_error)
 }
 
 /// The settings in a `resolv.conf`.
@@ -50,12 +50,13 @@ pub fn run(words: &[String]) -> Result<String, String> {
 struct Resolver {
     server: Option<IpAddr>,
     search: Vec<String>,
-    dots: usize,
+    /// The option `ndots`: a name with at least this many dots is tried without a search domain first.
+    ndots: usize,
 }
 
 impl Resolver {
     fn of(file: &str) -> Self {
-        let mut resolver = Self { dots: 1, ..Self::default() };
+        let mut resolver = Self { ndots: 1, ..Self::default() };
         for line in file.lines() {
             let mut words = line.split_whitespace();
             match words.next() {
@@ -64,8 +65,8 @@ impl Resolver {
                 }
                 Some("search") => resolver.search = words.map(str::to_owned).collect(),
                 Some("options") => {
-                    let mut dots = words.filter_map(|word| word.strip_prefix("ndots:")?.parse().ok());
-                    resolver.dots = dots.next().unwrap_or(resolver.dots);
+                    let mut ndots = words.filter_map(|word| word.strip_prefix("ndots:")?.parse().ok());
+                    resolver.ndots = ndots.next().unwrap_or(resolver.ndots);
                 }
                 _ => {}
             }
@@ -79,7 +80,7 @@ impl Resolver {
             return vec![name.to_owned()];
         }
         let mut all: Vec<String> = self.search.iter().map(|domain| format!("{name}.{domain}")).collect();
-        let position = if name.matches('.').count() >= self.dots { 0 } else { all.len() };
+        let position = if name.matches('.').count() >= self.ndots { 0 } else { all.len() };
         all.insert(position, name.to_owned());
         all
     }
@@ -110,8 +111,8 @@ fn send_query(server: IpAddr, name: &str, kind: RecordType) -> io::Result<Messag
     request.metadata.recursion_desired = true;
     let fully_qualified = format!("{}.", name.trim_end_matches('.'));
     request.add_query(Query::query(Name::from_ascii(fully_qualified).map_err(io::Error::other)?, kind));
-    let any: IpAddr = if server.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
-    let socket = UdpSocket::bind((any, 0))?;
+    let unspecified_ip: IpAddr = if server.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
+    let socket = UdpSocket::bind((unspecified_ip, 0))?;
     socket.set_read_timeout(Some(TIMEOUT))?;
     socket.connect((server, PORT))?;
     socket.send(&request.to_vec().map_err(io::Error::other)?)?;
@@ -121,11 +122,11 @@ fn send_query(server: IpAddr, name: &str, kind: RecordType) -> io::Result<Messag
 }
 
 fn format_records(records: &[Record]) -> String {
-    let bare = |name: &Name| name.to_ascii().trim_end_matches('.').to_owned();
+    let without_trailing_dot = |name: &Name| name.to_ascii().trim_end_matches('.').to_owned();
     let line = |record: &Record| {
-        let name = bare(&record.name);
+        let name = without_trailing_dot(&record.name);
         Some(match &record.data {
-            RData::CNAME(target) => format!("{name}\tcanonical name = {}\n", bare(&target.0)),
+            RData::CNAME(target) => format!("{name}\tcanonical name = {}\n", without_trailing_dot(&target.0)),
             RData::A(ip) => format!("Name:\t{name}\nAddress: {ip}\n"),
             RData::AAAA(ip) => format!("Name:\t{name}\nAddress: {ip}\n"),
             _ => return None,
@@ -140,11 +141,11 @@ mod tests {
 
     use super::*;
 
-    const FILE: &str = "search demo.svc.cluster.local svc.cluster.local\nnameserver 10.96.0.10\nnameserver 10.96.0.11\noptions ndots:5\n";
+    const RESOLV_CONF: &str = "search demo.svc.cluster.local svc.cluster.local\nnameserver 10.96.0.10\nnameserver 10.96.0.11\noptions ndots:5\n";
 
     #[test]
     fn candidates_follow_the_search_list_and_ndots() {
-        let resolver = Resolver::of(FILE);
+        let resolver = Resolver::of(RESOLV_CONF);
         assert_eq!(resolver.server, Some([10, 96, 0, 10].into()));
         assert_eq!(
             resolver.candidates("hello"),

@@ -18,6 +18,7 @@ pub(crate) fn error_response(code: StatusCode, message: &str) -> Response {
 pub(crate) struct Parameters(Vec<(String, String)>);
 
 impl Parameters {
+    /// Parses a query string, given without the leading `?`.
     pub(crate) fn of(query: &str) -> Self {
         let uri = format!("/?{query}").parse::<axum::http::Uri>().unwrap_or_default();
         let read = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(&uri);

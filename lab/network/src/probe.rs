@@ -21,7 +21,7 @@ use tokio::{net::TcpStream, process::Command, time::timeout};
 use crate::{
     follow::Pods,
     namespace::Namespace,
-    sandbox::{self, Place},
+    sandbox::{self, CommandContext},
     serving::container_port,
     tls,
 };
@@ -58,16 +58,16 @@ impl Pods {
         if let Some(command) = probe.pointer("/exec/command").and_then(Value::as_array) {
             let command: Vec<&str> = command.iter().filter_map(Value::as_str).collect();
             let place = self.place(namespace, name, container_name).ok_or("the container is not running")?;
-            return execute(place, &command, time_limit).await;
+            return probe_exec(place, &command, time_limit).await;
         }
         let route = ProbeRoute { node, ip };
         if let Some(get) = probe.get("httpGet") {
-            http(&route, get, container, time_limit).await
+            probe_http(&route, get, container, time_limit).await
         } else if let Some(socket) = probe.get("tcpSocket") {
-            let to = address(&route, socket, container)?;
-            dial(&route.node, to, time_limit).await.map(|_| ())
+            let target = address(&route, socket, container)?;
+            dial(&route.node, target, time_limit).await.map(|_| ())
         } else if let Some(grpc_action) = probe.get("grpc") {
-            grpc(&route, grpc_action, time_limit).await
+            probe_grpc(&route, grpc_action, time_limit).await
         } else {
             Err("missing probe handler".to_owned())
         }
@@ -87,44 +87,44 @@ fn address(route: &ProbeRoute, handler: &Value, container: &Value) -> Result<Soc
     Ok(SocketAddr::new(ip, port))
 }
 
-async fn dial(node: &Namespace, to: SocketAddr, time_limit: Duration) -> Result<TcpStream, String> {
+async fn dial(node: &Namespace, target: SocketAddr, time_limit: Duration) -> Result<TcpStream, String> {
     let node = node.clone();
     let dialed = tokio::task::spawn_blocking(move || {
-        node.within(|| std::net::TcpStream::connect_timeout(&to, time_limit))
+        node.within(|| std::net::TcpStream::connect_timeout(&target, time_limit))
     });
-    let ready = |stream: std::net::TcpStream| {
+    let into_async = |stream: std::net::TcpStream| {
         stream.set_nonblocking(true)?;
         TcpStream::from_std(stream)
     };
-    let stream = dialed.await.map_err(io::Error::other).and_then(|stream| stream.and_then(ready));
+    let stream = dialed.await.map_err(io::Error::other).and_then(|stream| stream.and_then(into_async));
     stream.map_err(|error| match error.kind() {
-        io::ErrorKind::ConnectionRefused => format!("dial tcp {to}: connect: connection refused"),
-        io::ErrorKind::HostUnreachable => format!("dial tcp {to}: connect: no route to host"),
-        io::ErrorKind::TimedOut => format!("dial tcp {to}: i/o timeout"),
-        _ => format!("dial tcp {to}: {error}"),
+        io::ErrorKind::ConnectionRefused => format!("dial tcp {target}: connect: connection refused"),
+        io::ErrorKind::HostUnreachable => format!("dial tcp {target}: connect: no route to host"),
+        io::ErrorKind::TimedOut => format!("dial tcp {target}: i/o timeout"),
+        _ => format!("dial tcp {target}: {error}"),
     })
 }
 
-async fn http(
+async fn probe_http(
     route: &ProbeRoute,
     get: &Value,
     container: &Value,
     time_limit: Duration,
 ) -> Result<(), String> {
-    let to = address(route, get, container)?;
+    let target = address(route, get, container)?;
     let path = get.get("path").and_then(Value::as_str).filter(|path| !path.is_empty()).unwrap_or("/");
     let slash = if path.starts_with('/') { "" } else { "/" };
     let secure = get["scheme"] == "HTTPS";
     let scheme = if secure { "https" } else { "http" };
-    let url = format!("Get \"{scheme}://{to}{slash}{path}\"");
-    let mut request = Request::get(format!("{slash}{path}")).header(header::HOST, to.to_string());
+    let error_prefix = format!("Get \"{scheme}://{target}{slash}{path}\"");
+    let mut request = Request::get(format!("{slash}{path}")).header(header::HOST, target.to_string());
     request = request.header(header::USER_AGENT, USER_AGENT).header(header::ACCEPT, "*/*");
     let mut request = request
         .header(header::CONNECTION, "close")
         .body(Body::empty())
-        .map_err(|error| format!("{url}: {error}"))?;
-    for given in get.get("httpHeaders").and_then(Value::as_array).into_iter().flatten() {
-        let text = |field: &str| given.get(field).and_then(Value::as_str).unwrap_or_default();
+        .map_err(|error| format!("{error_prefix}: {error}"))?;
+    for custom_header in get.get("httpHeaders").and_then(Value::as_array).into_iter().flatten() {
+        let text = |field: &str| custom_header.get(field).and_then(Value::as_str).unwrap_or_default();
         if let (Ok(name), Ok(value)) =
             (text("name").parse::<HeaderName>(), text("value").parse::<HeaderValue>())
         {
@@ -132,18 +132,23 @@ async fn http(
         }
     }
     let exchange = async {
-        let stream = dial(&route.node, to, time_limit).await.map_err(|why| format!("{url}: {why}"))?;
-        let stream =
-            tls::connection(stream, to.ip(), secure).await.map_err(|error| format!("{url}: {error}"))?;
+        let stream = dial(&route.node, target, time_limit)
+            .await
+            .map_err(|reason| format!("{error_prefix}: {reason}"))?;
+        let stream = tls::connection(stream, target.ip(), secure)
+            .await
+            .map_err(|error| format!("{error_prefix}: {error}"))?;
         let handshake_result = http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = handshake_result.map_err(|error| format!("{url}: {error}"))?;
+        let (mut sender, connection) =
+            handshake_result.map_err(|error| format!("{error_prefix}: {error}"))?;
         tokio::spawn(async move {
             let _ = connection.await;
         });
-        sender.send_request(request).await.map_err(|error| format!("{url}: {error}"))
+        sender.send_request(request).await.map_err(|error| format!("{error_prefix}: {error}"))
     };
-    let timeout_error =
-        |_| format!("{url}: context deadline exceeded (Client.Timeout exceeded while awaiting headers)");
+    let timeout_error = |_| {
+        format!("{error_prefix}: context deadline exceeded (Client.Timeout exceeded while awaiting headers)")
+    };
     let code = timeout(time_limit, exchange).await.map_err(timeout_error)??.status();
     if code.is_success() || code.is_redirection() {
         return Ok(());
@@ -152,46 +157,54 @@ async fn http(
 }
 
 /// Runs a probe with the gRPC health checking protocol.
-async fn grpc(route: &ProbeRoute, grpc_action: &Value, time_limit: Duration) -> Result<(), String> {
+async fn probe_grpc(route: &ProbeRoute, grpc_action: &Value, time_limit: Duration) -> Result<(), String> {
     let port = grpc_action.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
-    let to = SocketAddr::new(route.ip, port.unwrap_or_default());
+    let target = SocketAddr::new(route.ip, port.unwrap_or_default());
     let service = grpc_action.get("service").and_then(Value::as_str).unwrap_or_default();
     let timeout_error = |_| {
         format!(
             "timeout: failed to connect service {:?} within {}s: context deadline exceeded",
-            to.to_string(),
+            target.to_string(),
             time_limit.as_secs()
         )
     };
-    match timeout(time_limit, health(&route.node, to, service, time_limit)).await.map_err(timeout_error)? {
+    match timeout(time_limit, check_health(&route.node, target, service, time_limit))
+        .await
+        .map_err(timeout_error)?
+    {
         Ok(SERVING) => Ok(()),
         Ok(_) => Err("service unhealthy (responded with \"NOT_SERVING\")".to_owned()),
-        Err(why) => Err(why),
+        Err(reason) => Err(reason),
     }
 }
 
-async fn health(node: &Namespace, to: SocketAddr, service: &str, time_limit: Duration) -> Result<u8, String> {
-    let stream = dial(node, to, time_limit).await?;
+async fn check_health(
+    node: &Namespace,
+    target: SocketAddr,
+    service: &str,
+    time_limit: Duration,
+) -> Result<u8, String> {
+    let stream = dial(node, target, time_limit).await?;
     let failed = |error: hyper::Error| format!("error: health rpc failed: {error}");
     let (mut sender, connection) =
         http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.map_err(failed)?;
     tokio::spawn(async move {
         let _ = connection.await;
     });
-    let request = Request::post(format!("http://{to}/grpc.health.v1.Health/Check"))
+    let request = Request::post(format!("http://{target}/grpc.health.v1.Health/Check"))
         .header(header::CONTENT_TYPE, "application/grpc")
         .header(header::TE, "trailers")
         .header(header::USER_AGENT, USER_AGENT)
-        .body(Full::<bytes::Bytes>::from(health_request(service)))
+        .body(Full::<bytes::Bytes>::from(encode_health_request(service)))
         .map_err(|error| error.to_string())?;
     let response = sender.send_request(request).await.map_err(failed)?;
-    let read = Limited::new(response.into_body(), MAX_OUTPUT_BYTES).collect().await;
-    let read = read.map_err(|error| format!("error: health rpc failed: {error}"))?.to_bytes();
-    Ok(health_response(&read))
+    let body = Limited::new(response.into_body(), MAX_OUTPUT_BYTES).collect().await;
+    let body = body.map_err(|error| format!("error: health rpc failed: {error}"))?.to_bytes();
+    Ok(decode_health_status(&body))
 }
 
 /// Encodes a gRPC health check request: a compression flag, the length of the message, and a message whose field 1 is the service name.
-fn health_request(service: &str) -> Vec<u8> {
+fn encode_health_request(service: &str) -> Vec<u8> {
     let name: Vec<u8> = service.bytes().take(127).collect();
     let length = |bytes: &[u8]| u8::try_from(bytes.len()).unwrap_or(u8::MAX);
     let message =
@@ -200,7 +213,7 @@ fn health_request(service: &str) -> Vec<u8> {
 }
 
 /// Returns the status in field 1 of a response, or 0 if the response has no status.
-fn health_response(bytes: &[u8]) -> u8 {
+fn decode_health_status(bytes: &[u8]) -> u8 {
     match bytes {
         [0, _, _, _, _, 0x08, state, ..] => *state,
         _ => 0,
@@ -208,15 +221,15 @@ fn health_response(bytes: &[u8]) -> u8 {
 }
 
 /// Runs a command in the pod.
-async fn execute(place: Place, command: &[&str], time_limit: Duration) -> Result<(), String> {
+async fn probe_exec(place: CommandContext, command: &[&str], time_limit: Duration) -> Result<(), String> {
     let Some((program, arguments)) = command.split_first() else {
         return Err("the probe has no command".to_owned());
     };
-    let mut start = Command::new(program);
-    start.args(arguments).kill_on_drop(true).stdin(std::process::Stdio::null());
-    start.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
+    let mut process = Command::new(program);
+    process.args(arguments).kill_on_drop(true).stdin(std::process::Stdio::null());
+    process.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
     let child =
-        sandbox::spawn(place, start).await.map_err(|error| format!("command not started: {error}"))?;
+        sandbox::spawn(place, process).await.map_err(|error| format!("command not started: {error}"))?;
     match timeout(time_limit, child.wait_with_output()).await {
         Err(_) => Err(format!(
             "command timed out: {:?} timed out after {}s",
@@ -239,10 +252,10 @@ mod tests {
 
     #[test]
     fn grpc_health_messages_are_encoded_and_decoded() {
-        assert_eq!(health_request(""), [0, 0, 0, 0, 0]);
-        assert_eq!(health_request("ab"), [0, 0, 0, 0, 4, 0x0a, 2, b'a', b'b']);
-        assert_eq!(health_response(&[0, 0, 0, 0, 2, 0x08, 1]), SERVING);
-        assert_eq!(health_response(&[0, 0, 0, 0, 2, 0x08, 2]), 2);
-        assert_eq!(health_response(&[0, 0, 0, 0, 0]), 0);
+        assert_eq!(encode_health_request(""), [0, 0, 0, 0, 0]);
+        assert_eq!(encode_health_request("ab"), [0, 0, 0, 0, 4, 0x0a, 2, b'a', b'b']);
+        assert_eq!(decode_health_status(&[0, 0, 0, 0, 2, 0x08, 1]), SERVING);
+        assert_eq!(decode_health_status(&[0, 0, 0, 0, 2, 0x08, 2]), 2);
+        assert_eq!(decode_health_status(&[0, 0, 0, 0, 0]), 0);
     }
 }

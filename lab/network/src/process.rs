@@ -11,36 +11,36 @@ use tokio::{
 use crate::{
     exec,
     log::Log,
-    program::{Limit, Program},
+    program::{Program, StorageLimit},
     sandbox::{self, Sandbox},
-    server::{Ended, Served},
+    server::{ContainerContext, Ended},
 };
 
-const CHUNK: usize = 16 * 1024;
+const CHUNK_BYTES: usize = 16 * 1024;
 /// The exit code that the kubelet reports for a command that cannot be started.
 pub(crate) const NOT_STARTED: i64 = 128;
 /// How often storage usage is checked.
 const STORAGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the command and reports how it terminated.
-pub(crate) async fn run(served: Served, program: Program) {
+pub(crate) async fn run(context: ContainerContext, program: Program) {
     let mut command = Command::new(&program.command);
     command.args(&program.arguments).kill_on_drop(true);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let ended = match sandbox::spawn(served.place.clone(), command).await {
+    let ended = match sandbox::spawn(context.place.clone(), command).await {
         Ok(child) => {
             tokio::select! {
-                code = log_until_exit(child, &served.place.sandbox, &served.log) => served.ended(code),
-                message = wait_for_storage_limit(&served.place.sandbox, program.limit) => Ended::Evicted(message),
+                code = log_until_exit(child, &context.place.sandbox, &context.log) => context.container_exit(code),
+                message = wait_for_storage_limit(&context.place.sandbox, program.limit) => Ended::Evicted(message),
             }
         }
         Err(error) => {
-            served.log.write(format!("exec: {:?}: {error}", program.command));
-            served.ended(NOT_STARTED)
+            context.log.write(format!("exec: {:?}: {error}", program.command));
+            context.container_exit(NOT_STARTED)
         }
     };
-    served.place.sandbox.stop();
-    served.report_termination(ended);
+    context.place.sandbox.stop();
+    context.report_termination(ended);
 }
 
 /// Writes the command's output to the log until the command exits, and returns the exit code.
@@ -53,35 +53,35 @@ async fn log_until_exit(mut child: Child, sandbox: &Sandbox, log: &Log) -> i64 {
         status
     };
     let (status, (), ()) = tokio::join!(exited, log_output(stdout, log), log_output(stderr, log));
-    status.map_or(NOT_STARTED, |status| exec::code(status).into())
+    status.map_or(NOT_STARTED, |status| exec::exit_code(status).into())
 }
 
 async fn log_output(from: Option<impl AsyncRead + Unpin>, log: &Log) {
     let Some(mut from) = from else { return };
-    let (mut lines, mut buffer) = (Lines::default(), vec![0; CHUNK]);
+    let (mut lines, mut buffer) = (LineSplitter::default(), vec![0; CHUNK_BYTES]);
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
         lines.push(&buffer[..length]).into_iter().for_each(|line| log.write(line));
     }
-    lines.end().into_iter().for_each(|line| log.write(line));
+    lines.flush().into_iter().for_each(|line| log.write(line));
 }
 
 /// Splits a byte stream into lines. A very long line is split into several lines.
 #[derive(Debug, Default)]
-struct Lines(Vec<u8>);
+struct LineSplitter(Vec<u8>);
 
-impl Lines {
+impl LineSplitter {
     fn push(&mut self, bytes: &[u8]) -> Vec<String> {
         let mut lines = Vec::new();
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.0.extend_from_slice(part);
-            if part.ends_with(b"\n") || self.0.len() >= CHUNK {
-                lines.extend(self.end());
+            if part.ends_with(b"\n") || self.0.len() >= CHUNK_BYTES {
+                lines.extend(self.flush());
             }
         }
         lines
     }
 
-    fn end(&mut self) -> Option<String> {
+    fn flush(&mut self) -> Option<String> {
         let line = std::mem::take(&mut self.0);
         let text = line.strip_suffix(b"\n").unwrap_or(&line);
         (!line.is_empty()).then(|| String::from_utf8_lossy(text).into_owned())
@@ -89,14 +89,14 @@ impl Lines {
 }
 
 /// Waits until storage usage exceeds the limit, and returns the kubelet's eviction message.
-async fn wait_for_storage_limit(sandbox: &Sandbox, limit: Option<Limit>) -> String {
+async fn wait_for_storage_limit(sandbox: &Sandbox, limit: Option<StorageLimit>) -> String {
     let Some(limit) = limit else { return std::future::pending().await };
     let mut checks = interval(STORAGE_CHECK_INTERVAL);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         checks.tick().await;
         if sandbox.used_bytes().is_some_and(|used| used > u128::from(limit.bytes)) {
-            return limit.exceeded();
+            return limit.eviction_message();
         }
     }
 }
@@ -107,12 +107,12 @@ mod tests {
 
     #[test]
     fn output_is_split_into_lines() {
-        let mut lines = Lines::default();
+        let mut lines = LineSplitter::default();
         assert_eq!(lines.push(b"one\ntw"), ["one"]);
         assert_eq!(lines.push(b"o\n\nthree"), ["two", ""]);
-        assert_eq!(lines.end().as_deref(), Some("three"));
-        assert_eq!(lines.end(), None);
-        let long = vec![b'x'; 2 * CHUNK];
+        assert_eq!(lines.flush().as_deref(), Some("three"));
+        assert_eq!(lines.flush(), None);
+        let long = vec![b'x'; 2 * CHUNK_BYTES];
         assert_eq!(lines.push(&long).len(), 1);
     }
 }

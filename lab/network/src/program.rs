@@ -18,21 +18,21 @@ pub(crate) struct Program {
     /// Its arguments.
     pub arguments: Vec<String>,
     /// The container's ephemeral storage limit.
-    pub limit: Option<Limit>,
+    pub limit: Option<StorageLimit>,
 }
 
 /// How much local storage a container may use.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Limit {
+pub(crate) struct StorageLimit {
     /// The limit in bytes.
     pub bytes: u64,
     /// The limit as written in the spec.
     text: String,
 }
 
-impl Limit {
+impl StorageLimit {
     /// Returns the kubelet's message for a pod that has exceeded the limit.
-    pub(crate) fn exceeded(&self) -> String {
+    pub(crate) fn eviction_message(&self) -> String {
         format!("Pod ephemeral local storage usage exceeds the total limit of containers {}. ", self.text)
     }
 }
@@ -52,7 +52,7 @@ pub(crate) fn program(pod: &Value, container: &Value) -> Option<Program> {
             }
             let is_agnhost_binary =
                 words.first().is_some_and(|word| matches!(word.as_str(), "/agnhost" | agnhost::NAME));
-            // The other subcommands are servers, which the lab runs itself.
+            // A subcommand that does not run to completion is a server, and the lab runs its built-in servers instead.
             if is_agnhost_binary && !words.get(1).is_some_and(|word| agnhost::runs_to_completion(word)) {
                 return None;
             }
@@ -62,8 +62,8 @@ pub(crate) fn program(pod: &Value, container: &Value) -> Option<Program> {
         }
         "busybox" => {}
         _ => {
-            let runs = pod.pointer(RUN_COMMANDS_ANNOTATION).and_then(Value::as_str) == Some("true");
-            if !runs || !has_command {
+            let has_annotation = pod.pointer(RUN_COMMANDS_ANNOTATION).and_then(Value::as_str) == Some("true");
+            if !has_annotation || !has_command {
                 return None;
             }
         }
@@ -86,7 +86,7 @@ pub(crate) fn name_of_image(image: &str) -> &str {
     name.split([':', '@']).next().unwrap_or_default()
 }
 
-/// The environment variables of a container that have literal values.
+/// Returns a container's environment variables. Only variables with a literal `value` are included.
 pub(crate) fn environment(container: &Value) -> Vec<(String, String)> {
     let all = container.get("env").and_then(Value::as_array).into_iter().flatten();
     all.filter_map(|variable| {
@@ -95,13 +95,13 @@ pub(crate) fn environment(container: &Value) -> Vec<(String, String)> {
     .collect()
 }
 
-fn limit(container: &Value) -> Option<Limit> {
+fn limit(container: &Value) -> Option<StorageLimit> {
     let text = container.pointer("/resources/limits/ephemeral-storage")?.as_str()?;
-    Some(Limit { bytes: bytes(text)?, text: text.to_owned() })
+    Some(StorageLimit { bytes: parse_bytes(text)?, text: text.to_owned() })
 }
 
 /// Parses a quantity of bytes in the API server's canonical form: an integer with an optional unit.
-fn bytes(text: &str) -> Option<u64> {
+fn parse_bytes(text: &str) -> Option<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let factor = match unit {
@@ -163,7 +163,7 @@ mod tests {
         assert_eq!(environment(&container), [("A".to_owned(), "1".to_owned())]);
         let limit = found.limit.unwrap();
         assert_eq!(limit.bytes, 5 << 20);
-        assert!(limit.exceeded().contains("limit of containers 5Mi."));
+        assert!(limit.eviction_message().contains("limit of containers 5Mi."));
         assert_eq!(program(&pod, &json!({"image": "x", "args": ["serve"]})), None);
     }
 
@@ -174,6 +174,6 @@ mod tests {
     #[case("5m", None)]
     #[case("", None)]
     fn byte_quantities_are_parsed(#[case] text: &str, #[case] expected: Option<u64>) {
-        assert_eq!(bytes(text), expected);
+        assert_eq!(parse_bytes(text), expected);
     }
 }

@@ -45,40 +45,41 @@ pub(crate) type Target = (IpAddr, u16);
 pub(crate) enum TargetError {
     /// The request is invalid.
     Invalid(String),
-    /// The Service has no such port or no ready endpoint.
+    /// The Service lacks the requested port, or has no ready endpoint.
     NoEndpoint(String),
 }
 
-/// Returns the target of a request. `choice` is an arbitrary number that selects one of a Service's endpoints.
+/// Returns the target of a request. `endpoint_selector` is an arbitrary number that selects one of a Service's endpoints.
 pub(crate) fn target(
     local: &Local,
     pod_request: &PodRequest<'_>,
-    choice: usize,
+    endpoint_selector: usize,
 ) -> Result<Target, TargetError> {
+    // The field `whose` says whether the request is for a pod or for a Service.
     match pod_request.whose {
-        Whose::Pod => of_pod(
+        Whose::Pod => pod_target(
             &local.get(PODS, pod_request.namespace, pod_request.name).unwrap_or_default(),
             pod_request.port,
         ),
         Whose::Service => {
             let service = local.get(SERVICES, pod_request.namespace, pod_request.name).unwrap_or_default();
             let slices = local.list(SLICES, Some(pod_request.namespace));
-            of_service(&service, pod_request.name, &slices, pod_request.port, choice)
+            service_target(&service, pod_request.name, &slices, pod_request.port, endpoint_selector)
         }
     }
 }
 
-fn of_pod(pod: &Value, port: &str) -> Result<Target, TargetError> {
+fn pod_target(pod: &Value, port: &str) -> Result<Target, TargetError> {
     let ip = pod.pointer("/status/podIP").and_then(Value::as_str).and_then(|ip| ip.parse().ok());
     let ip = ip.ok_or_else(|| TargetError::Invalid("address not allowed".to_owned()))?;
-    let first = || {
+    let first_container_port = || {
         let containers = pod.pointer("/spec/containers").and_then(Value::as_array).into_iter().flatten();
         let mut ports =
             containers.filter_map(|container| container.pointer("/ports/0/containerPort")?.as_u64());
         u16::try_from(ports.next()?).ok()
     };
     let port = match port {
-        "" => first().unwrap_or(80),
+        "" => first_container_port().unwrap_or(80),
         port => port
             .parse()
             .map_err(|_| TargetError::Invalid(format!("invalid pod port {port:?}: must be a number")))?,
@@ -87,15 +88,15 @@ fn of_pod(pod: &Value, port: &str) -> Result<Target, TargetError> {
 }
 
 /// Returns a ready endpoint for a Service port, which is specified by name or number.
-fn of_service(
+fn service_target(
     service: &Value,
     name: &str,
     slices: &[Value],
     port: &str,
-    choice: usize,
+    endpoint_selector: usize,
 ) -> Result<Target, TargetError> {
     let name_of = |port: &Value| port["name"].as_str().unwrap_or_default().to_owned();
-    let wanted = match port.parse::<u64>() {
+    let port_name = match port.parse::<u64>() {
         Ok(number) => {
             let mut ports = service.pointer("/spec/ports").and_then(Value::as_array).into_iter().flatten();
             let found = ports.find(|service_port| service_port["port"] == number).map(name_of);
@@ -108,23 +109,23 @@ fn of_service(
     let belongs_to_service = |slice: &&Value| {
         slice.pointer("/metadata/labels/kubernetes.io~1service-name").and_then(Value::as_str) == Some(name)
     };
-    let mut all = Vec::new();
+    let mut targets = Vec::new();
     for slice in slices.iter().filter(belongs_to_service) {
         let ports = slice["ports"].as_array().into_iter().flatten();
-        let number = ports.filter(|port| name_of(port) == wanted).find_map(|port| port["port"].as_u64());
+        let number = ports.filter(|port| name_of(port) == port_name).find_map(|port| port["port"].as_u64());
         let Some(number) = number.and_then(|number| u16::try_from(number).ok()) else { continue };
         let endpoints = slice["endpoints"].as_array().into_iter().flatten();
         let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] != false);
         let addresses = ready.filter_map(|endpoint| endpoint["addresses"][0].as_str()?.parse().ok());
-        all.extend(addresses.map(|ip: IpAddr| (ip, number)));
+        targets.extend(addresses.map(|ip: IpAddr| (ip, number)));
     }
-    match all.len() {
+    match targets.len() {
         0 => Err(TargetError::NoEndpoint(format!("no endpoints available for service {name:?}"))),
-        count => Ok(all[choice % count]),
+        count => Ok(targets[endpoint_selector % count]),
     }
 }
 
-/// Forwards the request, over TLS if `secure` is set, and returns the response.
+/// Forwards the request, over TLS if `secure` is set, and returns the response. `rest` is the part of the path after `/proxy`.
 pub(crate) async fn forward_request(
     request: Request,
     to: Result<Target, TargetError>,
@@ -133,8 +134,10 @@ pub(crate) async fn forward_request(
 ) -> Response {
     let (ip, port) = match to {
         Ok(to) => to,
-        Err(TargetError::Invalid(why)) => return error_response(StatusCode::BAD_REQUEST, &why),
-        Err(TargetError::NoEndpoint(why)) => return error_response(StatusCode::SERVICE_UNAVAILABLE, &why),
+        Err(TargetError::Invalid(reason)) => return error_response(StatusCode::BAD_REQUEST, &reason),
+        Err(TargetError::NoEndpoint(reason)) => {
+            return error_response(StatusCode::SERVICE_UNAVAILABLE, &reason);
+        }
     };
     let (parts, body) = request.into_parts();
     // Without a trailing slash, the relative links in a page would resolve to the wrong path.
@@ -145,9 +148,10 @@ pub(crate) async fn forward_request(
     }
     match exchange(parts, body, (ip, port, secure), rest).await {
         Ok(response) => response,
-        Err(why) => {
-            error_response(StatusCode::SERVICE_UNAVAILABLE, &format!("error trying to reach service: {why}"))
-        }
+        Err(reason) => error_response(
+            StatusCode::SERVICE_UNAVAILABLE,
+            &format!("error trying to reach service: {reason}"),
+        ),
     }
 }
 
@@ -222,33 +226,33 @@ mod tests {
 
     use super::*;
 
-    fn at(ip: &str, port: u16) -> Target {
+    fn target_at(ip: &str, port: u16) -> Target {
         (ip.parse().unwrap(), port)
     }
 
     #[rstest]
-    #[case("", Ok(at("10.244.1.2", 8080)))]
-    #[case("81", Ok(at("10.244.1.2", 81)))]
+    #[case("", Ok(target_at("10.244.1.2", 8080)))]
+    #[case("81", Ok(target_at("10.244.1.2", 81)))]
     #[case("http", Err(TargetError::Invalid("invalid pod port \"http\": must be a number".to_owned())))]
-    fn a_pod_proxy_uses_the_given_port_or_the_first(
+    fn a_pod_proxy_uses_the_requested_port_or_defaults_to_the_first_container_port(
         #[case] port: &str,
         #[case] expected: Result<Target, TargetError>,
     ) {
         let pod = json!({"spec": {"containers": [{"name": "a"}, {"ports": [{"containerPort": 8080}]}]},
             "status": {"podIP": "10.244.1.2"}});
-        assert_eq!(of_pod(&pod, port), expected);
-        assert!(of_pod(&json!({}), port).is_err());
+        assert_eq!(pod_target(&pod, port), expected);
+        assert!(pod_target(&json!({}), port).is_err());
     }
 
     #[rstest]
     #[case("", 0, Err(TargetError::NoEndpoint("no endpoints available for service \"web\"".to_owned())))]
-    #[case("http", 0, Ok(at("10.244.1.2", 8080)))]
-    #[case("http", 3, Ok(at("10.244.2.2", 8080)))]
-    #[case("80", 0, Ok(at("10.244.1.2", 8080)))]
+    #[case("http", 0, Ok(target_at("10.244.1.2", 8080)))]
+    #[case("http", 3, Ok(target_at("10.244.2.2", 8080)))]
+    #[case("80", 0, Ok(target_at("10.244.1.2", 8080)))]
     #[case("81", 0, Err(TargetError::NoEndpoint("no service port 81 found for service \"web\"".to_owned())))]
     fn a_service_proxy_uses_a_ready_endpoint(
         #[case] port: &str,
-        #[case] choice: usize,
+        #[case] endpoint_selector: usize,
         #[case] expected: Result<Target, TargetError>,
     ) {
         let service = json!({"spec": {"ports": [{"name": "http", "port": 80}]}});
@@ -265,7 +269,7 @@ mod tests {
             slice("web", &[("10.244.1.2", true), ("10.244.1.3", false)]),
             slice("web", &[("10.244.2.2", true)]),
         ];
-        assert_eq!(of_service(&service, "web", &slices, port, choice), expected);
+        assert_eq!(service_target(&service, "web", &slices, port, endpoint_selector), expected);
     }
 
     #[test]
@@ -276,10 +280,10 @@ mod tests {
             .header(header::HOST, "127.0.0.1:6443")
             .header("x-own", "kept");
         let (parts, body) = builder.body(Body::empty()).unwrap().into_parts();
-        let passed = forwarded_request(parts, body, "10.244.1.2:80", "/x%20y").unwrap();
-        assert_eq!(passed.uri(), "/x%20y?z=1");
+        let forwarded = forwarded_request(parts, body, "10.244.1.2:80", "/x%20y").unwrap();
+        assert_eq!(forwarded.uri(), "/x%20y?z=1");
         let header_value =
-            |name: &str| passed.headers().get(name).map(|value| value.to_str().unwrap().to_owned());
+            |name: &str| forwarded.headers().get(name).map(|value| value.to_str().unwrap().to_owned());
         assert_eq!((header_value("authorization"), header_value("x-own")), (None, Some("kept".to_owned())));
         assert_eq!(header_value("host").as_deref(), Some("10.244.1.2:80"));
         assert_eq!(

@@ -27,12 +27,12 @@ const NO_TERMINAL: &str = "the lab has no terminals; omit -t and run one command
     kubectl exec POD -- curl -s http://SERVICE/";
 const CANNOT_ATTACH: &str = "the lab runs neither images nor interactive shells, so there is nothing to attach to; create a pod with \
     \"kubectl run POD --image=busybox\", then use: kubectl exec POD -- curl -s http://SERVICE/";
-const UNKNOWN_CONTAINER: &str = "the pod has no such container, or it is an ephemeral one, which the lab does not run; \
-    use: kubectl exec POD -- curl -s http://SERVICE/";
+const UNKNOWN_CONTAINER: &str = "the pod has no such container, or the container is ephemeral; \
+    the lab does not run ephemeral containers; use: kubectl exec POD -- curl -s http://SERVICE/";
 
 impl Pods {
-    /// Rejects an attach request that would leave the client waiting forever, and returns the reason.
-    fn reject_attach(&self, pod: (&str, &str), container: &str, tty: bool) -> Option<&'static str> {
+    /// If an attach request would leave the client waiting forever, returns the message with which to reject the request.
+    fn attach_rejection(&self, pod: (&str, &str), container: &str, tty: bool) -> Option<&'static str> {
         let log = self.log(pod.0, pod.1)?;
         self.with_container(pod, container, |container| {
             let reason = match container.workload {
@@ -54,7 +54,7 @@ impl Pods {
 impl PodServer for Pods {
     fn answer(&self, pod_request: PodRequest<'_>, request: Request) -> Answering {
         if pod_request.verb == PodVerb::Proxy {
-            let to = proxy::target(self.local(), &pod_request, self.choice());
+            let to = proxy::target(self.local(), &pod_request, self.next_round_robin());
             let (rest, secure) = (pod_request.rest.to_owned(), pod_request.scheme == "https");
             return Box::pin(async move { proxy::forward_request(request, to, secure, &rest).await });
         }
@@ -62,7 +62,7 @@ impl PodServer for Pods {
         let (verb, name) = (pod_request.verb, pod_request.name.to_owned());
         let (pods, namespace) = (self.clone(), pod_request.namespace.to_owned());
         Box::pin(async move {
-            pods.catch_up(&namespace, &name).await;
+            pods.wait_for_network(&namespace, &name).await;
             let container = query.all("container").last().unwrap_or_default();
             let place = pods.place(&namespace, &name, container);
             let log = pods.log(&namespace, &name);
@@ -70,7 +70,7 @@ impl PodServer for Pods {
             let rejection = match verb {
                 _ if pods.lacks_container(&namespace, &name, container) => Some(UNKNOWN_CONTAINER),
                 PodVerb::Exec => tty.then_some(NO_TERMINAL),
-                PodVerb::Attach => pods.reject_attach((&namespace, &name), container, tty),
+                PodVerb::Attach => pods.attach_rejection((&namespace, &name), container, tty),
                 PodVerb::PortForward | PodVerb::Proxy | PodVerb::Log => None,
             };
             if let Some(reason) = rejection {
@@ -78,8 +78,8 @@ impl PodServer for Pods {
             }
             if let (PodVerb::Log, Some(log)) = (verb, &log) {
                 return match LogOptions::of(&query, Timestamp::now()) {
-                    Ok(options) => lines(log, options),
-                    Err(why) => error_response(StatusCode::BAD_REQUEST, &why),
+                    Ok(options) => log_response(log, options),
+                    Err(reason) => error_response(StatusCode::BAD_REQUEST, &reason),
                 };
             }
             let (Some(place), Some(log)) = (place, log) else {
@@ -95,7 +95,7 @@ impl PodServer for Pods {
                             pods.with_container((&namespace, &name), container, hint).flatten();
                         exec::upgrade(request, Job::Command(Box::new(place), exec_request)).await
                     }
-                    Err(why) => error_response(StatusCode::BAD_REQUEST, &why),
+                    Err(reason) => error_response(StatusCode::BAD_REQUEST, &reason),
                 },
                 PodVerb::Attach => exec::upgrade(request, Job::Follow(log)).await,
                 PodVerb::PortForward | PodVerb::Proxy | PodVerb::Log => {
@@ -110,28 +110,28 @@ impl PodServer for Pods {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct LogOptions {
     since: Option<Timestamp>,
-    last: Option<usize>,
+    tail_lines: Option<usize>,
     timestamps: bool,
     follow: bool,
-    bytes: Option<usize>,
+    limit_bytes: Option<usize>,
 }
 
 impl LogOptions {
     fn of(query: &Parameters, now: Timestamp) -> Result<Self, String> {
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
-        let ago = query.number("sinceSeconds")?.and_then(|seconds| {
+        let since_relative = query.number("sinceSeconds")?.and_then(|seconds| {
             now.checked_sub(SignedDuration::from_secs(i64::try_from(seconds).ok()?)).ok()
         });
-        let at = query.all("sinceTime").last();
-        let at = at
+        let since_absolute = query.all("sinceTime").last();
+        let since_absolute = since_absolute
             .map(|text| text.parse().map_err(|_| format!("sinceTime: {text:?} is not a valid timestamp")))
             .transpose()?;
         Ok(Self {
-            since: ago.or(at),
-            last: query.number("tailLines")?.map(size),
+            since: since_relative.or(since_absolute),
+            tail_lines: query.number("tailLines")?.map(size),
             timestamps: query.flag("timestamps"),
             follow: query.flag("follow"),
-            bytes: query.number("limitBytes")?.map(size),
+            limit_bytes: query.number("limitBytes")?.map(size),
         })
     }
 
@@ -139,9 +139,9 @@ impl LogOptions {
     fn text(&self, lines: &[(Timestamp, String)]) -> String {
         let chosen: Vec<_> =
             lines.iter().filter(|(time, _)| self.since.is_none_or(|since| *time >= since)).collect();
-        let skipped = self.last.map_or(0, |last| chosen.len().saturating_sub(last));
+        let skipped = self.tail_lines.map_or(0, |count| chosen.len().saturating_sub(count));
         let mut text: String = chosen.into_iter().skip(skipped).map(|line| self.line(line)).collect();
-        if let Some(bytes) = self.bytes {
+        if let Some(bytes) = self.limit_bytes {
             let end = (0..=bytes.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
             text.truncate(end.unwrap_or(0));
         }
@@ -153,30 +153,30 @@ impl LogOptions {
     }
 }
 
-fn lines(log: &Arc<Log>, options: LogOptions) -> Response {
+fn log_response(log: &Arc<Log>, options: LogOptions) -> Response {
     // Subscribe before reading the lines, so that no line is missed.
-    let watched = log.watch();
+    let log_changes = log.watch();
     let (existing, written) = log.after(0);
-    let first = options.text(&existing);
+    let existing_text = options.text(&existing);
     let body = if options.follow {
-        let begin = (Arc::clone(log), watched, written.last);
-        let later = stream::unfold(begin, move |(log, mut watched, last)| async move {
+        let initial_state = (Arc::clone(log), log_changes, written.last);
+        let later_text = stream::unfold(initial_state, move |(log, mut log_changes, last)| async move {
             loop {
                 let (new, written) = log.after(last);
                 if !new.is_empty() {
                     let text: String = new.iter().map(|line| options.line(line)).collect();
-                    return Some((text, (log, watched, written.last)));
+                    return Some((text, (log, log_changes, written.last)));
                 }
                 if written.closed {
                     return None;
                 }
-                watched.changed().await.ok()?;
+                log_changes.changed().await.ok()?;
             }
         });
-        let all = stream::iter([first]).chain(later);
+        let all = stream::iter([existing_text]).chain(later_text);
         Body::from_stream(all.map(|text| Ok::<_, std::io::Error>(Bytes::from(text))))
     } else {
-        Body::from(first)
+        Body::from(existing_text)
     };
     ([(CONTENT_TYPE, "text/plain")], body).into_response()
 }

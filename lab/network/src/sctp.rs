@@ -12,15 +12,15 @@ use std::{
 
 use rustix::net::{
     AddressFamily, Protocol, SocketFlags, SocketType, bind, connect as connect_socket, ipproto,
-    listen as listen_at, socket_with,
+    listen as listen_on_socket, socket_with,
     sockopt::{Timeout, set_socket_reuseaddr, set_socket_timeout},
 };
 
 const BACKLOG: i32 = 128;
 
 /// Listens on an address.
-pub(crate) fn listen(at: SocketAddr) -> io::Result<TcpListener> {
-    listen_with(ipproto::SCTP, at)
+pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    listen_with(ipproto::SCTP, address)
 }
 
 /// Connects to an address, with a timeout.
@@ -40,11 +40,11 @@ fn socket(protocol: Protocol, address: SocketAddr) -> io::Result<OwnedFd> {
     })
 }
 
-fn listen_with(protocol: Protocol, at: SocketAddr) -> io::Result<TcpListener> {
-    let socket = socket(protocol, at)?;
+fn listen_with(protocol: Protocol, address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = socket(protocol, address)?;
     set_socket_reuseaddr(&socket, true)?;
-    bind(&socket, &at)?;
-    listen_at(&socket, BACKLOG)?;
+    bind(&socket, &address)?;
+    listen_on_socket(&socket, BACKLOG)?;
     Ok(socket.into())
 }
 
@@ -84,7 +84,7 @@ mod tests {
             Ok(received) => assert_eq!(received, "hello"),
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                 let protocols = std::fs::read_to_string("/proc/net/protocols").unwrap();
-                assert!(!protocols.contains("SCTP"), "{error}, but the kernel lists it");
+                assert!(!protocols.contains("SCTP"), "{error}, but /proc/net/protocols lists SCTP");
             }
             Err(error) => panic!("{error}"),
         }
@@ -92,8 +92,8 @@ mod tests {
 
     #[test]
     fn a_port_without_a_listener_refuses_connections() {
-        let (_socket, at) = crate::testing::refusing_address();
-        let refused = connect_with(ipproto::TCP, at, TIMEOUT).unwrap_err();
+        let (_socket, address) = crate::testing::refusing_address();
+        let refused = connect_with(ipproto::TCP, address, TIMEOUT).unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
     }
 }

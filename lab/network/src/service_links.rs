@@ -1,4 +1,4 @@
-//! The environment variables that the kubelet gives a container for each Service. Pure.
+//! The environment variables that the kubelet gives a container for each Service. The module does no I/O.
 
 use serde_json::Value;
 use service_lab_apiserver::registry::object::meta;

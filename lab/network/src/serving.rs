@@ -1,6 +1,7 @@
-//! The ports on which a pod listens, and their responses. Pure.
+//! The ports on which a pod listens, and their responses. The module does no I/O.
 //!
-//! The lab does not run container images. A port responds with the pod's name, unless the lab emulates the image.
+//! The lab does not run container images. By default, a port responds with the pod's name. For a few images, such as `agnhost`, the lab
+//! emulates the responses of the real program.
 
 use std::collections::BTreeSet;
 
@@ -61,18 +62,18 @@ impl Protocol {
 
 /// A port of a container.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Listen {
+pub(crate) struct PortConfig {
     /// The protocol.
     pub protocol: Protocol,
     /// The port number.
     pub port: u16,
     /// How the port responds.
     pub response_mode: ResponseMode,
-    /// The path and query that replace the path and query of every request (`--http-override`).
+    /// If set, every request is handled as if it had this path and query (`--http-override`).
     pub http_override: Option<String>,
 }
 
-impl Listen {
+impl PortConfig {
     fn new(protocol: Protocol, port: u16, response_mode: ResponseMode) -> Self {
         Self { protocol, port, response_mode, http_override: None }
     }
@@ -84,9 +85,9 @@ impl Listen {
 }
 
 /// Returns the ports on which a container listens, without duplicates.
-pub(crate) fn listens(container: &Value) -> Vec<Listen> {
+pub(crate) fn listening_ports(container: &Value) -> Vec<PortConfig> {
     let mut seen = BTreeSet::new();
-    let mut all = agnhost(container).unwrap_or_else(|| declared_ports(container));
+    let mut all = agnhost_ports(container).unwrap_or_else(|| declared_ports(container));
     all.retain(|listen| seen.insert(listen.socket()));
     all
 }
@@ -107,20 +108,23 @@ pub(crate) fn container_port(container: &Value, port: &Value) -> Option<u16> {
     u16::try_from(number).ok()
 }
 
-/// For a pod that declares no ports, returns the container that listens on the ports to which probes and Services connect.
+/// If a pod declares no ports, one container still has to accept connections from probes and Services. Returns the first container that
+/// can do so. A container is skipped if it has the `agnhost` image or runs its own command.
 pub(crate) fn default_server(pod: &Value) -> Option<&Value> {
     let containers = pod["spec"]["containers"].as_array()?;
     let has_own_ports = |container: &Value| {
-        container["ports"][0].is_object() || agnhost(container).is_some_and(|ports| !ports.is_empty())
+        container["ports"][0].is_object() || agnhost_ports(container).is_some_and(|ports| !ports.is_empty())
     };
     if containers.iter().any(has_own_ports) {
         return None;
     }
-    containers.iter().find(|container| agnhost(container).is_none() && program(pod, container).is_none())
+    containers
+        .iter()
+        .find(|container| agnhost_ports(container).is_none() && program(pod, container).is_none())
 }
 
 /// The ports of a [`default_server`]: the ports of its probes, and the target ports of the Services that select the pod's labels.
-pub(crate) fn undeclared(container: &Value, labels: &Value, services: &[Value]) -> Vec<Listen> {
+pub(crate) fn undeclared_ports(container: &Value, labels: &Value, services: &[Value]) -> Vec<PortConfig> {
     let selects = |spec: &&Value| {
         let selector = spec["selector"].as_object().filter(|selector| !selector.is_empty());
         selector.is_some_and(|selector| selector.iter().all(|(key, value)| labels[key] == *value))
@@ -134,8 +138,8 @@ pub(crate) fn undeclared(container: &Value, labels: &Value, services: &[Value]) 
         .collect()
 }
 
-/// The declared ports of a container, and the port of an emulated image.
-fn declared_ports(container: &Value) -> Vec<Listen> {
+/// Returns a container's declared ports. If the lab emulates the container's image, the port of the emulated server is added.
+fn declared_ports(container: &Value) -> Vec<PortConfig> {
     let ports = container["ports"].as_array().into_iter().flatten();
     ports
         .filter_map(|port| listener_for_port(container, &port["containerPort"], port["protocol"].as_str()))
@@ -144,17 +148,17 @@ fn declared_ports(container: &Value) -> Vec<Listen> {
 }
 
 /// Returns the emulated server if the container's image is one of the images that Kubernetes' tutorials use.
-fn emulated_server(container: &Value) -> Option<Listen> {
+fn emulated_server(container: &Value) -> Option<PortConfig> {
     match name_of_image(container["image"].as_str()?) {
-        "echoserver" => Some(Listen::new(Protocol::Http, 8080, ResponseMode::ClientAddress)),
+        "echoserver" => Some(PortConfig::new(Protocol::Http, 8080, ResponseMode::ClientAddress)),
         "serve_hostname" | "serve-hostname" => {
-            Some(Listen::new(Protocol::Http, 9376, ResponseMode::HostnameLine))
+            Some(PortConfig::new(Protocol::Http, 9376, ResponseMode::HostnameLine))
         }
         _ => None,
     }
 }
 
-fn listener_for_port(container: &Value, port: &Value, protocol: Option<&str>) -> Option<Listen> {
+fn listener_for_port(container: &Value, port: &Value, protocol: Option<&str>) -> Option<PortConfig> {
     let port = container_port(container, port)?;
     let protocol = match protocol.unwrap_or("TCP") {
         "TCP" if uses_tls(container, port) => Protocol::Https,
@@ -163,7 +167,7 @@ fn listener_for_port(container: &Value, port: &Value, protocol: Option<&str>) ->
         "SCTP" => Protocol::Sctp,
         _ => return None,
     };
-    Some(Listen::new(
+    Some(PortConfig::new(
         protocol,
         port,
         emulated_server(container).map_or(ResponseMode::Hello, |emulation| emulation.response_mode),
@@ -197,10 +201,11 @@ impl<'a> Arguments<'a> {
 
     /// A flag's value, written `--name=value` or `--name value`.
     fn flag(&self, name: &str) -> Option<&'a str> {
-        let joined = |word: &&'a str| word.trim_start_matches('-').strip_prefix(name)?.strip_prefix('=');
-        let value_after = |place: usize| self.0.get(place + 1).copied();
-        let place = self.0.iter().position(|word| word.trim_start_matches('-') == name);
-        self.0.iter().find_map(joined).or_else(|| value_after(place?))
+        let value_after_equals =
+            |word: &&'a str| word.trim_start_matches('-').strip_prefix(name)?.strip_prefix('=');
+        let value_after = |index: usize| self.0.get(index + 1).copied();
+        let index = self.0.iter().position(|word| word.trim_start_matches('-') == name);
+        self.0.iter().find_map(value_after_equals).or_else(|| value_after(index?))
     }
 
     /// Returns the value of a port flag, or `None` if the port is disabled.
@@ -219,8 +224,8 @@ impl<'a> Arguments<'a> {
     }
 }
 
-/// Returns the ports that the arguments of an `agnhost` container select, or `None` for another image.
-fn agnhost(container: &Value) -> Option<Vec<Listen>> {
+/// Returns the ports on which an `agnhost` container listens, according to its arguments. Returns `None` for any other image.
+fn agnhost_ports(container: &Value) -> Option<Vec<PortConfig>> {
     let image = container.get("image").and_then(Value::as_str)?;
     if name_of_image(image) != "agnhost" {
         return None;
@@ -231,11 +236,11 @@ fn agnhost(container: &Value) -> Option<Vec<Listen>> {
             let http_override = words.flag("http-override").map(str::to_owned);
             let secure = words.flag("tls-cert-file").is_some_and(|file| !file.is_empty());
             let http = if secure { Protocol::Https } else { Protocol::Http };
-            let listener_with = |protocol| move |port| Listen::new(protocol, port, ResponseMode::Netexec);
+            let listener_with = |protocol| move |port| PortConfig::new(protocol, port, ResponseMode::Netexec);
             let http = words
                 .port("http-port", 8080)
                 .map(listener_with(http))
-                .map(|listen| Listen { http_override, ..listen });
+                .map(|listen| PortConfig { http_override, ..listen });
             let udp = words.port("udp-port", 8081).map(listener_with(Protocol::Udp));
             let sctp =
                 words.flag("sctp-port").and_then(|port| port.parse().ok()).map(listener_with(Protocol::Sctp));
@@ -246,26 +251,26 @@ fn agnhost(container: &Value) -> Option<Vec<Listen>> {
             let kinds = [(Protocol::Tcp, tcp), (Protocol::Udp, udp), (Protocol::Http, !tcp && !udp)];
             let port = words.port("port", 9376).unwrap_or(9376);
             let chosen = kinds.into_iter().filter(|(_, chosen)| *chosen);
-            chosen.map(|(kind, _)| Listen::new(kind, port, ResponseMode::Hostname)).collect()
+            chosen.map(|(kind, _)| PortConfig::new(kind, port, ResponseMode::Hostname)).collect()
         }
-        Some(&"porter") => porter(container),
-        Some(&"liveness") => vec![Listen::new(Protocol::Http, 8080, ResponseMode::Liveness)],
+        Some(&"porter") => porter_ports(container),
+        Some(&"liveness") => vec![PortConfig::new(Protocol::Http, 8080, ResponseMode::Liveness)],
         Some(&"no-snat-test") => {
             let port = words.port("port", 8080).unwrap_or(8080);
-            vec![Listen::new(Protocol::Http, port, ResponseMode::NoSnat)]
+            vec![PortConfig::new(Protocol::Http, port, ResponseMode::NoSnat)]
         }
         Some(&"tcp-reset") => {
             let port = words.port("port", 8080).unwrap_or(8080);
-            vec![Listen::new(Protocol::Tcp, port, ResponseMode::Reset)]
+            vec![PortConfig::new(Protocol::Tcp, port, ResponseMode::Reset)]
         }
         Some(&"pause") | None => Vec::new(),
         Some(_) => declared_ports(container),
     })
 }
 
-/// Returns the ports that the environment variables of `agnhost porter` specify.
-fn porter(container: &Value) -> Vec<Listen> {
-    const KINDS: [(&str, Protocol); 3] = [
+/// Returns the ports of `agnhost porter`, which are configured through environment variables.
+fn porter_ports(container: &Value) -> Vec<PortConfig> {
+    const VARIABLE_PREFIXES: [(&str, Protocol); 3] = [
         ("SERVE_PORT_", Protocol::Http),
         ("SERVE_TLS_PORT_", Protocol::Https),
         ("SERVE_SCTP_PORT_", Protocol::Sctp),
@@ -275,9 +280,9 @@ fn porter(container: &Value) -> Vec<Listen> {
         let name = variable.get("name")?.as_str()?;
         let parse_name =
             |(prefix, protocol): (&str, Protocol)| Some((name.strip_prefix(prefix)?.parse().ok()?, protocol));
-        let (port, protocol) = KINDS.into_iter().find_map(parse_name)?;
+        let (port, protocol) = VARIABLE_PREFIXES.into_iter().find_map(parse_name)?;
         let text = variable.get("value").and_then(Value::as_str).unwrap_or_default();
-        Some(Listen::new(protocol, port, ResponseMode::Text(text.to_owned())))
+        Some(PortConfig::new(protocol, port, ResponseMode::Text(text.to_owned())))
     };
     variables.filter_map(parse_variable).collect()
 }
@@ -322,7 +327,7 @@ mod tests {
         #[case] container: Value,
         #[case] expected: &[(Protocol, u16, ResponseMode)],
     ) {
-        let found: Vec<_> = listens(&container)
+        let found: Vec<_> = listening_ports(&container)
             .into_iter()
             .map(|entry| (entry.protocol, entry.port, entry.response_mode))
             .collect();
@@ -349,7 +354,7 @@ mod tests {
             json!({"spec": {"selector": {}, "ports": [{"targetPort": 2}]}}),
         ];
         let pod = json!({"spec": {"containers": containers}});
-        let found = default_server(&pod).map(|container| undeclared(container, &labels, &services));
+        let found = default_server(&pod).map(|container| undeclared_ports(container, &labels, &services));
         let found: Vec<_> = found.iter().flatten().map(|listen| (listen.protocol, listen.port)).collect();
         assert_eq!(found, expected);
     }
@@ -357,7 +362,7 @@ mod tests {
     #[test]
     fn http_override_is_parsed() {
         let container = json!({"image": "agnhost", "args": ["netexec", "--http-override=/echo?msg=x"]});
-        assert_eq!(listens(&container)[0].http_override.as_deref(), Some("/echo?msg=x"));
+        assert_eq!(listening_ports(&container)[0].http_override.as_deref(), Some("/echo?msg=x"));
     }
 
     #[rstest]

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 
 use tokio::net::TcpSocket;
 
-/// Returns a bound socket that does not listen, and its address. The address refuses connections until the socket is dropped.
+/// Binds a socket without listening on it, and returns the socket and its address. Connections are refused while the socket exists.
 ///
-/// The port of a dropped listener would not reliably refuse connections: another test may bind that port, or may have forked a process
-/// while the listener was open.
+/// Opening a listener and dropping it would be unreliable. Another test could bind the freed port, or could have forked a process that
+/// inherited the listener and keeps it open.
 pub(crate) fn refusing_address() -> (TcpSocket, SocketAddr) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();

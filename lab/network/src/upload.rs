@@ -1,4 +1,4 @@
-//! Files that are uploaded to a pod with a multipart form (`/upload` of `agnhost netexec`). Pure, except for the stored files.
+//! Files that are uploaded to a pod with a multipart form (`/upload` of `agnhost netexec`). The files are kept in memory.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,7 +17,7 @@ impl Uploads {
     ///
     /// # Errors
     /// Fails if the pod's files would exceed the size limit.
-    pub(crate) fn keep(&self, file: Bytes) -> Result<String, String> {
+    pub(crate) fn store(&self, file: Bytes) -> Result<String, String> {
         let mut files = self.0.lock();
         let used: usize = files.values().map(Bytes::len).sum();
         if used + file.len() > MAX_UPLOAD_BYTES {
@@ -48,7 +48,7 @@ pub(crate) fn boundary(content_type: &str) -> Option<&str> {
 /// Returns the content of the field `name` in a multipart form (RFC 7578).
 pub(crate) fn field(form: &Bytes, boundary: &str, name: &str) -> Option<Bytes> {
     let delimiter = format!("--{boundary}");
-    let wanted = format!("name=\"{name}\"");
+    let name_parameter = format!("name=\"{name}\"");
     let mut offset = memchr::memmem::find(form, delimiter.as_bytes())? + delimiter.len();
     let delimiter = format!("\r\n{delimiter}");
     loop {
@@ -58,7 +58,7 @@ pub(crate) fn field(form: &Bytes, boundary: &str, name: &str) -> Option<Bytes> {
             memchr::memmem::find(part, b"\r\n\r\n").filter(|headers_end| *headers_end < length)?;
         let headers = String::from_utf8_lossy(&part[..headers_end]);
         let mut words = headers.split([';', '\r', '\n']).map(str::trim);
-        if words.any(|word| word == wanted) {
+        if words.any(|word| word == name_parameter) {
             return Some(form.slice(offset + headers_end + 4..offset + length));
         }
         offset += length + delimiter.len();
@@ -98,9 +98,9 @@ mod tests {
     #[test]
     fn uploads_are_stored_until_the_size_limit_is_reached() {
         let uploads = Uploads::default();
-        assert_eq!(uploads.keep(Bytes::from("a")), Ok("upload1".to_owned()));
-        assert_eq!(uploads.keep(Bytes::from("b")), Ok("upload2".to_owned()));
-        assert!(uploads.keep(Bytes::from(vec![0; MAX_UPLOAD_BYTES])).is_err());
+        assert_eq!(uploads.store(Bytes::from("a")), Ok("upload1".to_owned()));
+        assert_eq!(uploads.store(Bytes::from("b")), Ok("upload2".to_owned()));
+        assert!(uploads.store(Bytes::from(vec![0; MAX_UPLOAD_BYTES])).is_err());
         assert_eq!(uploads.all().len(), 2);
     }
 }

@@ -59,10 +59,10 @@ impl Options {
                     quiet = true;
                     continue;
                 }
-                let joined = std::mem::take(&mut letters);
-                let mut value = || match joined {
+                let attached_value = std::mem::take(&mut letters);
+                let mut value = || match attached_value {
                     "" => rest.next().cloned().unwrap_or_default(),
-                    joined => joined.to_owned(),
+                    attached_value => attached_value.to_owned(),
                 };
                 match letter {
                     'O' => file = Some(value()),
@@ -87,14 +87,14 @@ fn fetch(options: &Options) -> Result<Vec<u8>, String> {
     let host = options.url.host().unwrap_or_default();
     let port = options.url.port_u16().unwrap_or(80);
     let found = (host.trim_matches(['[', ']']), port).to_socket_addrs();
-    let to =
+    let address =
         found.ok().and_then(|mut all| all.next()).ok_or_else(|| format!("wget: bad address '{host}'\n"))?;
-    let response = send_request(options, host, to).map_err(|error| match error.kind() {
+    let response = send_request(options, host, address).map_err(|error| match error.kind() {
         io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => "wget: download timed out\n".to_owned(),
         io::ErrorKind::ConnectionRefused => {
-            format!("wget: can't connect to remote host ({}): Connection refused\n", to.ip())
+            format!("wget: can't connect to remote host ({}): Connection refused\n", address.ip())
         }
-        _ => format!("wget: can't connect to remote host ({}): {error}\n", to.ip()),
+        _ => format!("wget: can't connect to remote host ({}): {error}\n", address.ip()),
     })?;
     let end = response.windows(4).position(|part| part == b"\r\n\r\n");
     let end = end.ok_or("wget: error getting response\n")?;
@@ -106,11 +106,12 @@ fn fetch(options: &Options) -> Result<Vec<u8>, String> {
     Err(format!("wget: server returned error: {status}\n"))
 }
 
-fn send_request(options: &Options, host: &str, to: SocketAddr) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect_timeout(&to, options.time_limit)?;
+fn send_request(options: &Options, host: &str, address: SocketAddr) -> io::Result<Vec<u8>> {
+    let mut stream = TcpStream::connect_timeout(&address, options.time_limit)?;
     stream.set_read_timeout(Some(options.time_limit))?;
     let path = options.url.path_and_query().map_or("/", |path| path.as_str());
-    let host_header = if to.port() == 80 { host.to_owned() } else { format!("{host}:{}", to.port()) };
+    let host_header =
+        if address.port() == 80 { host.to_owned() } else { format!("{host}:{}", address.port()) };
     // An HTTP/1.0 response ends when the connection closes.
     write!(
         stream,
@@ -170,10 +171,10 @@ mod tests {
 
     #[test]
     fn responses_and_errors_are_printed_like_busybox() {
-        let good = serve("HTTP/1.0 200 OK\r\nA: b\r\n\r\nhello from one\n");
-        assert_eq!(run(&words(&format!("-qO- http://{good}/"))), Ok("hello from one\n".to_owned()));
-        let bad = serve("HTTP/1.1 404 Not Found\r\n\r\nno\n");
-        let stderr = run(&words(&format!("-qO- http://{bad}/"))).unwrap_err();
+        let ok_server = serve("HTTP/1.0 200 OK\r\nA: b\r\n\r\nhello from one\n");
+        assert_eq!(run(&words(&format!("-qO- http://{ok_server}/"))), Ok("hello from one\n".to_owned()));
+        let not_found_server = serve("HTTP/1.1 404 Not Found\r\n\r\nno\n");
+        let stderr = run(&words(&format!("-qO- http://{not_found_server}/"))).unwrap_err();
         assert_eq!(stderr, "wget: server returned error: HTTP/1.1 404 Not Found\n");
         let (_socket, closed_port) = crate::testing::refusing_address();
         let stderr = run(&words(&format!("-qO- -T 3 http://{closed_port}/"))).unwrap_err();

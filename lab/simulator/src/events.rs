@@ -17,9 +17,9 @@ pub(crate) struct EventSubject<'a> {
     pub(crate) host: &'a str,
 }
 
-/// A recurring occurrence, which is counted in a single Event.
+/// Describes an Event that can recur. All occurrences share one Event object, whose `count` is updated.
 #[derive(Clone, Debug)]
-pub(crate) struct Repeated<'a> {
+pub(crate) struct RecurringEvent<'a> {
     /// The `fieldPath` within the object, or null for the whole object.
     pub(crate) path: Value,
     /// The part of the Event's name that distinguishes it from the object's other Events.
@@ -28,14 +28,14 @@ pub(crate) struct Repeated<'a> {
     pub(crate) count: i64,
 }
 
-/// Emits an Event with this type and reason. A `repeated` occurrence updates the count of the existing Event instead of creating another. A
-/// failure to create the Event is only logged.
+/// Emits an Event with this type and reason. If `repeated` is given and the Event already exists, its count is updated and no new Event
+/// is created. A failure to create the Event is only logged.
 pub(crate) fn emit_event(
     local: &Local,
     subject: &EventSubject<'_>,
     (kind, reason): (&str, &str),
     message: &str,
-    repeated: Option<Repeated<'_>>,
+    repeated: Option<RecurringEvent<'_>>,
 ) {
     let object = subject.object;
     let namespace = match meta(object, "namespace") {
@@ -45,7 +45,7 @@ pub(crate) fn emit_event(
     let now = Timestamp::now();
     let time = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let uid = meta(object, "uid");
-    // A repeated Event needs a stable name, so it is named after the object and the key. Other Events have the time in their name.
+    // A recurring Event needs a stable name, so it is named after the object and the key. Other Events have the time in their name.
     let suffix = repeated.as_ref().map_or_else(
         || format!("{:x}", now.as_nanosecond()),
         |repeated| format!("{}.{}", uid.split('-').next().unwrap_or_default(), repeated.key),
@@ -53,11 +53,11 @@ pub(crate) fn emit_event(
     let (path, count) = repeated.map_or((Value::Null, 1), |repeated| (repeated.path, repeated.count));
     let name = format!("{}.{suffix}", meta(object, "name"));
     if count > 1 {
-        let repeated = local.update(EVENTS, (namespace, &name), |event| {
+        let updated = local.update(EVENTS, (namespace, &name), |event| {
             event["count"] = json!(count);
             event["lastTimestamp"] = json!(time);
         });
-        match repeated {
+        match updated {
             Err(error) if error.code() == 404 => {}
             _ => return,
         }

@@ -24,8 +24,9 @@ pub mod workloads;
 #[cfg(test)]
 mod testing;
 
-/// Runs the simulated nodes and the workload controllers until `closing` is cancelled. Without nodes, it returns immediately. A prober is
-/// given if the pods really run (`lab --network`), and it executes their probes.
+/// Runs the simulated nodes and the workload controllers until `closing` is cancelled. Returns immediately if there are no nodes.
+///
+/// With `lab --network`, pods have real processes and ports, and the caller passes a `prober` that executes their probes.
 pub async fn run(
     api: Arc<Api>,
     simulated_nodes: Vec<SimulatedNode>,
@@ -37,12 +38,12 @@ pub async fn run(
     }
     let kubelets = Local::new(Arc::clone(&api), "kubelet");
     let controllers = Local::new(api, "kube-controller-manager");
-    let (nodes, watched, workloads) = tokio::join!(
+    let (nodes, node_loss, workloads) = tokio::join!(
         nodes::run(&kubelets, simulated_nodes, prober, closing.cancelled()),
         nodes::watch_over(&controllers, nodes::Times::default(), closing.cancelled()),
         workloads::run(&controllers, closing.cancelled()),
     );
-    for error in [nodes.err(), watched.err(), workloads.err()].into_iter().flatten() {
+    for error in [nodes.err(), node_loss.err(), workloads.err()].into_iter().flatten() {
         tracing::error!(%error, "the simulator stopped");
     }
 }

@@ -29,7 +29,7 @@ impl Index for CountingIndex {
     }
 }
 
-fn padded(kind: &str, namespace: Option<&str>, name: &str, bytes: usize) -> Value {
+fn padded_object(kind: &str, namespace: Option<&str>, name: &str, bytes: usize) -> Value {
     let mut fields = serde_json::Map::new();
     let mut object = json!({
         "apiVersion": "v1",
@@ -47,7 +47,7 @@ fn padded(kind: &str, namespace: Option<&str>, name: &str, bytes: usize) -> Valu
     object
 }
 
-/// Templates of a Service and its IPAddress. Each pair of objects is a renamed copy of them.
+/// Templates of a Service and its IPAddress. `pair` returns copies of both with unique names.
 struct Templates {
     service: Value,
     address: Value,
@@ -56,8 +56,8 @@ struct Templates {
 impl Templates {
     fn new() -> Self {
         Self {
-            service: padded("Service", Some("default"), "service-000000", 1600),
-            address: padded("IPAddress", None, "10.96.000.000", 900),
+            service: padded_object("Service", Some("default"), "service-000000", 1600),
+            address: padded_object("IPAddress", None, "10.96.000.000", 900),
         }
     }
 
@@ -155,32 +155,32 @@ fn fan_out(criterion: &mut Criterion) {
 
 fn startup(criterion: &mut Criterion) {
     let directory = TempDir::new().unwrap();
-    println!("memory before the fill: {}", memory());
+    println!("memory before filling the store: {}", memory_usage());
     let store = Store::open(&options(Some(&directory)), CountingIndex::default()).unwrap();
     let templates = Templates::new();
     let mut latencies: Vec<Duration> = (0..OBJECT_COUNT)
         .map(|n| {
             let pair = templates.pair(n);
-            let begun = Instant::now();
+            let start = Instant::now();
             put_pair(&store, pair);
-            begun.elapsed()
+            start.elapsed()
         })
         .collect();
     latencies.sort_unstable();
     let total: Duration = latencies.iter().sum();
     println!(
-        "fill 50000 pairs on disk: {total:?}, p50 {:?}, p99 {:?}, p99.9 {:?}, max {:?}",
+        "writing 50000 Services with their IPAddresses to disk: {total:?}, p50 {:?}, p99 {:?}, p99.9 {:?}, max {:?}",
         latencies[OBJECT_COUNT / 2],
         latencies[OBJECT_COUNT * 99 / 100],
         latencies[OBJECT_COUNT * 999 / 1000],
         latencies[OBJECT_COUNT - 1]
     );
-    println!("memory after the fill: {}", memory());
+    println!("memory after filling the store: {}", memory_usage());
     store.close().unwrap();
     drop(store);
-    println!("memory before a start with 100000 records: {}", memory());
+    println!("memory before opening a store with 100000 records: {}", memory_usage());
     let opened = Store::open(&options(Some(&directory)), CountingIndex::default()).unwrap();
-    println!("memory after it: {}", memory());
+    println!("memory after opening the store: {}", memory_usage());
     let stats = opened.read(|view| (view.stats(SERVICES), view.stats(ADDRESSES)));
     println!("{stats:?}");
     opened.close().unwrap();
@@ -207,7 +207,7 @@ fn startup(criterion: &mut Criterion) {
 }
 
 /// Returns the current and the peak resident memory, as Linux reports them.
-fn memory() -> String {
+fn memory_usage() -> String {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let lines = status.lines().filter(|line| line.starts_with("VmRSS") || line.starts_with("VmHWM"));
     lines.map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect::<Vec<_>>().join(", ")

@@ -1,4 +1,4 @@
-//! The store itself, which has one writer at a time and any number of readers, and defines the steps of a commit.
+//! The store and its commit steps. The store has one writer at a time and any number of readers.
 //!
 //! A transaction holds the writer's mutex, which does not block readers. Its changes are written to disk with no other lock held. Then,
 //! under the state's write lock, the changes become visible and are appended to the event log, and the watches are woken.
@@ -35,7 +35,8 @@ const FIRST_REVISION: u64 = 1;
 /// The delay between attempts to recover from a disk failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a transaction blocks its runtime thread before that thread's other tasks are moved to another thread.
+/// How long a transaction may block a Tokio worker while it waits for the writer's lock. After that, the worker's other tasks move to
+/// another thread.
 const MAX_BLOCKING_TIME: Duration = Duration::from_millis(1);
 
 /// How long a transaction waits for earlier transactions. A transaction takes only milliseconds, unless the disk hangs.
@@ -53,8 +54,8 @@ impl<I> Clone for Store<I> {
 }
 
 impl<I: Index> Store<I> {
-    /// Opens the store. `index` must be empty, and receives every object that is already stored. Any problem with the data directory is an
-    /// error, and leaves the directory unchanged.
+    /// Opens the store. `index` must be empty, and this function adds every stored object to it. If there is a problem with the data
+    /// directory, the function returns an error and leaves the directory unchanged.
     pub fn open(options: &StoreOptions, index: I) -> Result<Self, StoreError> {
         let resources = options.resource_names.len();
         if resources > usize::from(u16::MAX) {
@@ -86,12 +87,12 @@ impl<I: Index> Store<I> {
         backend: Option<Box<dyn Backend>>,
         failure_state: Arc<FailureState>,
     ) -> Result<Self, StoreError> {
-        let wake = state.logs.iter().map(|_| watch::Sender::new(state.revision)).collect();
+        let wake_senders = state.logs.iter().map(|_| watch::Sender::new(state.revision)).collect();
         let durable = backend.is_some();
         let writer = Writer { workspace, backend, recovering: false, closed: false };
-        let slow = AtomicBool::new(false);
+        let has_timed_out = AtomicBool::new(false);
         let (state, writer) = (RwLock::new(state), Mutex::new(writer));
-        let inner = Arc::new(StoreInner { state, writer, wake, failure_state, slow });
+        let inner = Arc::new(StoreInner { state, writer, wake_senders, failure_state, has_timed_out });
         if durable {
             let (weak, failure_state) = (Arc::downgrade(&inner), Arc::clone(&inner.failure_state));
             thread::Builder::new()
@@ -105,18 +106,22 @@ impl<I: Index> Store<I> {
     /// Returns why the store is not writable, or `None` if it is writable. During a failure, reads and watches continue, and the store
     /// tries to recover by itself.
     pub fn trouble(&self) -> Option<String> {
-        let slow = || "timed out waiting for a disk write".to_owned();
-        self.inner.failure_state.cause().or_else(|| self.inner.slow.load(Ordering::Relaxed).then(slow))
+        let timeout_message = || "timed out waiting for a disk write".to_owned();
+        self.inner
+            .failure_state
+            .cause()
+            .or_else(|| self.inner.has_timed_out.load(Ordering::Relaxed).then(timeout_message))
     }
 
-    /// Subscribes to the reason why the store is not writable. A disk that is only slow is not reported here.
+    /// Returns a channel that holds the cause of the current disk failure, or `None` if there is no failure. Unlike [`Self::trouble`], it
+    /// does not report a slow disk.
     pub fn watch_trouble(&self) -> watch::Receiver<Option<String>> {
         self.inner.failure_state.watch()
     }
 
     /// Acquires the writer's lock, or returns `None` after [`LOCK_TIMEOUT`]. On a multi-threaded runtime, the thread's other tasks move to
     /// another thread during the wait, so that a hanging disk does not block reads.
-    fn writer(&self) -> Option<MutexGuard<'_, Writer>> {
+    fn lock_writer(&self) -> Option<MutexGuard<'_, Writer>> {
         let writer = &self.inner.writer;
         if let Some(guard) = writer.try_lock_for(MAX_BLOCKING_TIME) {
             return Some(guard);
@@ -139,8 +144,8 @@ impl<I: Index> Store<I> {
         writer.backend.take().map_or(Ok(()), |mut backend| backend.close())
     }
 
-    /// Reads the store between two transactions. Keep the closure short: clone what you need and format it afterwards. The closure must not
-    /// call the store again, because that could deadlock.
+    /// Calls `reader` with a consistent view of the store. Keep the closure short: clone what you need and format it afterwards. The
+    /// closure must not call the store again, because that could deadlock.
     pub fn read<T>(&self, reader: impl FnOnce(&View<'_, I>) -> T) -> T {
         reader(&View { state: &self.inner.state.read() })
     }
@@ -153,8 +158,8 @@ impl<I: Index> Store<I> {
     /// Runs a transaction atomically. Its changes are written to disk before they become visible. After an error from `work` or from the
     /// disk, the store is completely unchanged, including its revision. `work` must not call the store again.
     pub fn write<T, E>(&self, work: impl FnOnce(&mut Tx<'_, I>) -> Result<T, E>) -> Result<T, WriteError<E>> {
-        let Some(mut writer) = self.writer() else {
-            self.inner.slow.store(true, Ordering::Relaxed);
+        let Some(mut writer) = self.lock_writer() else {
+            self.inner.has_timed_out.store(true, Ordering::Relaxed);
             return Err(WriteError::Storage(StoreError::Slow));
         };
         let (output, pending, revision) = {
@@ -177,9 +182,9 @@ impl<I: Index> Store<I> {
         }
         if let Some(backend) = &mut writer.backend {
             let committed = backend.commit(&pending, revision);
-            self.inner.slow.store(false, Ordering::Relaxed);
+            self.inner.has_timed_out.store(false, Ordering::Relaxed);
             committed.map_err(|error| {
-                self.inner.failure_state.begin(&error.to_string());
+                self.inner.failure_state.record_failure(&error.to_string());
                 WriteError::Storage(error)
             })?;
         }
@@ -192,7 +197,7 @@ impl<I: Index> Store<I> {
         &self,
         work: impl FnOnce(&mut Tx<'_, I>) -> Result<T, E>,
     ) -> Result<T, WriteError<E>> {
-        let mut writer = self.writer().ok_or(WriteError::Storage(StoreError::Slow))?;
+        let mut writer = self.lock_writer().ok_or(WriteError::Storage(StoreError::Slow))?;
         let state = self.inner.state.read();
         work(&mut Tx::new(&state, &mut writer.workspace)).map_err(WriteError::Aborted)
     }
@@ -204,7 +209,7 @@ impl<I: Index> Store<I> {
         work(&mut Tx::new(&state, &mut writer.workspace))
     }
 
-    /// Watches all changes to the resource after `revision`. The caller must reject a revision that the store has not reached yet; see
+    /// Watches all changes to the resource after `revision`. The caller must first check that `revision` is at most
     /// [`View::revision`].
     pub fn watch(&self, resource: ResourceId, revision: u64) -> Result<Watch<I>, Gone> {
         let watch = Watch::new(Arc::clone(&self.inner), resource, revision);
@@ -238,27 +243,27 @@ impl<I: Index> Store<I> {
 
     /// Makes a transaction visible and wakes the watches, in one critical section.
     fn publish(&self, pending: Vec<Pending>) {
-        let mut touched = vec![0_u64; self.inner.wake.len()];
+        let mut last_revisions = vec![0_u64; self.inner.wake_senders.len()];
         let mut state = self.inner.state.write();
-        let mut values = Vec::with_capacity(pending.len());
+        let mut parsed_objects = Vec::with_capacity(pending.len());
         for change in pending {
-            touched[usize::from(change.event.object.resource.0)] = change.event.revision;
-            values.push(state.apply(change));
+            last_revisions[usize::from(change.event.object.resource.0)] = change.event.revision;
+            parsed_objects.push(state.apply(change));
         }
-        for (sender, revision) in self.inner.wake.iter().zip(touched) {
+        for (sender, revision) in self.inner.wake_senders.iter().zip(last_revisions) {
             if revision > 0 {
                 sender.send_replace(revision);
             }
         }
         drop(state);
-        // Drop the parsed objects after the lock is released, so that readers do not wait for that.
-        drop(values);
+        // Drop the parsed objects after the lock is released, so that readers do not wait while they are freed.
+        drop(parsed_objects);
     }
 }
 
 /// Repairs the store after each disk failure. Writes are rejected in the meantime, so memory holds exactly the acknowledged writes.
 fn recover<I: Index>(inner: &Weak<StoreInner<I>>, failure_state: &FailureState) {
-    while failure_state.wait() {
+    while failure_state.wait_for_failure() {
         let Some(inner) = inner.upgrade() else { return };
         let taken = {
             let mut writer = inner.writer.lock();
@@ -279,13 +284,13 @@ fn recover<I: Index>(inner: &Weak<StoreInner<I>>, failure_state: &FailureState) 
                 writer.backend = Some(backend);
             }
             if recovered.is_ok() {
-                failure_state.end();
+                failure_state.record_recovery();
             }
         }
         drop(inner);
         if let Err(error) = recovered {
             tracing::debug!(%error, "the store is still not writable");
-            if !failure_state.pause(RETRY_DELAY) {
+            if !failure_state.sleep_unless_closed(RETRY_DELAY) {
                 return;
             }
         }

@@ -1,4 +1,4 @@
-//! The errors of the store. Their messages include a remedy where there is one.
+//! The errors of the store. If the user can fix an error, its message says how.
 
 use std::{
     io::{self, ErrorKind},
@@ -7,7 +7,7 @@ use std::{
 
 use thiserror::Error;
 
-/// The store can not be opened or written.
+/// The reason why the store cannot be opened or written.
 #[derive(Debug, Error)]
 pub enum StoreError {
     /// The options are invalid.
@@ -21,7 +21,7 @@ pub enum StoreError {
         /// The ID of that process, if the lock file contains one.
         owner: Option<u32>,
     },
-    /// The data directory is a file.
+    /// The path of the data directory refers to a file.
     #[error("data directory {path} is not a directory")]
     NotADirectory {
         /// The given path.
@@ -35,7 +35,7 @@ pub enum StoreError {
         /// The name of the first foreign entry.
         found: String,
     },
-    /// The directory, or something in it, can not be written by this process.
+    /// The directory, or something in it, cannot be written by this process.
     #[error("data directory: {path} cannot be written ({source}); it must be writable for this user")]
     ReadOnly {
         /// The path that cannot be written.
@@ -66,12 +66,12 @@ pub enum StoreError {
     Corrupted {
         /// The file or database.
         path: PathBuf,
-        /// The record, and what is wrong with it.
+        /// A description of the damage.
         what: String,
     },
     /// Acknowledged writes are missing. The directory is left unchanged.
     #[error(
-        "{path} is corrupted: it ends at revision {found}, but writes up to {answered} were acknowledged; restore it \
+        "{path} is corrupted: it ends at revision {found}, but writes up to revision {answered} were acknowledged; restore it \
          from a copy, or start with an empty directory"
     )]
     LostWrites {
@@ -156,16 +156,16 @@ fn owner_text(owner: Option<u32>) -> String {
     owner.map_or_else(|| "another process".to_owned(), |pid| format!("process {pid}"))
 }
 
-/// An object that the store can not hold.
+/// The reason why a transaction cannot put or delete an object.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ObjectError {
-    /// Not a JSON object with a `metadata` object in it.
+    /// The value is not a JSON object, or has no `metadata` object.
     #[error("not an object with metadata")]
     NoMetadata,
     /// `metadata.name` is missing, empty or not a string.
     #[error("metadata.name is missing")]
     NoName,
-    /// A namespace or name with a NUL byte, or longer than a key may be.
+    /// The namespace or name contains a NUL byte, or is too long for a key.
     #[error("metadata.{field} cannot be a key: {reason}")]
     BadKey {
         /// `name` or `namespace`.
@@ -184,7 +184,7 @@ pub enum ObjectError {
         /// The requested name.
         name: String,
     },
-    /// The value can not be written as JSON.
+    /// The value cannot be written as JSON.
     #[error("cannot be encoded as JSON: {0}")]
     Json(String),
 }

@@ -29,7 +29,7 @@ impl Default for FailureState {
 
 impl FailureState {
     /// Records a failure. If a failure is already recorded, the earlier failure is kept.
-    pub(super) fn begin(&self, cause: &str) {
+    pub(super) fn record_failure(&self, cause: &str) {
         let mut state = self.state.lock();
         if state.cause.is_none() {
             tracing::error!(cause, "the store is not writable; serving reads and retrying");
@@ -40,7 +40,7 @@ impl FailureState {
     }
 
     /// Records that the store is writable again.
-    pub(super) fn end(&self) {
+    pub(super) fn record_recovery(&self) {
         if self.state.lock().cause.take().is_some() {
             tracing::info!("the store is writable again");
             self.cause_sender.send_replace(None);
@@ -64,7 +64,7 @@ impl FailureState {
     }
 
     /// Waits for a failure. Returns `false` once the store is closed.
-    pub(super) fn wait(&self) -> bool {
+    pub(super) fn wait_for_failure(&self) -> bool {
         let mut state = self.state.lock();
         while state.cause.is_none() && !state.closed {
             self.changed.wait(&mut state);
@@ -73,7 +73,7 @@ impl FailureState {
     }
 
     /// Waits for up to `time`. Returns `false` once the store is closed.
-    pub(super) fn pause(&self, time: Duration) -> bool {
+    pub(super) fn sleep_unless_closed(&self, time: Duration) -> bool {
         let mut state = self.state.lock();
         if !state.closed {
             self.changed.wait_for(&mut state, time);

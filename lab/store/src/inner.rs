@@ -1,4 +1,4 @@
-//! The state that all handles and watches of a store share, and the methods through which a watch reads it.
+//! The state that all handles and watches of a store share, and the methods that a watch uses to read that state.
 
 use std::sync::{Arc, atomic::AtomicBool};
 
@@ -20,10 +20,10 @@ pub(super) struct StoreInner<I> {
     pub(super) state: RwLock<State<I>>,
     pub(super) writer: Mutex<Writer>,
     /// One channel per resource, which wakes that resource's watches. It carries the revision of the resource's last change.
-    pub(super) wake: Vec<watch::Sender<u64>>,
+    pub(super) wake_senders: Vec<watch::Sender<u64>>,
     pub(super) failure_state: Arc<FailureState>,
     /// Whether a transaction timed out waiting for the previous transaction.
-    pub(super) slow: AtomicBool,
+    pub(super) has_timed_out: AtomicBool,
 }
 
 impl<I> Drop for StoreInner<I> {
@@ -43,7 +43,7 @@ pub(super) struct Writer {
 
 impl<I: Index> StoreInner<I> {
     pub(super) fn subscribe(&self, resource: ResourceId) -> watch::Receiver<u64> {
-        match self.wake.get(usize::from(resource.0)) {
+        match self.wake_senders.get(usize::from(resource.0)) {
             Some(sender) => sender.subscribe(),
             None => watch::Sender::new(0).subscribe(),
         }
@@ -60,8 +60,8 @@ impl<I: Index> StoreInner<I> {
     }
 
     /// Returns the store's current revision if the resource has no event after `revision`, and `None` otherwise.
-    pub(super) fn drained_at(&self, resource: ResourceId, revision: u64) -> Option<u64> {
+    pub(super) fn revision_if_caught_up(&self, resource: ResourceId, revision: u64) -> Option<u64> {
         let state = self.state.read();
-        state.logs.get(usize::from(resource.0))?.drained(revision).then_some(state.revision)
+        state.logs.get(usize::from(resource.0))?.has_no_event_after(revision).then_some(state.revision)
     }
 }

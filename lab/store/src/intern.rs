@@ -16,16 +16,16 @@ const MIN_SWEEP_ENTRIES: usize = 1024;
 pub(super) struct Interner {
     strings: HashSet<Arc<str>>,
     labels: HashSet<Labels>,
-    sweep_at: usize,
+    sweep_threshold: usize,
 }
 
 impl Interner {
     /// The shared copy of `text`.
     pub(super) fn string(&mut self, text: &str) -> Arc<str> {
-        if let Some(known) = self.strings.get(text) {
-            return Arc::clone(known);
+        if let Some(existing) = self.strings.get(text) {
+            return Arc::clone(existing);
         }
-        self.sweep();
+        self.sweep_if_due();
         let new: Arc<str> = text.into();
         self.strings.insert(Arc::clone(&new));
         new
@@ -39,21 +39,21 @@ impl Interner {
             .flatten()
             .filter_map(|(key, value)| Some((self.string(key), self.string(value.as_str()?))))
             .collect();
-        if let Some(known) = self.labels.get(pairs.as_slice()) {
-            return Arc::clone(known);
+        if let Some(existing) = self.labels.get(pairs.as_slice()) {
+            return Arc::clone(existing);
         }
-        self.sweep();
+        self.sweep_if_due();
         let new: Labels = pairs.into();
         self.labels.insert(Arc::clone(&new));
         new
     }
 
-    fn sweep(&mut self) {
-        if self.strings.len() + self.labels.len() < self.sweep_at.max(MIN_SWEEP_ENTRIES) {
+    fn sweep_if_due(&mut self) {
+        if self.strings.len() + self.labels.len() < self.sweep_threshold.max(MIN_SWEEP_ENTRIES) {
             return;
         }
         self.labels.retain(|set| Arc::strong_count(set) > 1);
         self.strings.retain(|text| Arc::strong_count(text) > 1);
-        self.sweep_at = (self.strings.len() + self.labels.len()) * 2;
+        self.sweep_threshold = (self.strings.len() + self.labels.len()) * 2;
     }
 }

@@ -1,13 +1,13 @@
-//! The storage layer of the lab's API server. It keeps objects by resource, with one revision counter, a bounded event log and atomic
-//! transactions.
+//! The storage layer of the API server in the lab, which is this project's simulated Kubernetes cluster. It keeps objects by resource, with
+//! one revision counter, a bounded event log and atomic transactions.
 //!
 //! The store guarantees ordering (every write gets its own revision), atomicity (a transaction's puts and deletes become visible, durable
 //! and watchable together or not at all) and gapless watches. The API server, not the store, handles HTTP, kinds and validation.
 //!
 //! ```text
 //! Store::write -> Tx (sees its own puts) -> disk batch -> State (tables, index, event logs) -> wake watches
-//! Store::read  -> View                                    State
-//! Watch::next_batch                                       event log of one resource
+//! Store::read  -> View -> State
+//! Watch::next_batch -> event log of one resource
 //! ```
 //!
 //! This crate is internal. The documented libraries are `service-api` and `service-allocators`.

@@ -15,7 +15,7 @@ pub struct Event {
     pub ty: EventType,
     /// The revision of the change; equals `object.revision`.
     pub revision: u64,
-    /// The new version. For a delete, it is the last state with the revision of the delete.
+    /// The new version. For a delete, it is the object's final state, and its revision is that of the delete.
     pub object: Arc<Stored>,
     /// The previous version, if there was one. Watches need it because an object can start or stop matching a selector.
     pub previous: Option<Arc<Stored>>,
@@ -53,7 +53,7 @@ impl Log {
         (self.events.len(), self.bytes)
     }
 
-    /// Appends an event, and evicts the oldest events that exceed the limits.
+    /// Appends an event, and evicts the oldest events until the log is within its limits.
     pub(super) fn push(&mut self, event: Arc<Event>) {
         self.bytes += event.retained_bytes();
         self.events.push_back(event);
@@ -74,7 +74,7 @@ impl Log {
     }
 
     /// Whether the log has no event after `revision`.
-    pub(super) fn drained(&self, revision: u64) -> bool {
+    pub(super) fn has_no_event_after(&self, revision: u64) -> bool {
         self.events.back().is_none_or(|event| event.revision <= revision)
     }
 

@@ -39,7 +39,7 @@ impl StoreOptions {
 pub struct History {
     /// The maximum number of events.
     pub max_events: usize,
-    /// The maximum size in bytes of the object versions that only the log keeps alive.
+    /// The maximum total size, in bytes, of the old object versions that stay in memory only because the log refers to them.
     pub max_bytes: usize,
     /// The number of events that are kept regardless of their size.
     pub min_events: usize,

@@ -1,5 +1,5 @@
-//! Parses an object that is loaded from disk, without its `metadata.managedFields`, which make up about half of its size and which no index
-//! needs.
+//! Parses an object that is loaded from disk, skipping `metadata.managedFields`. That field makes up about half of an object's size, and
+//! the store's `Index`, which receives the parsed object, does not need it.
 
 use std::fmt;
 

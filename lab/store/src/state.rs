@@ -37,10 +37,15 @@ impl<I: Index> State<I> {
     /// Adds an object that was loaded from disk, or returns why it is invalid.
     pub(super) fn load(&mut self, loaded: Loaded, interner: &mut Interner) -> Result<(), String> {
         let object = without_managed_fields(&loaded.body).map_err(|error| error.to_string())?;
-        let metadata = object.get("metadata").and_then(Value::as_object).ok_or("it has no metadata")?;
+        let metadata =
+            object.get("metadata").and_then(Value::as_object).ok_or("the object has no metadata")?;
         let text = |field| metadata.get(field).and_then(Value::as_str).unwrap_or_default();
         if (text("namespace"), text("name")) != (&*loaded.namespace, &*loaded.name) {
-            return Err(format!("it is named {}/{}", text("namespace"), text("name")));
+            return Err(format!(
+                "the object is named {}/{}, which differs from its key",
+                text("namespace"),
+                text("name")
+            ));
         }
         let stored = Stored {
             resource: loaded.resource,
@@ -67,8 +72,8 @@ impl<I: Index> State<I> {
         self.tables.get(usize::from(resource.0))
     }
 
-    /// Applies one change of a committed transaction. Returns its parsed object, so that the caller can drop it outside the lock. The
-    /// resource is known to exist.
+    /// Applies one change of a committed transaction. Returns the parsed object, so that the caller can drop it outside the lock. The
+    /// transaction has already checked that the resource exists.
     pub(super) fn apply(&mut self, pending: Pending) -> Option<Value> {
         self.index.apply(&pending.change());
         let event = pending.event;
@@ -106,8 +111,8 @@ impl<'a, I: Index> View<'a, I> {
         self.state.table(resource)?.get(namespace, name)
     }
 
-    /// The objects of one namespace (or of all) in list order. The list starts just after the (namespace, name) key `after`, whose object
-    /// need not exist any more. For an unknown resource, the list is empty.
+    /// Returns the objects of one namespace (or of all), sorted by `namespace/name`. If `after` is set, the list starts just past that
+    /// (namespace, name) key, even if no object has the key any more. For an unknown resource, the list is empty.
     pub fn list(
         &self,
         resource: ResourceId,
@@ -154,6 +159,6 @@ pub struct ResourceStats {
     pub object_bytes: usize,
     /// The number of events in the log.
     pub events: usize,
-    /// Bytes of object versions that only the log keeps.
+    /// The number of bytes that stay in memory only because of the events in the log.
     pub event_bytes: usize,
 }

@@ -1,4 +1,4 @@
-//! The live objects of one resource, in the order upstream lists them. This module takes no locks and assigns no revisions.
+//! The live objects of one resource, in the order in which Kubernetes lists them. This module takes no locks and assigns no revisions.
 
 use std::{
     cmp::Ordering,
@@ -10,13 +10,13 @@ use std::{
 
 use super::types::Stored;
 
-type Names = BTreeMap<Arc<str>, Arc<Stored>>;
+type ObjectsByName = BTreeMap<Arc<str>, Arc<Stored>>;
 
 /// Objects by namespace and name. A namespace without objects has no entry.
 #[derive(Default)]
 pub(super) struct Table {
     /// Sorted by [`namespace_order`].
-    namespaces: Vec<(Arc<str>, Names)>,
+    namespaces: Vec<(Arc<str>, ObjectsByName)>,
     count: usize,
     body_bytes: usize,
 }
@@ -29,7 +29,7 @@ fn namespace_order(left: &str, right: &str) -> Ordering {
 
 impl Table {
     fn position(&self, namespace: &str) -> Result<usize, usize> {
-        self.namespaces.binary_search_by(|(known, _)| namespace_order(known, namespace))
+        self.namespaces.binary_search_by(|(existing, _)| namespace_order(existing, namespace))
     }
 
     /// The object of that name.
@@ -57,7 +57,7 @@ impl Table {
         let at = match self.position(&stored.namespace) {
             Ok(at) => at,
             Err(at) => {
-                self.namespaces.insert(at, (Arc::clone(&stored.namespace), Names::new()));
+                self.namespaces.insert(at, (Arc::clone(&stored.namespace), ObjectsByName::new()));
                 at
             }
         };
@@ -80,7 +80,7 @@ impl Table {
         }
     }
 
-    /// The objects of one namespace, or of all, that come after the key `after`.
+    /// Returns the objects of one namespace (or of all). If `after` is set, the list starts just past that (namespace, name) key.
     pub(super) fn list(&self, namespace: Option<&str>, after: Option<(&str, &str)>) -> Objects<'_> {
         let from = after.map_or(0, |(namespace, _)| self.position(namespace).unwrap_or_else(|at| at));
         let range = match namespace.map(|namespace| self.position(namespace)) {
@@ -103,7 +103,7 @@ impl Table {
 #[derive(Clone, Debug)]
 pub(super) struct Objects<'a> {
     current: btree_map::Range<'a, Arc<str>, Arc<Stored>>,
-    rest: slice::Iter<'a, (Arc<str>, Names)>,
+    rest: slice::Iter<'a, (Arc<str>, ObjectsByName)>,
 }
 
 impl<'a> Iterator for Objects<'a> {

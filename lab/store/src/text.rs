@@ -6,7 +6,7 @@ use serde_json::Value;
 
 const LEADING_FIELDS: [&str; 2] = ["kind", "apiVersion"];
 
-/// Serializes an object with `kind` and `apiVersion` first, which is the order in which objects are stored.
+/// Serializes an object with `kind` and `apiVersion` first. The store keeps every object in this form.
 pub(super) struct KindFirst<'a>(pub(super) &'a Value);
 
 impl Serialize for KindFirst<'_> {

@@ -40,12 +40,18 @@ pub struct Tx<'a, I> {
     revision: u64,
     pending: Vec<Pending>,
     /// Maps the hash of a key to the indexes of its changes, oldest first.
-    by_key: HashMap<u64, SmallVec<[u32; 2]>>,
+    changes_by_key_hash: HashMap<u64, SmallVec<[u32; 2]>>,
 }
 
 impl<'a, I: Index> Tx<'a, I> {
     pub(super) fn new(state: &'a State<I>, workspace: &'a mut Workspace) -> Self {
-        Self { state, workspace, revision: state.revision, pending: Vec::new(), by_key: HashMap::new() }
+        Self {
+            state,
+            workspace,
+            revision: state.revision,
+            pending: Vec::new(),
+            changes_by_key_hash: HashMap::new(),
+        }
     }
 
     pub(super) fn into_pending(self) -> Vec<Pending> {
@@ -62,7 +68,7 @@ impl<'a, I: Index> Tx<'a, I> {
         &self.state.index
     }
 
-    /// The object of that name, this transaction's own changes included.
+    /// Returns the object with that name. The result reflects this transaction's own changes.
     pub fn get(&self, resource: ResourceId, namespace: &str, name: &str) -> Option<&Arc<Stored>> {
         match self.pending_for(self.hash(resource, namespace, name), resource, namespace, name) {
             Some(at) => {
@@ -73,21 +79,21 @@ impl<'a, I: Index> Tx<'a, I> {
         }
     }
 
-    /// The objects of one namespace (or of all) in list order, this transaction's own changes included.
+    /// Returns the objects of one namespace (or of all), sorted by `namespace/name`. The result reflects this transaction's own changes.
     pub fn list(&self, resource: ResourceId, namespace: Option<&str>) -> Vec<Arc<Stored>> {
         let Some(table) = self.state.table(resource) else { return Vec::new() };
-        let touched = |event: &Event| {
+        let is_in_list = |event: &Event| {
             event.object.resource == resource
                 && namespace.is_none_or(|wanted| *wanted == *event.object.namespace)
         };
-        if !self.pending.iter().any(|pending| touched(&pending.event)) {
+        if !self.pending.iter().any(|pending| is_in_list(&pending.event)) {
             return table.list(namespace, None).cloned().collect();
         }
         let mut merged = Table::default();
         for stored in table.list(namespace, None) {
             merged.insert(Arc::clone(stored));
         }
-        for Pending { event, .. } in self.pending.iter().filter(|pending| touched(&pending.event)) {
+        for Pending { event, .. } in self.pending.iter().filter(|pending| is_in_list(&pending.event)) {
             match event.ty {
                 EventType::Deleted => merged.remove(&event.object.namespace, &event.object.name),
                 EventType::Added | EventType::Modified => merged.insert(Arc::clone(&event.object)),
@@ -96,8 +102,8 @@ impl<'a, I: Index> Tx<'a, I> {
         merged.list(None, None).cloned().collect()
     }
 
-    /// Creates or replaces the object with the namespace and name in `object`'s metadata. The write gets the next revision, which is stored
-    /// in `metadata.resourceVersion`. Returns the new version.
+    /// Stores `object`, replacing any object that has the same namespace and name. The write gets the next revision, which is stored in
+    /// `metadata.resourceVersion`. Returns the new version.
     pub fn put(&mut self, resource: ResourceId, object: Value) -> Result<Arc<Stored>, ObjectError> {
         let (namespace, name) = key_of(&object)?;
         let hash = self.hash(resource, &namespace, &name);
@@ -106,8 +112,8 @@ impl<'a, I: Index> Tx<'a, I> {
         self.record(hash, ty, resource, old, (&namespace, &name), object)
     }
 
-    /// Deletes the object. `last` is the final state of the object, which watches receive. Its `resourceVersion` is set to the revision of
-    /// the delete, and the result is returned.
+    /// Deletes the object. `last` is the final state of the object, which watches receive. Returns that final state, with its
+    /// `resourceVersion` set to the revision of the delete.
     pub fn delete(
         &mut self,
         resource: ResourceId,
@@ -122,6 +128,7 @@ impl<'a, I: Index> Tx<'a, I> {
         self.record(hash, EventType::Deleted, resource, Some(old), (namespace, name), last)
     }
 
+    /// Appends a put or delete to the transaction, and assigns it the next revision. `hash` is the hash of the object's key.
     fn record(
         &mut self,
         hash: u64,
@@ -156,7 +163,7 @@ impl<'a, I: Index> Tx<'a, I> {
             self.pending[at].superseded = true;
         }
         let at = u32::try_from(self.pending.len()).map_err(|error| ObjectError::Json(error.to_string()))?;
-        self.by_key.entry(hash).or_default().push(at);
+        self.changes_by_key_hash.entry(hash).or_default().push(at);
         self.pending.push(Pending {
             event: Event { ty, revision, object: Arc::clone(&stored), previous: old },
             value: (ty != EventType::Deleted).then_some(object),
@@ -172,7 +179,7 @@ impl<'a, I: Index> Tx<'a, I> {
 
     /// Returns the index in `pending` of this transaction's last change to the object.
     fn pending_for(&self, hash: u64, resource: ResourceId, namespace: &str, name: &str) -> Option<usize> {
-        self.by_key.get(&hash)?.iter().rev().map(|at| *at as usize).find(|at| {
+        self.changes_by_key_hash.get(&hash)?.iter().rev().map(|at| *at as usize).find(|at| {
             let object = &self.pending[*at].event.object;
             object.resource == resource && *object.namespace == *namespace && *object.name == *name
         })

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::text::KindFirst;
 
-/// The position of a resource in the registry's table. The positions have no gaps, and do not change while the process runs.
+/// Identifies a resource by its index in `StoreOptions::resource_names`. The index does not change while the process runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ResourceId(pub u16);
 
@@ -40,22 +40,24 @@ impl Stored {
         serde_json::from_slice(&self.body)
     }
 
-    /// Whether putting `candidate` would change only the resource version. This sets `metadata.resourceVersion` of `candidate` to this
-    /// version's revision, which is harmless because a put overwrites that field. It compares while serializing, without a buffer.
+    /// Whether storing `candidate` would change only the resource version. The JSON is compared while it is serialized, without a buffer.
+    ///
+    /// As a side effect, `metadata.resourceVersion` of `candidate` is set to `self.revision`. This is harmless, because a put overwrites
+    /// that field.
     pub fn is_same_but_version(&self, candidate: &mut Value) -> bool {
         let Some(metadata) = candidate.get_mut("metadata").and_then(Value::as_object_mut) else {
             return false;
         };
         metadata.insert("resourceVersion".to_owned(), Value::String(self.revision.to_string()));
-        let mut rest = Expected(&self.body);
+        let mut rest = ComparingWriter(&self.body);
         serde_json::to_writer(&mut rest, &KindFirst(candidate)).is_ok() && rest.0.is_empty()
     }
 }
 
-/// A writer that accepts only the expected bytes.
-struct Expected<'a>(&'a [u8]);
+/// A writer that compares its input with the expected bytes, and fails at the first difference. It holds the bytes not yet compared.
+struct ComparingWriter<'a>(&'a [u8]);
 
-impl Write for Expected<'_> {
+impl Write for ComparingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0 = self.0.strip_prefix(bytes).ok_or(io::ErrorKind::InvalidData)?;
         Ok(bytes.len())
@@ -73,11 +75,11 @@ pub enum EventType {
     Added,
     /// It existed and has a new version.
     Modified,
-    /// It was deleted. The event carries its last state with the revision of the delete.
+    /// It was deleted. The event carries the object's final state, whose revision is that of the delete.
     Deleted,
 }
 
-/// One object's change inside a transaction that is about to become visible.
+/// A change to one object. The [`Index`] receives it just before the change becomes visible.
 #[derive(Debug)]
 pub struct ObjectChange<'a> {
     /// The resource of the object.

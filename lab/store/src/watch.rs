@@ -1,5 +1,5 @@
-//! A watch, which is a cursor into the event log of one resource. It has no queue of its own, so a slow reader uses no extra memory. Its
-//! only risk is that the log evicts events that it has not read yet.
+//! A watch, which is a cursor into the event log of one resource. It has no queue of its own, so a slow reader uses no extra memory. If
+//! the log evicts an event before the watch has read it, the watch fails with `Gone`.
 
 use std::sync::Arc;
 
@@ -13,20 +13,20 @@ use super::{
 };
 
 /// The maximum number of events in one batch.
-const BATCH: usize = 512;
+const MAX_BATCH_EVENTS: usize = 512;
 
 /// Delivers every change to one resource after a revision, in order and without gaps.
 pub struct Watch<I> {
     inner: Arc<StoreInner<I>>,
     resource: ResourceId,
     position: u64,
-    wake: Receiver<u64>,
+    wake_receiver: Receiver<u64>,
 }
 
 impl<I: Index> Watch<I> {
     pub(super) fn new(inner: Arc<StoreInner<I>>, resource: ResourceId, position: u64) -> Self {
-        let wake = inner.subscribe(resource);
-        Self { inner, resource, position, wake }
+        let wake_receiver = inner.subscribe(resource);
+        Self { inner, resource, position, wake_receiver }
     }
 
     /// Waits for at least one event, and returns the events oldest first. Returns `Gone` if this reader was so slow that the log no longer
@@ -34,12 +34,12 @@ impl<I: Index> Watch<I> {
     pub async fn next_batch(&mut self) -> Result<Vec<Arc<Event>>, Gone> {
         loop {
             // Mark the notification as seen before reading the log, so that any later commit wakes `changed` below.
-            self.wake.borrow_and_update();
+            self.wake_receiver.borrow_and_update();
             let events = self.poll()?;
             if !events.is_empty() {
                 return Ok(events);
             }
-            if self.wake.changed().await.is_err() {
+            if self.wake_receiver.changed().await.is_err() {
                 // Unreachable while `inner`, which owns the sender, is alive.
                 std::future::pending::<()>().await;
             }
@@ -48,7 +48,7 @@ impl<I: Index> Watch<I> {
 
     /// Returns the events that are available now, which may be none.
     pub fn poll(&mut self) -> Result<Vec<Arc<Event>>, Gone> {
-        let events = self.inner.events_after(self.resource, self.position, BATCH)?;
+        let events = self.inner.events_after(self.resource, self.position, MAX_BATCH_EVENTS)?;
         if let Some(last) = events.last() {
             self.position = last.revision;
         }
@@ -58,7 +58,7 @@ impl<I: Index> Watch<I> {
     /// Returns the revision up to which all events have been delivered, which is the revision for a bookmark. While no event is pending,
     /// this revision follows the store's revision, so changes to other resources also advance it.
     pub fn progress(&mut self) -> u64 {
-        if let Some(revision) = self.inner.drained_at(self.resource, self.position) {
+        if let Some(revision) = self.inner.revision_if_caught_up(self.resource, self.position) {
             self.position = revision;
         }
         self.position

@@ -13,7 +13,7 @@ use std::{
 
 use proc_macro::TokenStream;
 
-/// A file that only this project's repository tracks.
+/// A file that identifies this project's repository, because no other repository tracks it.
 const MARKER_FILE: &str = "manager/commit/Cargo.toml";
 
 /// Expands to the checked-out commit as an `Option<&str>`. The calling package must be directly below the repository's root.
@@ -79,16 +79,16 @@ mod tests {
 
     #[test]
     #[ignore = "needs Git"]
-    fn only_a_checkout_of_this_project_has_a_commit_and_its_files_follow_it() {
+    fn reading_head_requires_a_checkout_and_committing_changes_a_watched_file() {
         let dir = env::temp_dir().join(format!("service-commit-{}", std::process::id()));
         let (root, linked) = (dir.join("project"), dir.join("linked"));
         fs::create_dir_all(root.join("manager/commit")).unwrap();
         fs::write(root.join(MARKER_FILE), "").unwrap();
-        assert!(Head::of(&root).is_none(), "an archive");
+        assert!(Head::of(&root).is_none(), "an unpacked archive has no commit");
         sh(&dir, "git init -q; git add .; commit");
-        assert!(Head::of(&root).is_none(), "an archive within another repository");
+        assert!(Head::of(&root).is_none(), "an archive within another repository has no commit");
         sh(&root, "git init -q; commit");
-        assert!(Head::of(&root).is_none(), "an archive unpacked over another repository");
+        assert!(Head::of(&root).is_none(), "an archive unpacked over another repository has no commit");
 
         sh(&root, "git add .; commit; git worktree add -q ../linked");
         for checkout in [&root, &linked] {

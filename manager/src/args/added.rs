@@ -1,8 +1,8 @@
-//! New flags for the subcommands whose argument structs are part of the released public API, where adding a field would be a breaking
-//! change.
+//! Adds flags to subcommands without changing their argument structs. Those structs are part of the released public API, so adding a field
+//! would be a breaking change.
 //!
-//! To add a flag, put it in the group of [`AddedFlags`] that the flag's subcommands already use. Only a new group needs a line in `declare`
-//! and `read`.
+//! [`AddedFlags`] consists of groups of flags. To add a flag to a subcommand, put it in a group that the subcommand already uses. If you
+//! create a new group, also add it to `declare` and `read`.
 
 use clap::{ArgMatches, Args, FromArgMatches as _};
 use service_allocators::NodePortRange;
@@ -35,7 +35,7 @@ pub(crate) struct SimulateFlags {
     pub(crate) service_node_port_range: Option<NodePortRange>,
 }
 
-/// The flags that the binary adds to the subcommands of the public `Command`.
+/// The flags that the binary adds to the subcommands of the public `Command`. Each struct in a field is one group of flags.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AddedFlags {
     pub(crate) proxy: Vec<ProxyFlag>,
@@ -44,26 +44,26 @@ pub(crate) struct AddedFlags {
     pub(crate) logs: LogsFlags,
     /// The flags with which `run` and `webhook` connect to the API server.
     pub(crate) connection: ConnectionFlags,
-    /// The flags of kube-controller-manager that only `run` takes.
+    /// The flags that `run` accepts for compatibility with kube-controller-manager.
     pub(crate) upstream: UpstreamFlags,
     /// The settings of controllers, for `run`, `lab` and `diff`.
     pub(crate) optional: OptionalFlags,
     pub(crate) webhook: WebhookFlags,
     pub(crate) output: Option<ExplainFormat>,
-    /// All entries of `--vmodule`. The released argument struct holds only the entries for the original set of controllers.
+    /// All entries of `--vmodule`. The public argument struct can hold only the entries for controllers that existed when it was released.
     pub(crate) levels: Vec<crate::levels::Level>,
 }
 
 impl AddedFlags {
     pub(crate) fn declare(subcommand: clap::Command) -> clap::Command {
-        // Otherwise the help would list these flags under the last heading of the released flags.
+        // Otherwise the help would list these flags under the last heading that the public argument struct declares.
         let subcommand = subcommand.next_help_heading(None);
         match subcommand.get_name() {
             "explain" => ExplainFlags::augment_args(subcommand),
             "simulate" => SimulateFlags::augment_args(subcommand),
             "run" => {
-                let connected = ConnectionFlags::augment_args(subcommand);
-                OptionalFlags::augment_args(UpstreamFlags::augment_args(connected))
+                let with_connection_flags = ConnectionFlags::augment_args(subcommand);
+                OptionalFlags::augment_args(UpstreamFlags::augment_args(with_connection_flags))
             }
             "lab" => OptionalFlags::augment_args(subcommand),
             "webhook" => WebhookFlags::augment_args(ConnectionFlags::augment_args(subcommand)),

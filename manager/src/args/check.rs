@@ -61,7 +61,7 @@ pub(crate) struct CheckArgs {
     /// The API server's node port range. Defaults to 30000-32767, widened to the ports in use.
     #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
     pub(crate) service_node_port_range: Option<NodePortRange>,
-    /// The cluster's --health-check-cidrs. Endpoints with a health check outside them are reported.
+    /// The cluster's --health-check-cidrs. Health-checked endpoints outside these CIDRs are reported.
     #[arg(long, env = "SCM_HEALTH_CHECK_CIDRS", value_name = "CIDR[,CIDR]", value_parser = cidrs)]
     health_check_cidrs: Vec<Cidrs>,
     /// The cluster's maximum number of endpoints per EndpointSlice.

@@ -34,19 +34,19 @@ pub(crate) fn usage_error(error: &clap::Error, root: &Command, arguments: &[OsSt
     let line = one_line(error);
     if let Some(cause) = error.source() {
         let start = line.strip_suffix(&cause.to_string());
-        return start.map_or_else(|| line.clone(), |start| start.to_owned() + &plain_cause(cause));
+        return start.map_or_else(|| line.clone(), |start| start.to_owned() + &reword_integer_error(cause));
     }
     let words: Vec<&str> = arguments.iter().skip(1).filter_map(|word| word.to_str()).collect();
     let subcommand = words.first().and_then(|word| root.find_subcommand(word));
-    let next = correction(error, subcommand.unwrap_or(root), &words).unwrap_or_else(|| {
+    let next_step = correction(error, subcommand.unwrap_or(root), &words).unwrap_or_else(|| {
         let name = subcommand.map(|command| format!(" {}", command.get_name())).unwrap_or_default();
         format!("see '{}{name} --help'", root.get_bin_name().unwrap_or(root.get_name()))
     });
-    format!("{line}; {next}")
+    format!("{line}; {next_step}")
 }
 
 /// Rewords the errors of integer parsers, which use Rust's terms for types and ranges.
-fn plain_cause(cause: &(dyn Error + 'static)) -> String {
+fn reword_integer_error(cause: &(dyn Error + 'static)) -> String {
     match cause.downcast_ref::<ParseIntError>().map(ParseIntError::kind) {
         Some(IntErrorKind::Zero) => "must be at least 1".to_owned(),
         Some(IntErrorKind::PosOverflow) => "the number is too large".to_owned(),

@@ -128,15 +128,15 @@ impl Controller {
     }
 }
 
-/// The controllers that run only if `--controllers` names them, and that have no variant in [`Controller`]. That public enum is exhaustive,
-/// so adding a variant would be a breaking change.
+/// Further controllers, which run only if `--controllers` names them. They have no variant in [`Controller`], because adding a variant to
+/// that public enum would be a breaking change.
 const OPTIONAL: [ControllerId; 2] = [ControllerId::LoadBalancer, ControllerId::EndpointHealth];
 
-fn optional(name: &str) -> Option<ControllerId> {
+fn optional_by_name(name: &str) -> Option<ControllerId> {
     OPTIONAL.into_iter().find(|id| id.name() == name || id.name().strip_suffix("-controller") == Some(name))
 }
 
-/// Whether an unknown name may belong to a newer upstream controller, rather than being a misspelled name of one of our controllers.
+/// Whether an unknown name may belong to a newer upstream controller. A name that resembles one of ours counts as a typo instead.
 fn may_be_upstream_controller(name: &str) -> bool {
     let stem = name.trim_end_matches("-controller");
     let is_close = |ours: &str| {
@@ -149,8 +149,8 @@ fn may_be_upstream_controller(name: &str) -> bool {
     name.split('-').all(is_word) && !name.starts_with("endpoint") && !names().into_iter().any(is_close)
 }
 
-/// The controllers of kube-controller-manager that this project does not implement. `--controllers` may enable them, which has no effect. A
-/// name that this project does not know at all can only be disabled.
+/// The controllers of kube-controller-manager that this project does not implement. `--controllers` may enable them, which has no effect.
+/// Enabling a name that is neither listed here nor implemented is an error.
 const UPSTREAM_ONLY: &[&str] = &[
     "bootstrap-signer-controller",
     "certificatesigningrequest-approving-controller",
@@ -260,6 +260,7 @@ fn names() -> Vec<&'static str> {
 pub struct ControllerSelection {
     text: String,
     enabled: BTreeSet<Controller>,
+    /// The names that cause a warning, because this project has no such controller.
     not_ours: Vec<String>,
 }
 
@@ -269,16 +270,15 @@ impl ControllerSelection {
         self.enabled.contains(&controller)
     }
 
-    /// Whether an optional controller is enabled or disabled by name. `None` if the list does not mention it.
+    /// For an optional controller, returns `Some(true)` if the list has `name`, `Some(false)` if it has `-name`, and otherwise `None`.
     pub(crate) fn mention(&self, controller: ControllerId) -> Option<bool> {
         let mut entries = self.text.split(',').map(str::trim);
         entries
-            .find(|entry| optional(entry.trim_start_matches('-')) == Some(controller))
+            .find(|entry| optional_by_name(entry.trim_start_matches('-')) == Some(controller))
             .map(|entry| !entry.starts_with('-'))
     }
 
-    /// Whether the list enables a controller that kube-controller-manager lacks, which shows that the list was not copied from the flags of
-    /// kube-controller-manager.
+    /// Whether the list enables a controller that only this project has. Such a list was not copied from kube-controller-manager's flags.
     pub(crate) fn enables_extension(&self) -> bool {
         Controller::DISABLED_BY_DEFAULT.into_iter().any(|controller| self.enables(controller))
             || OPTIONAL.into_iter().any(|controller| self.mention(controller) == Some(true))
@@ -294,12 +294,12 @@ impl ControllerSelection {
         self.enabled.iter().copied()
     }
 
-    /// The names that deserve a warning: enabled controllers that only upstream implements, and disabled controllers that are unknown.
+    /// The names that cause a warning. The list either enables a controller that only upstream implements, or disables an unknown name.
     pub fn not_ours(&self) -> &[String] {
         &self.not_ours
     }
 
-    /// Whether `*` is in the list and the controller is not named.
+    /// Whether the list contains `*` and does not name the controller, so that `*` decides whether the controller runs.
     pub fn leaves_to_star(&self, controller: Controller) -> bool {
         let mut entries = self.text.split(',').map(str::trim);
         let named = |entry: &str| Controller::by_name(entry.strip_prefix('-').unwrap_or(entry));
@@ -321,19 +321,19 @@ impl FromStr for ControllerSelection {
         if entries == ["none"] {
             return Ok(selection);
         }
-        let (mut decided, mut all) = (BTreeSet::new(), false);
+        let (mut decided, mut has_star) = (BTreeSet::new(), false);
         for entry in entries {
             let (name, enable) = entry.strip_prefix('-').map_or((entry, true), |name| (name, false));
             match (name, Controller::by_name(name)) {
                 ("", _) => return Err(SelectionError::Empty),
                 ("none", _) => return Err(SelectionError::NoneWithOthers),
-                ("*", _) if enable => all = true,
+                ("*", _) if enable => has_star = true,
                 (_, Some(controller)) => {
                     if decided.insert(controller) && enable {
                         selection.enabled.insert(controller);
                     }
                 }
-                _ if optional(name).is_some() => {}
+                _ if optional_by_name(name).is_some() => {}
                 _ if UPSTREAM_ONLY.contains(&name) || UPSTREAM_ONLY_LEGACY_NAMES.contains(&name) => {
                     if enable {
                         selection.not_ours.push(name.to_owned());
@@ -343,11 +343,11 @@ impl FromStr for ControllerSelection {
                 _ => return Err(SelectionError::Unknown(name.to_owned())),
             }
         }
-        if all {
-            let by_star = |controller: &Controller| {
+        if has_star {
+            let is_enabled_by_star = |controller: &Controller| {
                 !decided.contains(controller) && !Controller::DISABLED_BY_DEFAULT.contains(controller)
             };
-            selection.enabled.extend(Controller::ALL.into_iter().filter(by_star));
+            selection.enabled.extend(Controller::ALL.into_iter().filter(is_enabled_by_star));
         }
         Ok(selection)
     }

@@ -13,7 +13,7 @@ use super::{LoggingArgs, PlaceArgs, selector};
 pub struct ExplainArgs {
     /// The object to explain: `service demo/hello`, `pod demo/hello-1`, `endpointslice demo/hello-x7k2p`, `ip 10.96.0.10`,
     /// `node-port 30080`, `servicecidr kubernetes`, `nodeportrange kubernetes` or `servicepool gold`. `svc/hello` works too.
-    /// `services` with -n, -l or -A explains several.
+    /// `services` with -n, -l or -A explains several Services.
     #[arg(value_name = "KIND NAME", required = true, num_args = 1..=2)]
     pub target: Vec<String>,
     /// Namespace of the object, and of manifests that have none. Defaults to the context's namespace.

@@ -23,7 +23,7 @@ const ALL_NAMESPACES: (&str, &str) = ("all-namespaces", "Include every namespace
 const OUTPUT: (&str, &str) = ("output", "Output format, such as json");
 const DUMP: (&str, &str) = ("dump", "Read files, not a cluster");
 const CONTROLLERS: (&str, &str) = ("controllers", "Controllers to run: *, NAME or -NAME");
-const VERBOSITY: (&str, &str) = ("v", "Log level; 4 adds decisions");
+const VERBOSITY: (&str, &str) = ("v", "Log level; 4 also logs decisions");
 
 /// The summaries, in the order in which the commands are listed.
 const SUMMARIES: &[Summary] = &[
@@ -173,7 +173,7 @@ const SUMMARIES: &[Summary] = &[
     Summary { command: "man", about: "Write the manual pages", arguments: &[("dir", "Output directory")] },
 ];
 
-/// Lays out the help that these command-line arguments would print. Parsing is unaffected.
+/// Lays out the short help if `arguments` ask for it with `-h`, and the long help otherwise. Parsing is unaffected.
 pub(crate) fn arrange(root: Command, arguments: &[OsString]) -> Command {
     let is_short =
         arguments.iter().find(|word| *word == "-h" || *word == "--help").is_some_and(|word| word == "-h");
@@ -288,7 +288,7 @@ mod tests {
             for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()).filter_map(Arg::get_long) {
                 assert!(text.contains(&format!("--{flag}")), "{flag}: {text}");
             }
-            // Two kinds of line may be too long: the lists of possible values, which clap lays out, and the examples, which users copy.
+            // The lists of possible values may exceed the width, because clap lays them out. So may the examples, because users copy them.
             let (flags, _) = text.split_once("Examples:").unwrap();
             let too_long = |line: &&str| line.len() > WIDTH && !line.trim_start().starts_with(['-', '[']);
             assert_eq!(flags.lines().find(too_long), None);

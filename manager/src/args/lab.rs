@@ -1,4 +1,4 @@
-//! The flags of `lab`, which runs the embedded API server. They use kube-apiserver's flag names where those exist.
+//! The flags of `lab`, which runs the embedded API server. A flag that kube-apiserver also has keeps the same name.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -27,8 +27,8 @@ pub struct LabArgs {
         default_value = "30000-32767"
     )]
     pub service_node_port_range: NodePortRange,
-    /// Node port sharing: `service` allows it within one Service, as upstream; `protocol` also allows it between Services
-    /// that use different protocols.
+    /// Which ports may share a node port. `service`: only ports of one Service, as upstream. `protocol`: also ports of different
+    /// Services, if their protocols differ.
     #[arg(long, env = "SCM_NODE_PORT_SHARING", value_name = "MODE", default_value = "service")]
     pub node_port_sharing: NodePortSharing,
     /// When cluster IPs and node ports are allocated: `transaction` while the Service is stored, as upstream;
@@ -70,10 +70,10 @@ pub struct LabArgs {
     /// problems unless run with --v 1.
     #[arg(long, env = "SCM_DEMO")]
     pub demo: bool,
-    /// Number of simulated nodes. Without any, workloads get no pods. --demo defaults to 3.
+    /// Number of simulated nodes. Without nodes, workloads get no pods. With --demo, the default is 3.
     #[arg(long, env = "SCM_NODES", value_name = "N", default_value_t = 0)]
     pub nodes: u16,
-    /// Zones to assign to the simulated nodes, round-robin. Requires --nodes or --demo, which defaults to two zones.
+    /// Zones to assign to the simulated nodes, round-robin. Requires --nodes or --demo. With --demo, the default is two zones.
     #[arg(long, env = "SCM_ZONES", value_name = "NAME[,NAME]", value_delimiter = ',')]
     pub zones: Vec<String>,
     /// Give nodes and pods real network namespaces, with a proxy on each node, so that Services carry traffic. If
@@ -192,7 +192,7 @@ mod tests {
     #[case(&[], true)]
     fn zones_and_network_require_nodes(#[case] flags: &[&str], #[case] is_valid: bool) {
         let line = ["service-controller-manager", "lab"].iter().chain(flags);
-        let Command::Lab(args) = Cli::parse_from(line).command else { panic!("this is `lab`") };
+        let Command::Lab(args) = Cli::parse_from(line).command else { panic!("expected the command `lab`") };
         let settings = args.settings();
         assert_eq!(settings.is_ok(), is_valid, "{settings:?}");
     }

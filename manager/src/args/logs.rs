@@ -55,7 +55,7 @@ pub(crate) struct LogsFlags {
     /// no endpoints are grouped.
     #[arg(long, env = "SCM_TIMELINE")]
     pub(crate) timeline: bool,
-    /// `--since`, of which the released field holds only a duration.
+    /// The value of `--since`, which is a duration or a point in time. `LogsArgs::since` can hold only a duration.
     #[arg(skip)]
     pub(crate) since: Option<Moment>,
     #[arg(skip)]
@@ -64,6 +64,7 @@ pub(crate) struct LogsFlags {
 
 impl LogsFlags {
     pub(super) fn declare(command: Command) -> Command {
+        // If `--since` is a point in time, `LogsArgs::since` gets a zero duration as a placeholder. `read` parses the flag's text again.
         let duration = |text: &str| {
             text.parse::<Moment>().map(|moment| match moment {
                 Moment::Ago(duration) => duration,
@@ -112,6 +113,7 @@ pub(crate) enum Moment {
 }
 
 impl Moment {
+    /// Converts the value to a point in time. A duration is counted back from `now`.
     pub(crate) fn at(self, now: Timestamp) -> Timestamp {
         match self {
             Self::Ago(duration) => now.checked_sub(duration.0).unwrap_or(Timestamp::MIN),

@@ -148,8 +148,8 @@ mod tests {
     /// Extracts this program's command lines from a help text, without pipes and redirections.
     fn command_lines(help: &str) -> Vec<Vec<&str>> {
         let lines = help.lines().filter_map(|line| line.trim_start().split(" | ").last());
-        let ours = lines.filter(|line| line.starts_with("service-controller-manager "));
-        ours.map(|line| line.split(" > ").next().unwrap_or_default().split(' ').collect()).collect()
+        let own_lines = lines.filter(|line| line.starts_with("service-controller-manager "));
+        own_lines.map(|line| line.split(" > ").next().unwrap_or_default().split(' ').collect()).collect()
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Controller flags that the public argument types cannot gain without a breaking change. Most of these flags configure controllers that
-//! run only when `--controllers` names them.
+//! More flags for the controllers. They are defined here because adding them to the public argument types would be a breaking change. Most
+//! of them configure optional controllers, which run only when `--controllers` names them.
 
 use clap::Args;
 use ipnet::IpNet;

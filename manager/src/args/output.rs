@@ -15,7 +15,7 @@ pub(super) fn add_flag(command: Command) -> Command {
     command.arg(flag.default_value("text").value_parser(["text", "json", "yaml"]))
 }
 
-/// An output format that the command's public format enum has no variant for.
+/// An output format that is missing from the command's public enum of formats.
 pub(super) struct AddedFormat {
     name: &'static str,
     help: &'static str,
@@ -28,7 +28,7 @@ pub(super) const YAML: AddedFormat =
 pub(super) const WIDE: AddedFormat =
     AddedFormat { name: "wide", help: "Text with every field, such as timings and IDs", stored_as: "text" };
 
-/// Makes `-o`, whose field has the type `T`, accept more formats.
+/// Adds formats to the `-o` flag. `T` is the enum of the flag's existing formats.
 pub(super) fn add_formats<T: ValueEnum + Send + Sync + 'static>(
     command: Command,
     added: &'static [AddedFormat],

@@ -16,7 +16,7 @@ pub struct PlaceArgs {
     pub context: Option<String>,
 }
 
-// The connection flags of `run` and `webhook`. A doc comment would replace the commands' descriptions.
+// The connection flags of `run` and `webhook`. This is not a doc comment, because clap would use it as the commands' description.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = None::<&str>)]
 pub(crate) struct ConnectionFlags {

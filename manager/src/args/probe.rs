@@ -13,16 +13,16 @@ pub(super) const IMAGE: &str = "registry.k8s.io/e2e-test-images/busybox:1.36.1-1
 #[derive(Debug, Args)]
 pub(crate) struct ProbeArgs {
     /// The Service: `web`, `demo/web` or `svc/web`.
-    #[arg(value_name = "SERVICE", value_parser = service)]
+    #[arg(value_name = "SERVICE", value_parser = parse_service)]
     pub(crate) service: (Option<String>, String),
     /// Namespace of the Service, where the pods run too. Defaults to the context's namespace.
-    #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE", value_parser = label)]
+    #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE", value_parser = parse_dns_label)]
     pub(crate) namespace: Option<String>,
     /// Image of the pods. Any image with BusyBox's tools works.
     #[arg(long, env = "SCM_IMAGE", value_name = "IMAGE", default_value = IMAGE)]
     pub(crate) image: String,
     /// Start pods on these nodes, at most four, instead of a sample.
-    #[arg(long, env = "SCM_NODE", value_name = "NAME[,NAME]", value_delimiter = ',', value_parser = node)]
+    #[arg(long, env = "SCM_NODE", value_name = "NAME[,NAME]", value_delimiter = ',', value_parser = parse_node_name)]
     pub(crate) node: Vec<String>,
     /// Test these Service ports, at most four, instead of the first four.
     #[arg(long, env = "SCM_PORT", value_name = "PORT[,PORT]", value_delimiter = ',')]
@@ -40,7 +40,7 @@ pub(crate) struct ProbeArgs {
     /// Print the objects that would be created, and neither create them nor connect to the Service.
     #[arg(long, env = "SCM_DRY_RUN")]
     pub(crate) dry_run: bool,
-    /// Maximum time for the pods to start and finish. If the command is killed, the cluster removes them 10 s later.
+    /// Maximum time for the pods to start and finish. If the command is killed, the cluster removes the pods 10 s after this time.
     #[arg(long, env = "SCM_TIMEOUT", value_name = "DURATION", default_value = "1m", value_parser = timeout)]
     pub(crate) timeout: Duration,
     /// Exit with status 1 if a finding has at least this severity.
@@ -59,20 +59,20 @@ pub(crate) struct ProbeArgs {
 }
 
 /// Parses a Service argument into its namespace, if the argument has one, and its name.
-fn service(text: &str) -> Result<(Option<String>, String), String> {
+fn parse_service(text: &str) -> Result<(Option<String>, String), String> {
     let text =
         ["svc/", "service/", "services/"].iter().find_map(|kind| text.strip_prefix(kind)).unwrap_or(text);
     match text.split_once('/') {
-        Some((namespace, name)) => Ok((Some(label(namespace)?), label(name)?)),
-        None => Ok((None, label(text)?)),
+        Some((namespace, name)) => Ok((Some(parse_dns_label(namespace)?), parse_dns_label(name)?)),
+        None => Ok((None, parse_dns_label(text)?)),
     }
 }
 
-fn label(text: &str) -> Result<String, String> {
+fn parse_dns_label(text: &str) -> Result<String, String> {
     dns_label(text).into_iter().next().map_or_else(|| Ok(text.to_owned()), Err)
 }
 
-fn node(text: &str) -> Result<String, String> {
+fn parse_node_name(text: &str) -> Result<String, String> {
     dns_subdomain(text).into_iter().next().map_or_else(|| Ok(text.to_owned()), Err)
 }
 

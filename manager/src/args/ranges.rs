@@ -84,8 +84,8 @@ fn cidr(text: &str) -> Result<IpNet, RangeError> {
         return Err(RangeError::TooLarge(range));
     }
     // At least one address must remain after excluding the network address and, in IPv4, the broadcast address.
-    let shortest_useless = if range.addr().is_ipv4() { 31 } else { 128 };
-    if range.prefix_len() >= shortest_useless {
+    let first_unusable_prefix_len = if range.addr().is_ipv4() { 31 } else { 128 };
+    if range.prefix_len() >= first_unusable_prefix_len {
         return Err(RangeError::TooSmall(range));
     }
     Ok(range)

@@ -192,7 +192,7 @@ pub enum RepairMode {
     Off,
     /// Also emit Events.
     Report,
-    /// Also recreate missing records and delete orphaned ones.
+    /// Also recreate missing IPAddress and NodePort objects, and delete orphaned ones.
     Safe,
 }
 

@@ -7,11 +7,11 @@ use clap::{Arg, ArgAction, Args, Command, error::ErrorKind};
 
 use super::{Controller, ControllerSelection};
 
-/// The secure port that all examples use. The default port is not suggested, because kube-controller-manager has the same default and exits
-/// if it cannot listen on it.
+/// The secure port that the corrected command and all examples use. The default port is not suggested, because kube-controller-manager has
+/// the same default and exits if that port is taken.
 const SUGGESTED_PORT: u16 = 10270;
-/// The flags that must not be copied. With kube-controller-manager's values, this program would disable the controllers that it is meant to
-/// take over, and would use the same port and Lease.
+/// The flags that must not be copied. A copied `--controllers` would disable the very controllers that this program should take over. The
+/// other flags would make both programs use the same port and Lease.
 const FLAGS_NOT_TO_COPY: [&str; 4] =
     ["--controllers", "--secure-port", "--leader-elect-resource-name", "--leader-elect-resource-namespace"];
 
@@ -28,7 +28,7 @@ const INAPPLICABLE: &str = "
     service-account-private-key-file service-cluster-ip-range show-hidden-metrics-for-version
     terminated-pod-gc-threshold tls-sni-cert-key unhealthy-zone-threshold use-service-account-credentials";
 
-// A doc comment would replace the command's description.
+// The flags that `run` accepts for compatibility. This is not a doc comment, because clap would use it as the command's description.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct UpstreamFlags {
     /// Address of the API server. It overrides the one in the kubeconfig.
@@ -114,13 +114,13 @@ pub(super) fn correction(root: &Command, arguments: &[OsString]) -> Option<Strin
     Some(parts.join("; "))
 }
 
-/// Changes `flags` so that the command can run on the same node as the kube-controller-manager that they were copied from.
+/// Changes the copied `flags` so that this program and kube-controller-manager can run on the same node.
 /// Returns the quoted names of the flags that it removed or replaced.
 fn separate_from_upstream(flags: &mut Vec<String>) -> Vec<String> {
     let selection: Option<ControllerSelection> = flag_value(flags, "--controllers");
     let given_port: Option<u16> = flag_value(flags, "--secure-port");
     if selection.is_some_and(|selection| selection.enables_extension()) {
-        // The command was written for this program.
+        // The list enables a controller that only this program has, so the list was not copied and the flags can stay.
         if given_port.is_none() {
             flags.push(format!("--secure-port={SUGGESTED_PORT}"));
         }
@@ -161,8 +161,8 @@ fn flag_name(flag: &str) -> &str {
 /// such a flag this returns false, so that clap suggests the correct spelling.
 fn is_inapplicable(flag: &str, run: &Command) -> bool {
     let name = flag.trim_start_matches('-');
-    let mut ours = run.get_arguments().filter_map(Arg::get_long);
-    if name.contains("endpoint") || ours.any(|known| strsim::osa_distance(name, known) <= 2) {
+    let mut known_flags = run.get_arguments().filter_map(Arg::get_long);
+    if name.contains("endpoint") || known_flags.any(|known| strsim::osa_distance(name, known) <= 2) {
         return false;
     }
     INAPPLICABLE
@@ -229,7 +229,7 @@ mod tests {
     #[case("--profiling --secure-port=10270", 10271)]
     #[case("--concurrent-resourceclaim-syncs=5", 10270)]
     #[case("--controller-shutdown-timeout=5s", 10270)]
-    fn the_suggestion_does_not_copy_the_upstream_controllers_port_or_lease(
+    fn the_suggestion_replaces_the_copied_controller_list_and_port_and_drops_the_lease_flags(
         #[case] given: &str,
         #[case] port: u16,
     ) {
@@ -260,7 +260,7 @@ mod tests {
         "--tls-cert-file=a --tls-private-key-file=c"
     )]
     #[case("--allow-untagged-cloud=true --v=2", "--v=2")]
-    fn one_correction_fixes_every_flag(#[case] given: &str, #[case] kept: &str) {
+    fn the_suggestion_drops_all_unusable_flags_and_keeps_the_others(#[case] given: &str, #[case] kept: &str) {
         assert_eq!(suggestion(given), format!("{kept} {ENDPOINTS} --secure-port=10270"));
     }
 

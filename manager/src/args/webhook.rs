@@ -33,7 +33,7 @@ pub struct WebhookArgs {
         default_value = "30000-32767"
     )]
     pub service_node_port_range: NodePortRange,
-    /// The webhook's Service. Also names the generated certificate and the Lease in which replicas claim values. In a pod,
+    /// The webhook's Service. Also names the generated certificate and the Lease in which replicas reserve addresses and ports. In a pod,
     /// the default namespace is the pod's own.
     #[arg(
         long,
@@ -60,13 +60,13 @@ pub struct WebhookArgs {
 }
 
 impl WebhookArgs {
-    /// Returns the share of the free addresses and ports from which this replica allocates.
+    /// Returns this replica's share of the free addresses and ports. Replicas use different shares to avoid collisions.
     pub fn share(&self) -> Result<Share, ShareError> {
         Share::new(self.replica_index, self.replicas)
     }
 }
 
-// The flags that the binary adds to `webhook`. A doc comment would replace the command's description.
+// The flags that the binary adds to `webhook`. This is not a doc comment, because clap would use it as the command's description.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = None::<&str>)]
 pub(crate) struct WebhookFlags {
@@ -75,19 +75,19 @@ pub(crate) struct WebhookFlags {
     pub(crate) shutdown_delay_duration: GoDuration,
     /// Whether `--webhook-service` was left at its default.
     #[arg(skip)]
-    pub(crate) default_service: bool,
+    pub(crate) uses_default_service: bool,
 }
 
 impl Default for WebhookFlags {
     fn default() -> Self {
-        Self { shutdown_delay_duration: GoDuration(SHUTDOWN_DELAY), default_service: false }
+        Self { shutdown_delay_duration: GoDuration(SHUTDOWN_DELAY), uses_default_service: false }
     }
 }
 
 impl WebhookFlags {
     pub(crate) fn read(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let default_service = matches.value_source("webhook_service") == Some(ValueSource::DefaultValue);
-        Ok(Self { default_service, ..Self::from_arg_matches(matches)? })
+        let uses_default_service = matches.value_source("webhook_service") == Some(ValueSource::DefaultValue);
+        Ok(Self { uses_default_service, ..Self::from_arg_matches(matches)? })
     }
 }
 

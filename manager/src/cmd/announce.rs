@@ -10,7 +10,7 @@ use service_controllers::report::metrics::Metrics;
 
 use super::CommandError;
 use crate::{
-    admin::{self, Access, Shown},
+    admin::{self, Access, Shown as AdminState},
     args::{AnnounceArgs, ServingArgs},
     cluster::{self, Watched},
     process_metrics::ProcessMetrics,
@@ -27,7 +27,7 @@ pub(crate) enum AnnounceError {
     Announcer(#[from] service_announcer::Error),
 }
 
-/// Runs the announcer until a signal arrives and its addresses have been handed over.
+/// Runs the announcer until a signal arrives. Returns after the announcer has handed its addresses over to other nodes.
 pub(crate) async fn run(args: AnnounceArgs, levels: &[crate::levels::Level]) -> Result<(), AnnounceError> {
     let mut settings = Settings::new(&args.node_name);
     settings.timers = Timers::new(args.heartbeat_interval.0, args.failover_timeout.0)?;
@@ -56,32 +56,33 @@ async fn connect_and_serve(
     settings.runtime_metrics = Metrics::register(&mut registry);
     settings.metrics = AnnouncerMetrics::register(&mut registry);
     let requests = settings.runtime_metrics.requests().clone();
+    // The client counts its requests in `requests`, and notifies `renewed` when it reloads its credentials.
     let watched = Watched { requests, renewed: Arc::clone(&settings.renewed) };
     let place = cluster::Place { file: args.kubeconfig, context: args.connection.context, server: None };
     let client = cluster::connect_with(place, watched, args.connection.kube_api_content_type).await?;
-    // The port is shared with the process that this process replaces, so it is bound only once requests can be served immediately.
+    // During an update, the old and the new process share the port. Bind it only now, so that no request waits for this process to start.
     let ServingArgs { bind_address, secure_port, authorization_always_allow_paths, .. } = args.serving;
     let admin = admin::bind_shared(bind_address, secure_port, certificate.server_config()?)?;
     // The kernel prefers a socket that is bound to the exact address over a wildcard socket, so 127.0.0.1 is bound too. Otherwise, a
     // previous process that listens on 127.0.0.1 would answer all of the kubelet's probes, and a broken replacement would seem ready.
-    let mut ports = Vec::new();
+    let mut listeners = Vec::new();
     if bind_address.is_unspecified() {
         let port = admin.address().port();
-        ports.push(admin::bind_shared(Ipv4Addr::LOCALHOST.into(), port, certificate.server_config()?)?);
+        listeners.push(admin::bind_shared(Ipv4Addr::LOCALHOST.into(), port, certificate.server_config()?)?);
     }
     tracing::info!(address = %admin.address(), "metrics and readiness");
-    ports.push(admin);
+    listeners.push(admin);
     let metrics = Arc::new(RwLock::new(registry));
     let access = Arc::new(Access::new(client.clone(), authorization_always_allow_paths));
-    for port in ports {
-        let admin_state = Shown {
+    for listener in listeners {
+        let admin_state = AdminState {
             readiness: settings.readiness.clone(),
             metrics: Arc::clone(&metrics),
             verbosity: verbosity.clone(),
             access: Arc::clone(&access),
             page: None,
         };
-        tokio::spawn(port.serve(admin_state, tokio_util::sync::CancellationToken::new()));
+        tokio::spawn(listener.serve(admin_state, tokio_util::sync::CancellationToken::new()));
     }
     tokio::spawn(certificate.keep_fresh());
     Ok(client)

@@ -1,4 +1,7 @@
-//! Builds the set of controllers that `run`, `lab` and `diff` start from their flags.
+//! Turns the flags of `run`, `lab` and `diff` into the set of controllers to start.
+//!
+//! One group of controllers is called the ledger. They allocate and audit IP addresses and node ports, and they manage NodePortRanges and
+//! ServicePools.
 
 use std::sync::Arc;
 
@@ -10,7 +13,7 @@ use service_controllers::{allocation, health, load_balancer};
 
 use crate::args::{Controller, ControllerSelection, OptionalFlags, RepairMode, SyncArgs};
 
-/// The settings from the flags that all three commands have.
+/// Builds the settings from the flags that `run`, `lab` and `diff` have in common.
 pub(super) fn settings(sync: &SyncArgs, selection: &ControllerSelection) -> Settings {
     Settings {
         controllers: selection.enabled().filter_map(runtime_controller).collect(),
@@ -48,7 +51,7 @@ const fn runtime_controller(controller: Controller) -> Option<controller::Contro
     }
 }
 
-/// The corresponding controller of the ledger, if there is one.
+/// Converts a controller to its counterpart in the runtime, if this controller belongs to the ledger.
 const fn ledger_controller(controller: Controller) -> Option<controller::Controller> {
     match controller {
         Controller::ServiceAllocation => Some(controller::Controller::Allocation),
@@ -79,6 +82,7 @@ pub(super) fn ledger_settings(
         repair: allocation::Repair::default(),
         protect: false,
         gauges: allocation::Gauges::default(),
+        // `told` holds the listeners that the controllers notify.
         told: shared.told.clone(),
         failures: Arc::clone(&shared.failures),
     }
@@ -93,8 +97,8 @@ pub(super) const fn repair(mode: RepairMode) -> allocation::Repair {
     }
 }
 
-/// Builds the set of all enabled controllers. `is_enabled` decides about the optional controllers, which have a [`ControllerId`] but no
-/// `Controller` variant.
+/// Builds the set of all enabled controllers. `is_enabled` returns whether an optional controller runs. The optional controllers are
+/// load-balancer-controller and endpoint-health-controller.
 pub(super) fn build_set(
     settings: Settings,
     ledger: allocation::Settings,
@@ -151,7 +155,7 @@ pub(super) fn warn_of_foreign_controllers(selection: &ControllerSelection) {
     }
 }
 
-/// Warns about controllers that `--controllers` names, but that run only inside the lab's API server.
+/// Warns if `--controllers` names a controller that runs only inside the embedded API server of `lab`.
 pub(super) fn warn_of_lab_only(selection: &ControllerSelection) {
     let lab_only =
         [Controller::GarbageCollector, Controller::Namespace, Controller::ServiceAccount, Controller::RootCa];

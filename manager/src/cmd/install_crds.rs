@@ -54,7 +54,7 @@ fn describe(name: &str, error: &kube::Error) -> String {
 
 pub(crate) async fn run(args: &InstallCrdsArgs) -> Result<(), InstallError> {
     let api = Api::all(cluster::connect_as_kubectl(&args.place, Watched::default()).await?);
-    // Each ServiceAccount may write only the CRDs of its own component.
+    // The load balancer's CRD is installed separately, because each component's ServiceAccount may write only that component's CRDs.
     let definitions =
         if args.load_balancer { vec![crds::load_balancer_definition()] } else { crds::definitions().into() };
     for definition in definitions {

@@ -45,7 +45,7 @@ const SERVICE_CIDR_GRACE: Duration = Duration::from_secs(1);
 const KUBECONFIG: &str = "kubeconfig";
 const DEMO_NODES: usize = 3;
 const DEMO_ZONES: [&str; 2] = ["zone-a", "zone-b"];
-/// The resources whose pods the simulator creates.
+/// The workload resources. The simulator creates the pods of these workloads.
 const WORKLOADS: [(&str, &str); 5] = [
     ("apps", "daemonsets"),
     ("apps", "deployments"),
@@ -65,43 +65,43 @@ pub(super) async fn run(
     let shutdown = shutdown::on_signal_or_hangup().map_err(CommandError::Signals)?;
     let location = KubeconfigLocation::choose(&args)?;
     let requested_nodes = nodes::simulated_nodes(&nodes(&args), &families(&args))?;
-    let bound = server::build(config(&args, token, location.file.clone())).await?;
-    let simulated_nodes = resumed_nodes(&args, &bound).unwrap_or(requested_nodes);
+    let lab_server = server::build(config(&args, token, location.file.clone())).await?;
+    let simulated_nodes = resumed_nodes(&args, &lab_server).unwrap_or(requested_nodes);
     let node_count = simulated_nodes.len();
     let has_load_balancers = is_enabled(&args, ControllerId::LoadBalancer);
     if has_load_balancers || args.controllers.selection.has_star() {
-        install_pool_definition(client(&bound)).await;
+        install_pool_definition(client(&lab_server)).await;
     }
-    warn_of_inactive_kinds(&args, node_count, &bound.api().registry);
+    warn_of_inactive_kinds(&args, node_count, &lab_server.api().registry);
     let network = if args.network {
         let command: Vec<String> =
             args.proxy_command.iter().flat_map(|line| line.split_whitespace()).map(str::to_owned).collect();
         let load_balancer = has_load_balancers.then(|| optional.load_balancer.clone());
         Some(
-            lab_network::create(bound.api(), &simulated_nodes, &ranges(&args), &command, load_balancer)
+            lab_network::create(lab_server.api(), &simulated_nodes, &ranges(&args), &command, load_balancer)
                 .await?,
         )
     } else {
         None
     };
-    let (api, client) = (bound.api(), client(&bound));
-    let page = page(&args, &bound, client.clone(), reconciles.clone(), shutdown.clone());
-    bound.serve_beside(page::ROOT, page.router());
-    print_connection_info(&args, node_count, &bound, &location.file, &page);
-    // A link can be used only once, so the demo prints a new one at its end.
-    let demo_link = args.demo.then(|| page.link(&bound.url(), bound.token().reveal()));
+    let (api, client) = (lab_server.api(), client(&lab_server));
+    let page = page(&args, &lab_server, client.clone(), reconciles.clone(), shutdown.clone());
+    lab_server.serve_beside(page::ROOT, page.router());
+    print_connection_info(&args, node_count, &lab_server, &location.file, &page);
+    // A link to the web UI can be used only once, so the demo prints a new link at its end.
+    let demo_link = args.demo.then(|| page.link(&lab_server.url(), lab_server.token().reveal()));
     let prober = network.as_ref().map(lab_network::Network::prober);
     let network_task = network.map(|network| {
         network.print_access_info();
-        bound.serve_pods(network.pods());
+        lab_server.serve_pods(network.pods());
         tokio::spawn(network.run(
-            connect_address(bound.address()),
+            connect_address(lab_server.address()),
             client.clone(),
             location.file.clone(),
             shutdown.clone(),
         ))
     });
-    let server_task = tokio::spawn(bound.run(shutdown.clone()));
+    let server_task = tokio::spawn(lab_server.run(shutdown.clone()));
     let simulator_task =
         tokio::spawn(simulator::run(Arc::clone(&api), simulated_nodes, prober, shutdown.clone()));
     let controllers_task = tokio::spawn(run_controllers(&args, optional, client.clone(), shutdown.clone()));
@@ -131,16 +131,16 @@ pub(super) async fn run(
     Ok(controllers_result?)
 }
 
-/// Whether an optional controller runs. `*` includes load-balancer-controller only in the demo, because that controller writes a condition
-/// to every LoadBalancer Service, and Services in a plain cluster have no such condition.
+/// Whether an optional controller runs. `--controllers=*` includes load-balancer-controller only in the demo. That controller adds a
+/// condition to every LoadBalancer Service, which would make the lab differ from a plain cluster.
 fn is_enabled(args: &LabArgs, controller: ControllerId) -> bool {
     let selection = &args.controllers.selection;
     let by_default = controller == ControllerId::LoadBalancer && args.demo && selection.has_star();
     selection.mention(controller).unwrap_or(by_default)
 }
 
-/// Makes the API server warn about objects that this lab stores but does not act on. Each warning names the flag that makes the lab act on
-/// them.
+/// Makes the API server warn about objects that this lab stores but does not act on. Each warning names the flag that enables the missing
+/// feature.
 fn warn_of_inactive_kinds(args: &LabArgs, node_count: usize, registry: &registry::Registry) {
     if node_count == 0 {
         for (group, resource) in WORKLOADS {
@@ -182,9 +182,9 @@ pub(super) fn connect_address(listen_address: SocketAddr) -> SocketAddr {
 }
 
 /// Creates an in-process client that calls the server's router directly, without a port or TLS.
-fn client(bound: &Bound) -> Client {
-    let bearer = header::HeaderValue::from_str(&format!("Bearer {}", bound.token().reveal()));
-    let service = bound.router().map_request(move |mut request: Request<kube::client::Body>| {
+fn client(lab_server: &Bound) -> Client {
+    let bearer = header::HeaderValue::from_str(&format!("Bearer {}", lab_server.token().reveal()));
+    let service = lab_server.router().map_request(move |mut request: Request<kube::client::Body>| {
         if let Ok(bearer) = &bearer {
             request.headers_mut().insert(header::AUTHORIZATION, bearer.clone());
         }
@@ -196,19 +196,19 @@ fn client(bound: &Bound) -> Client {
 /// Creates the web UI, which reads the cluster through `client`.
 fn page(
     args: &LabArgs,
-    bound: &Bound,
+    lab_server: &Bound,
     client: Client,
     reconciles: Reconciles,
     shutdown: CancellationToken,
 ) -> Page {
     let settings = service_page::Settings {
-        title: format!("lab on {}", bound.address()),
+        title: format!("lab on {}", lab_server.address()),
         node_ports: args.service_node_port_range,
         hosts: Vec::new(),
         linger: page::LINGER,
         shutdown,
     };
-    let authority = Arc::new(page::TokenAuthority(bound.token().clone()));
+    let authority = Arc::new(page::TokenAuthority(lab_server.token().clone()));
     let explainer = ClusterExplainer::new(client.clone(), args.sync.max_endpoints_per_slice.get().into());
     let limits = page::slice_limits(&args.sync);
     Page::with_slice_limits(client, authority, Some(Arc::new(explainer)), reconciles, settings, limits)
@@ -237,8 +237,8 @@ fn run_controllers(
     Box::pin(set.run(client, shutdown))
 }
 
-/// The additional ledger controllers that `*` enables in the lab, which has all their CRDs. This includes the allocation controller if the
-/// server does not allocate.
+/// The additional controllers that `--controllers=*` enables in the lab, because the lab always has their CRDs. They belong to the ledger,
+/// which tracks addresses and node ports. The allocation controller is included only with `--allocation=reconcile`.
 fn lab_ledger_controllers(args: &LabArgs) -> Vec<controller::Controller> {
     let selection = &args.controllers.selection;
     let mut all = Vec::new();
@@ -248,8 +248,8 @@ fn lab_ledger_controllers(args: &LabArgs) -> Vec<controller::Controller> {
     ] {
         all.extend(selection.leaves_to_star(name).then_some(controller));
     }
-    let star = selection.leaves_to_star(Controller::ServiceAllocation);
-    if args.allocation == AllocationMode::Reconcile && star {
+    let is_decided_by_star = selection.leaves_to_star(Controller::ServiceAllocation);
+    if args.allocation == AllocationMode::Reconcile && is_decided_by_star {
         all.push(controller::Controller::Allocation);
     }
     all
@@ -295,12 +295,12 @@ fn nodes(args: &LabArgs) -> nodes::Settings {
 }
 
 /// The nodes that are stored in the data directory. Returns `None` if no nodes are stored, or if the flags specify nodes or zones.
-fn resumed_nodes(args: &LabArgs, bound: &Bound) -> Option<Vec<nodes::SimulatedNode>> {
+fn resumed_nodes(args: &LabArgs, lab_server: &Bound) -> Option<Vec<nodes::SimulatedNode>> {
     if args.nodes > 0 || !args.zones.is_empty() {
         return None;
     }
     let families = args.service_cluster_ip_range.is_some().then(|| families(args));
-    Some(nodes::stored(bound.api(), families.as_deref())).filter(|stored| !stored.is_empty())
+    Some(nodes::stored(lab_server.api(), families.as_deref())).filter(|stored| !stored.is_empty())
 }
 
 /// The IP families of nodes and pods. They are the families of the Service ranges, in the same order.
@@ -315,36 +315,42 @@ fn ranges(args: &LabArgs) -> Vec<IpNet> {
 }
 
 /// Prints how to reach the server. This is the command's output, not its log.
-fn print_connection_info(args: &LabArgs, node_count: usize, bound: &Bound, kubeconfig: &Path, page: &Page) {
-    println!("The API server listens on {}.", bound.url());
-    if bound.address().ip().is_unspecified() {
-        println!("{}", remote_access_hint(&bound.addresses_of_machine(), bound.address().port()));
+fn print_connection_info(
+    args: &LabArgs,
+    node_count: usize,
+    lab_server: &Bound,
+    kubeconfig: &Path,
+    page: &Page,
+) {
+    println!("The API server listens on {}.", lab_server.url());
+    if lab_server.address().ip().is_unspecified() {
+        println!("{}", remote_access_hint(&lab_server.addresses_of_machine(), lab_server.address().port()));
     }
     println!("Point kubectl at it: export KUBECONFIG={}", demo::shell_path(kubeconfig));
-    println!("Web UI: {}", page.link(&bound.url(), bound.token().reveal()));
+    println!("Web UI: {}", page.link(&lab_server.url(), lab_server.token().reveal()));
     if node_count == 0 {
         println!("This lab has no nodes, so workloads get no pods. Add --nodes 3, or try --demo.");
     }
     if !args.demo && Controller::ENDPOINTS.into_iter().all(|each| args.controllers.selection.enables(each)) {
         let disabled = Controller::ENDPOINTS.map(Controller::name).join(",-");
         println!(
-            "This lab publishes endpoints itself. To leave that to `run`, add --controllers='*,-{disabled}'."
+            "This lab publishes endpoints itself. To let `run` publish them instead, add --controllers='*,-{disabled}'."
         );
     }
     println!("Press Ctrl-C to stop.");
 }
 
-/// Describes how other machines reach a server that listens on all addresses. `known` lists the addresses that were detected.
-fn remote_access_hint(known: &[SocketAddr], port: u16) -> String {
-    let named: Vec<String> = known.iter().map(|address| format!("https://{address}")).collect();
-    if named.is_empty() {
+/// Describes how other machines reach a server that listens on all addresses. `detected` lists this machine's addresses.
+fn remote_access_hint(detected: &[SocketAddr], port: u16) -> String {
+    let urls: Vec<String> = detected.iter().map(|address| format!("https://{address}")).collect();
+    if urls.is_empty() {
         return format!(
             "Listening on all addresses. Other hosts can connect to port {port} with the token and --tls-server-name localhost."
         );
     }
     format!(
         "Listening on all addresses. Other hosts can connect to {} with the token; port {port} on any other address also requires --tls-server-name localhost.",
-        named.join(" or ")
+        urls.join(" or ")
     )
 }
 
@@ -386,7 +392,10 @@ mod tests {
     #[case::none("none", false)]
     #[case::another("endpointslice-controller", false)]
     #[case::without("*,-service-allocation-controller", false)]
-    fn the_allocation_controller_follows_the_controllers_flag(#[case] selection: &str, #[case] runs: bool) {
+    fn the_allocation_controller_runs_only_if_the_controllers_flag_includes_it(
+        #[case] selection: &str,
+        #[case] runs: bool,
+    ) {
         let line = ["lab", "--allocation=reconcile", "--controllers", selection];
         let ledger = lab_ledger_controllers(&CommandLine::parse_from(line).lab);
         assert_eq!(ledger.contains(&controller::Controller::Allocation), runs);

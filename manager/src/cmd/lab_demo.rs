@@ -1,4 +1,4 @@
-//! Runs the steps of `lab --demo` that this lab's flags allow.
+//! Runs the steps of `lab --demo`. A step is skipped if the lab's other flags rule it out.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -20,8 +20,8 @@ use crate::paint::Paint;
 
 /// The number of rows in the timeline: three pods, and a fourth pod that replaces one of them.
 const TIMELINE_ROWS: usize = 4;
-/// The controller logs a write only after the write is stored. This pause gives it time to do so, and makes the final state a few columns
-/// wide in the timeline.
+/// The controller logs a write only after the write is stored, so the demo waits this long before it reads the log. The pause also lets the
+/// final state fill a few columns of the timeline.
 const PAUSE_BEFORE_TIMELINE: Duration = Duration::from_millis(500);
 
 pub(super) struct Demo<'a> {
@@ -48,7 +48,7 @@ impl Demo<'_> {
         demo::suggest_with(&mut out, self.access, &program(), Some(&self.link), announced)
     }
 
-    /// Prints the log line about the pod that left the Service `hello`, and a timeline of all the EndpointSlice writes for that Service.
+    /// Prints the log line that reports a pod's removal from the Service `hello`. Then draws that Service's endpoints as a timeline.
     fn show_log(&self, out: &mut impl Write) -> io::Result<()> {
         let captured: Vec<CapturedLine> = serde_json::from_str(&self.reconciles.since(0))?;
         let lines: Vec<Line> = captured
@@ -57,7 +57,9 @@ impl Demo<'_> {
             .filter(|line| line.field("controller") == Some(Controller::EndpointSlice.name()))
             .filter(|line| line.object().as_deref() == Some("demo/hello"))
             .collect();
-        let Some(left) = lines.iter().find(|line| line.field("left").is_some()) else { return Ok(()) };
+        let Some(pod_left_line) = lines.iter().find(|line| line.field("left").is_some()) else {
+            return Ok(());
+        };
         let mut builder = Builder::new("demo", "hello");
         for line in &lines {
             builder.push(&log_line(line, 0));
@@ -65,8 +67,16 @@ impl Demo<'_> {
         let mut timeline = builder.build(Some(Timestamp::now().as_millisecond())).grouped(TIMELINE_ROWS);
         // The only change that the timeline would mark is the creation of the Service, which is not worth a row and a legend.
         timeline.changes.clear();
-        writeln!(out, "The reconciliation log (--v 1) has each step, and logs --timeline draws them:")?;
-        writeln!(out, "demo/hello {}: {}\n", left.message, left.field("decision").unwrap_or_default())?;
+        writeln!(
+            out,
+            "The reconciliation log (--v 1) records each step, and `logs --timeline` draws the steps:"
+        )?;
+        writeln!(
+            out,
+            "demo/hello {}: {}\n",
+            pod_left_line.message,
+            pod_left_line.field("decision").unwrap_or_default()
+        )?;
         out.write_all(drawing::chart(&timeline, Paint::of(ColorMode::Auto)).as_bytes())
     }
 }

@@ -1,4 +1,5 @@
-//! `lab --network`: the network namespaces of nodes and pods, each node's proxy and announcer, and the kubelets' access to the pods.
+//! `lab --network`: creates network namespaces for nodes and pods, runs a proxy on each node, and lets the simulated kubelets probe the
+//! pods. A node can also run an announcer, which answers ARP and NDP for load balancer addresses.
 
 use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
@@ -34,12 +35,15 @@ const CONFIG_MAP_NAME: &str = "kube-proxy";
 
 /// The lab's network, after it has been created.
 pub(super) struct Network {
+    /// The network namespaces and the links between them.
     fabric: Fabric,
     pods: Pods,
+    /// Direct access to the lab's API server.
     local: Local,
     families: Vec<Family>,
+    /// The words of `--proxy-command`. Empty if the built-in proxy runs.
     command: Vec<String>,
-    /// The flags of the announcers, if any run.
+    /// The flags of the announcers, or `None` if the nodes run no announcers.
     load_balancer: Option<LoadBalancerFlags>,
 }
 
@@ -54,8 +58,8 @@ pub enum LabNetworkError {
     Rules(io::Error),
 }
 
-/// Creates the network for these nodes. Their rules are programmed by the built-in proxy, or by the program in `command` if that is not
-/// empty. With `load_balancer`, each node also runs an announcer.
+/// Creates the network for these nodes. `command` is the proxy that programs their rules; if it is empty, the built-in proxy runs.
+/// If `load_balancer` is set, each node also runs an announcer.
 pub(super) async fn create(
     api: Arc<Api>,
     nodes: &[SimulatedNode],
@@ -100,7 +104,7 @@ impl Network {
         }
     }
 
-    /// Returns the handler to which the API server forwards requests for running pods.
+    /// Returns the handler for requests that must reach a running pod. The API server forwards such requests to it.
     pub(super) fn pods(&self) -> Arc<dyn PodServer> {
         Arc::new(self.pods.clone())
     }
@@ -196,7 +200,7 @@ fn start_announcer(
     settings.class = flags.class();
     settings.metallb_namespace = flags.metallb_namespace();
     RunningComponent::thread("announcer", node.to_owned(), namespace, move || async move {
-        // All nodes stop together, so there is no handover to wait for.
+        // All nodes stop together, so the announcer stops at once instead of handing its addresses to another node.
         let announce = service_announcer::run(client, settings, CancellationToken::new());
         shutdown.run_until_cancelled(announce).await.unwrap_or(Ok(()))
     })
@@ -206,17 +210,19 @@ fn start_announcer(
 struct PodProber(Pods);
 
 impl Prober for PodProber {
+    /// Runs one probe and returns its result.
     fn ask(&self, request: ProbeRequest) -> BoxFuture<'static, Found> {
         let pods = self.0.clone();
         Box::pin(async move {
             let pod = (request.namespace.as_str(), request.pod.as_str());
             match pods.probe(pod, &request.container, &request.probe).await {
                 Ok(()) => Found::Passed,
-                Err(why) => Found::Failed(why),
+                Err(reason) => Found::Failed(reason),
             }
         })
     }
 
+    /// Waits until a container exits or a pod is evicted. Returns the pod's namespace, its name and what happened.
     fn ended(&self) -> BoxFuture<'_, (String, String, nodes::Ended)> {
         Box::pin(async {
             let (namespace, pod, ended) = self.0.ended().await;
@@ -224,7 +230,7 @@ impl Prober for PodProber {
                 service_lab_network::Ended::Container { name, code } => {
                     nodes::Ended::Container { name, code }
                 }
-                service_lab_network::Ended::Evicted(why) => nodes::Ended::Evicted(why),
+                service_lab_network::Ended::Evicted(reason) => nodes::Ended::Evicted(reason),
             };
             (namespace, pod, ended)
         })

@@ -1,4 +1,4 @@
-//! The implementation of each subcommand, which starts from the validated flags.
+//! Implements the subcommands. Each one receives flags that are already parsed and validated.
 
 #[cfg_attr(not(target_os = "linux"), path = "announce_unsupported.rs")]
 pub(crate) mod announce;
@@ -72,7 +72,7 @@ pub enum CommandError {
     /// The port for metrics and readiness cannot be bound.
     #[error(transparent)]
     Admin(#[from] BindError),
-    /// The serving certificate for that port cannot be loaded or generated.
+    /// The serving certificate of the metrics port cannot be loaded or generated.
     #[error(transparent)]
     Tls(#[from] CertificateError),
     /// The API server cannot be used.
@@ -132,7 +132,7 @@ pub enum CommandError {
 }
 
 impl CommandError {
-    /// Whether a running component failed, as opposed to a command that could not start.
+    /// Whether the error stopped the controllers or the proxy while they were running.
     pub(crate) fn stops_a_component(&self) -> bool {
         matches!(
             self,

@@ -109,9 +109,9 @@ impl ProxyLauncher {
                 command.spawn()
             })
         });
-        let ended = match started.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
+        let exit_status = match started.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
             Ok(mut child) => tokio::select! {
-                ended = child.wait() => ended.map(|status| status.to_string()),
+                exit_status = child.wait() => exit_status.map(|status| status.to_string()),
                 () = shutdown.cancelled() => {
                     let _ = child.kill().await;
                     return;
@@ -119,8 +119,8 @@ impl ProxyLauncher {
             },
             Err(error) => Err(error),
         };
-        let why = ended.unwrap_or_else(|error| error.to_string());
-        tracing::error!(node = self.node, why, "the node's proxy exited; restarting it");
+        let cause = exit_status.unwrap_or_else(|error| error.to_string());
+        tracing::error!(node = self.node, why = cause, "the node's proxy exited; restarting it");
         tokio::select! {
             () = tokio::time::sleep(RESTART_DELAY) => {}
             () = shutdown.cancelled() => {}

@@ -45,7 +45,8 @@ impl Drop for PrivateDirectory {
     }
 }
 
-/// Removes the directories whose process has exited. Skips the directories of other users, and any directory that cannot be removed.
+/// Removes each private directory in `parent` if the process that created it has exited. Skips the directories of other users, and any
+/// directory that cannot be removed.
 pub(super) fn remove_abandoned(parent: &Path) {
     let Ok(entries) = std::fs::read_dir(parent) else { return };
     for entry in entries.filter_map(Result::ok) {
@@ -83,10 +84,10 @@ mod tests {
         std::fs::create_dir(&abandoned).unwrap();
         std::fs::write(abandoned.join(LOCK), "").unwrap();
         std::fs::write(abandoned.join("kubeconfig"), "secret").unwrap();
-        let others = parent.path().join("service-lab-of-somebody");
-        std::fs::create_dir(&others).unwrap();
+        let without_lock_file = parent.path().join("service-lab-without-lock");
+        std::fs::create_dir(&without_lock_file).unwrap();
         remove_abandoned(parent.path());
-        assert!(!abandoned.exists() && used.path().exists() && others.exists());
+        assert!(!abandoned.exists() && used.path().exists() && without_lock_file.exists());
         let path = used.path().to_owned();
         drop(used);
         assert!(!path.exists());

@@ -1,4 +1,6 @@
-//! `run`: the controllers against any API server, alone or as one of several replicas.
+//! `run`: runs the controllers against any API server, alone or as one of several replicas.
+//!
+//! The ledger is the group of controllers that allocate and audit IP addresses and node ports.
 
 use std::sync::Arc;
 
@@ -18,7 +20,7 @@ use service_page::{Page, Reconciles};
 
 use super::{CommandError, controllers, explain::ClusterExplainer, lab::connect_address, shadow};
 use crate::{
-    admin::{self, Access, Certificate, Shown},
+    admin::{self, Access, Certificate, Shown as AdminState},
     args::{LeaseArgs, RunArgs, ServingArgs},
     cluster::{self, Watched},
     otlp, page,
@@ -80,8 +82,8 @@ pub(super) async fn run(
     ledger.repair = controllers::repair(args.ledger.repair);
     ledger.protect = args.ledger.protect_addresses;
     ledger.gauges = gauges;
-    let is_named = |controller| args.controllers.selection.mention(controller) == Some(true);
-    let set = controllers::build_set(settings.clone(), ledger, is_named, optional, &mut registry);
+    let is_enabled_by_name = |controller| args.controllers.selection.mention(controller) == Some(true);
+    let set = controllers::build_set(settings.clone(), ledger, is_enabled_by_name, optional, &mut registry);
     controllers::log_enabled(&set, &args.controllers.selection);
     let shadow = args.shadow.then(|| Differences::new(&mut registry, args.shadow_grace.0));
     let access = Arc::new(Access::new(client.clone(), args.serving.authorization_always_allow_paths.clone()));
@@ -99,7 +101,7 @@ pub(super) async fn run(
         let limits = page::slice_limits(&args.sync);
         Page::with_slice_limits(client.clone(), authority, Some(Arc::new(explainer)), reconciles, settings, limits)
     });
-    let admin_state = Shown {
+    let admin_state = AdminState {
         readiness: settings.readiness.clone(),
         metrics: Arc::new(RwLock::new(registry)),
         verbosity,
@@ -128,11 +130,12 @@ pub(super) async fn run(
             let grace = args.shadow_grace.0;
             let log = shadow::log_differences(Arc::clone(&differences), client.clone(), grace);
             tokio::spawn(shutdown.clone().run_until_cancelled_owned(log));
+            // This client records writes instead of sending them.
             differences.withhold(&client)
         }
         None => client,
     };
-    let stopped = Box::pin(set.run(client, shutdown.clone())).await;
+    let controllers_result = Box::pin(set.run(client, shutdown.clone())).await;
     shutdown.cancel();
     if let Err(error) = serving.await {
         std::panic::resume_unwind(error.into_panic());
@@ -140,19 +143,20 @@ pub(super) async fn run(
     if let Some(exporter) = exporter {
         exporter.finish().await;
     }
-    Ok(stopped?)
+    Ok(controllers_result?)
 }
 
 /// The cluster's name in the web UI.
 fn cluster_title(args: &RunArgs) -> String {
-    let from = args.kubeconfig.as_ref().and_then(|file| file.file_name());
-    from.map_or_else(|| "this cluster".to_owned(), |file| file.to_string_lossy().into_owned())
+    let file_name = args.kubeconfig.as_ref().and_then(|file| file.file_name());
+    file_name.map_or_else(|| "this cluster".to_owned(), |file| file.to_string_lossy().into_owned())
 }
 
 /// The certificate of the secure port.
 pub(super) fn certificate(args: &ServingArgs) -> Result<Arc<Certificate>, CommandError> {
     Ok(match (&args.tls_cert_file, &args.tls_private_key_file) {
         (Some(certificate), Some(key)) => Certificate::from_files(certificate, key)?,
+        // Without files, a certificate is generated.
         _ => Certificate::made(&[args.bind_address])?,
     })
 }

@@ -1,4 +1,7 @@
 //! `run --shadow` and `diff`: reports the writes that the controllers would send.
+//!
+//! Each write is withheld, which means that it is recorded instead of sent. A withheld write shows a difference between the controllers'
+//! plan and the cluster. Once a difference has existed for the grace period (`--shadow-grace`), it counts as a lasting difference.
 
 use std::{
     io::{self, Write as _},
@@ -104,14 +107,14 @@ fn controller_set(args: &DiffArgs, optional: &OptionalFlags, registry: &mut Regi
         PortSharing::default(),
         &settings,
     );
-    let is_named = |controller| selection.mention(controller) == Some(true);
-    controllers::build_set(settings, ledger, is_named, optional, registry)
+    let is_enabled_by_name = |controller| selection.mention(controller) == Some(true);
+    controllers::build_set(settings, ledger, is_enabled_by_name, optional, registry)
 }
 
 fn enabled(set: &ControllerSet) -> Vec<ControllerId> {
-    let of_ledger = set.ledger.iter().flat_map(|ledger| &ledger.controllers);
+    let ledger_controllers = set.ledger.iter().flat_map(|ledger| &ledger.controllers);
     let mut enabled: Vec<ControllerId> =
-        set.settings.controllers.iter().chain(of_ledger).copied().map(Into::into).collect();
+        set.settings.controllers.iter().chain(ledger_controllers).copied().map(Into::into).collect();
     if set.load_balancer.is_some() {
         enabled.extend([ControllerId::LoadBalancer, ControllerId::LoadBalancerPool]);
     }
@@ -144,7 +147,7 @@ async fn compare(
         differences.all_planned(&enabled, move |left| progress.set(left as u64)).await;
         let progress = Progress::new("possible differences; waiting for the grace period");
         differences.all_decided(client, move |left| progress.set(left as u64)).await;
-        // While its watch is failing, a cache cannot show that a difference has disappeared.
+        // Wait for failing watches to recover. Until then a cache is stale, and may show a difference that no longer exists.
         while !watches.failures().is_empty() {
             sleep(POLL).await;
         }
@@ -165,8 +168,8 @@ fn incomplete(reason: &str) -> CommandError {
     CommandError::NotCompared
 }
 
-/// The resources for which a watch has skipped an object that it could not decode. This parses the encoded metrics, because there is no
-/// other way to list a metric's labels.
+/// Returns the resources, such as `pods`, that have an undecodable object. The watches count such objects in a metric. This function parses
+/// the metrics' text format, because there is no other way to list a metric's labels.
 fn undecodable_resources(registry: &Registry) -> Vec<String> {
     let mut text = String::new();
     // Writing to a string cannot fail.

@@ -13,7 +13,7 @@ use crate::{
     generated,
 };
 
-/// Manual pages that cannot be written.
+/// The manual pages cannot be written.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write manual pages to {}: {source}; choose another directory with --dir", dir.display())]
 pub struct ManError {

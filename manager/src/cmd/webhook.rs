@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
-use service_controllers::ledger::{self, Wanted};
+use service_controllers::ledger::{self, WatchOptions};
 use service_controllers::readiness::Readiness;
 use service_controllers::report::metrics::WatchMetrics;
-use service_controllers::webhook::rotation::{Keeper, Source};
+use service_controllers::webhook::rotation::{Keeper as CertificateRotator, Source};
 use service_controllers::webhook::{Replica, Settings, Webhook, WebhookMetrics, server};
 
 use super::CommandError;
 use crate::{
-    admin::{self, Access, Shown},
+    admin::{self, Access, Shown as AdminState},
     args::{ServingArgs, WebhookArgs, WebhookFlags},
     cluster::{self, Watched},
     process_metrics::ProcessMetrics,
@@ -35,7 +35,8 @@ fn certificate_source(args: &WebhookArgs) -> Source {
     }
 }
 
-/// The pod's namespace, if the webhook connects as the pod's service account. A kubeconfig may lead to another cluster.
+/// The pod's namespace, if the webhook connects as the pod's service account. Returns `None` if a kubeconfig is used, because the
+/// kubeconfig may point to another cluster.
 fn pod_namespace(args: &WebhookArgs, context: Option<&str>) -> Option<String> {
     let has_kubeconfig = args.kubeconfig.is_some()
         || context.is_some()
@@ -51,7 +52,7 @@ pub(super) async fn run(
     verbosity: Verbosity,
 ) -> Result<(), CommandError> {
     let share = args.share()?;
-    if flags.default_service
+    if flags.uses_default_service
         && let Some(namespace) = pod_namespace(&args, connection.context.as_deref())
     {
         args.webhook_service.namespace = namespace;
@@ -63,7 +64,7 @@ pub(super) async fn run(
     let admin = admin::bind(bind_address, secure_port, admin_certificate.server_config()?).await?;
     let (listener, address) =
         admin::listen_with_address(bind_address, args.webhook_port, "--webhook-port").await?;
-    let keeper = Keeper::start(certificate_source(&args))?;
+    let certificate_rotator = CertificateRotator::start(certificate_source(&args))?;
     tracing::info!(address = %admin.address(), "metrics and readiness");
     tracing::info!(%address, "the webhook is listening");
     let place = cluster::Place { file: args.kubeconfig.clone(), context: connection.context, server: None };
@@ -76,7 +77,7 @@ pub(super) async fn run(
     let metrics = WebhookMetrics::register(&mut registry);
     let watches = WatchMetrics::register(&mut registry);
     let access = Access::new(client.clone(), args.serving.authorization_always_allow_paths.clone());
-    let admin_state = Shown {
+    let admin_state = AdminState {
         readiness: Readiness::default(),
         metrics: Arc::new(RwLock::new(registry)),
         verbosity,
@@ -88,19 +89,20 @@ pub(super) async fn run(
     let admin = tokio::spawn(admin.serve(admin_state, shutdown.child_token()));
     tokio::spawn(admin_certificate.keep_fresh());
     let webhook = Webhook::new(&Settings { node_ports: args.service_node_port_range, share }, metrics);
-    let wanted = Wanted { pools: true };
+    let watch_options = WatchOptions { pools: true };
     let failures = Arc::default();
+    // Start the watches that fill the ledger, the webhook's cache of allocated addresses and ports.
     let (caches, cache_updates) =
-        ledger::feed(&client, webhook.ledger(), wanted, watches, failures, shutdown.clone());
+        ledger::watch_cluster(&client, webhook.ledger(), watch_options, watches, failures, shutdown.clone());
     tokio::spawn(async move {
         caches.complete.cancelled().await;
         drop(caches_pending);
     });
-    let certificate = keeper.current();
+    let certificate = certificate_rotator.current();
     let service = &args.webhook_service;
     let (replica, replica_task) = Replica::new(webhook, client.clone(), &service.namespace, &service.name);
     let replica_task = tokio::spawn(replica_task);
-    let certificate_rotation = keeper.keep(client, certificate_pending, shutdown.clone());
+    let certificate_rotation = certificate_rotator.keep(client, certificate_pending, shutdown.clone());
     let serving = server::serve(listener, replica, certificate, signal, shutdown.clone());
     tokio::select! {
         _ = async { tokio::join!(cache_updates, certificate_rotation, serving) } => {}

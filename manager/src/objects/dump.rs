@@ -1,4 +1,4 @@
-//! Reads objects from files, with progress and notes on standard error.
+//! Reads Kubernetes objects from files. Progress and notes about the input are printed to standard error.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ pub(crate) use service_client::source::{DumpError, Summary};
 
 use crate::progress::Progress;
 
-/// Passes every object to `sink`, and returns what the input covered; `-` is standard input.
+/// Passes every object in the files to `sink`, and returns a summary of what was read. The path `-` means standard input.
 pub(crate) fn read_all(paths: &[PathBuf], sink: &mut Sink<'_>) -> Result<Summary, DumpError> {
     let progress = Progress::new("objects read");
     let summary = source::read(paths, &mut |item| {

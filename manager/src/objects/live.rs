@@ -1,17 +1,17 @@
-//! Queries for the kinds that diagnostics use.
+//! Fetches objects from an API server for commands such as `check` and `explain`.
 
 use kube::Client;
 use service_client::source::{self, Query, Sink};
 pub(crate) use service_client::source::{FetchError, Fetched};
 use service_controllers::explain::Kind;
 
-/// A [`Query`] together with its kind, which a metadata-only response does not include.
+/// A [`Query`] and the kind of object that it requests. The kind is stored because a metadata-only response does not include it.
 #[derive(Debug, Clone)]
 pub(crate) struct ObjectRequest {
     pub(crate) kind: Kind,
     query: Query,
-    /// The fallback for a single object: a list filtered by its name. The web UI reads with the controllers' role, which has `list` but not
-    /// `get`.
+    /// The query to try if the request for a single object is forbidden: a list that is filtered by the object's name. The web UI needs
+    /// this, because it uses the controllers' role, which allows `list` but not `get`.
     if_forbidden: Option<Query>,
 }
 
@@ -47,7 +47,7 @@ impl ObjectRequest {
     }
 }
 
-/// Passes the wanted objects to `sink`.
+/// Sends a request, and passes each object of the response to `sink`.
 pub(crate) async fn fetch(
     client: &Client,
     request: &ObjectRequest,

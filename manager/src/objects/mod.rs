@@ -1,5 +1,5 @@
-//! Wraps [`service_client::source`] for the commands. It adds progress and notes when files are read, and queries by kind when a server is
-//! read.
+//! Wraps [`service_client::source`] for the commands. [`dump`] reads files and shows progress and notes. [`live`] queries an API server by
+//! kind.
 
 pub(crate) mod dump;
 pub(crate) mod live;

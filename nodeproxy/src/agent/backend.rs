@@ -44,7 +44,7 @@ impl Dataplane {
                 }
             }
             Backend::Iptables => Self::Iptables(
-                IptablesSyncer::open(families).await?.configured(localhost, options.sysctls.tcp_be_liberal),
+                IptablesSyncer::open(families).await?.with_sysctls(localhost, options.sysctls.tcp_be_liberal),
             ),
         })
     }
@@ -78,10 +78,10 @@ impl Dataplane {
         }
     }
 
-    /// Returns an error that names the missing kernel options, if they keep an IP family from being synced.
-    pub(super) fn obstacle(&self) -> Option<RunError> {
+    /// If an IP family cannot be synced because the kernel lacks options, returns an error that names those options.
+    pub(super) fn missing_support(&self) -> Option<RunError> {
         match self {
-            Self::Nftables { syncer, .. } => syncer.obstacle(),
+            Self::Nftables { syncer, .. } => syncer.missing_support(),
             Self::Iptables(_) => None,
         }
     }
@@ -94,6 +94,7 @@ impl Dataplane {
         }
     }
 
+    /// Marks the rules that are affected by a change in the cluster, so that the next sync updates them.
     pub(super) fn touch(&mut self, touched: &Touched, known: Known<'_>) {
         match self {
             Self::Nftables { syncer, .. } => syncer.touch(touched, known),
@@ -109,6 +110,7 @@ impl Dataplane {
         }
     }
 
+    /// Whether the kernel has all pending changes.
     pub(super) fn is_settled(&self) -> bool {
         match self {
             Self::Nftables { syncer, .. } => syncer.is_settled(),
@@ -117,13 +119,14 @@ impl Dataplane {
     }
 
     /// The families whose rules the last sync did not bring up to date.
-    pub(super) fn lagging(&self) -> Vec<Family> {
+    pub(super) fn lagging_families(&self) -> Vec<Family> {
         match self {
-            Self::Nftables { syncer, .. } => syncer.unsettled(),
+            Self::Nftables { syncer, .. } => syncer.lagging_families(),
             Self::Iptables(syncer) => syncer.failed().to_vec(),
         }
     }
 
+    /// The Services whose rules the kernel rejects.
     pub(super) fn rejected(&self) -> BTreeSet<ServiceKey> {
         match self {
             Self::Nftables { syncer, .. } => syncer.refused().cloned().collect(),
@@ -139,14 +142,16 @@ impl Dataplane {
         }
     }
 
-    pub(super) fn due(&self) -> Option<Instant> {
+    /// Returns when the next delayed work, such as a retry, is due.
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
         match self {
             Self::Nftables { syncer, .. } => syncer.due(),
             Self::Iptables(syncer) => syncer.retry_at(),
         }
     }
 
-    pub(super) fn overdue(&mut self) -> Report {
+    /// Does the delayed work that is due, such as deleting unused chains.
+    pub(super) fn run_overdue_work(&mut self) -> Report {
         match self {
             Self::Nftables { syncer, .. } => syncer.overdue(Instant::now()),
             Self::Iptables(_) => Report::default(),
@@ -160,7 +165,7 @@ impl Dataplane {
         }
     }
 
-    /// Whether rules may be missing, so that the minimum sync period does not apply.
+    /// Whether rules may be missing from the kernel. In that case, the next sync does not wait for the minimum sync period.
     pub(super) fn is_urgent(&self) -> bool {
         matches!(self, Self::Nftables { syncer, .. } if syncer.needs_full_sync())
     }

@@ -38,11 +38,16 @@ impl Listeners {
         })
     }
 
-    pub(super) fn follow(&mut self, role: Role) -> Result<(), BindError> {
-        // A starting kube-proxy can be detected only if one of its ports is free. Load balancers depend on the health port, so the health
-        // port is released only if there is no metrics port.
-        let health = role == Role::Serving || (role == Role::Listening && self.metrics.address.is_some());
-        for (server, wanted) in [(&mut self.health, health), (&mut self.metrics, role == Role::Serving)] {
+    /// Starts or stops the health and metrics servers as `role` requires.
+    pub(super) fn apply_role(&mut self, role: Role) -> Result<(), BindError> {
+        // In the role `Suspecting`, this proxy leaves one port free. If a starting kube-proxy binds that port, this proxy detects it.
+        // The free port is the metrics port, because load balancers depend on the health port. If there is no metrics port, the health port
+        // is left free.
+        let serves_health =
+            role == Role::Serving || (role == Role::Suspecting && self.metrics.address.is_some());
+        for (server, wanted) in
+            [(&mut self.health, serves_health), (&mut self.metrics, role == Role::Serving)]
+        {
             if wanted {
                 start(server, self.hard_fail)?;
             } else {
@@ -52,9 +57,9 @@ impl Listeners {
         Ok(())
     }
 
-    /// While the proxy waits, starts each server that is configured with a non-default port, if that port is free. Only the first call
-    /// tries to bind the ports.
-    pub(super) fn start_spare(&mut self) {
+    /// Starts each server that has a non-default port, if that port is free. Call this while the proxy waits for another proxy. Only the
+    /// first call tries to bind the ports.
+    pub(super) fn start_on_non_default_ports(&mut self) {
         if std::mem::replace(&mut self.has_tried_non_default_ports, true) {
             return;
         }

@@ -18,16 +18,16 @@ pub(super) fn health_port(service: &ServiceInfo, slices: Option<&Slices>) -> Opt
         let local: BTreeSet<IpAddr> = (service.ports.iter())
             .flat_map(|port| of_port(slices, port, family))
             .filter(|(_, endpoint)| endpoint.local && endpoint.ready)
-            .map(|(place, _)| place.ip)
+            .map(|(address, _)| address.ip)
             .collect();
         (family, local.len())
     });
     Some(Wanted { port, endpoints: endpoints.collect() })
 }
 
-/// Returns the IP family and the policy's name for each Service port whose traffic policy is `Local` but whose endpoints are all on other
-/// nodes.
-pub(super) fn unserved(
+/// Finds the Service ports that have a `Local` traffic policy but only endpoints on other nodes. Returns the IP family and the policy's
+/// name for each such port.
+pub(super) fn ports_without_local_endpoints(
     service: &ServiceInfo,
     slices: Option<&Slices>,
     node: &NodeInfo,
@@ -39,7 +39,8 @@ pub(super) fn unserved(
     for family in service.cluster_ips.iter().map(|ip| Family::of(*ip)) {
         for port in &service.ports {
             let choice = choose(&of_port(slices, port, family), service, port, node);
-            if choice.any && choice.local.is_empty() {
+            let has_only_remote_endpoints = choice.any && choice.local.is_empty();
+            if has_only_remote_endpoints {
                 found.extend(service.internal_local.then_some((family, "internal")));
                 found.extend(
                     (service.external_local && from_outside(service, port)).then_some((family, "external")),

@@ -1,4 +1,4 @@
-//! The protobuf messages of the watched kinds. Each converts to the same value that its JSON form decodes to.
+//! The protobuf messages of the watched kinds. Converting a message gives the same value as decoding the object's JSON.
 
 use prost::Message;
 use service_client::objects::messages::ObjectMeta;

@@ -79,7 +79,7 @@ pub struct Settings {
 pub struct Options {
     /// The back end that programs the kernel.
     pub backend: Backend,
-    /// The mode of kube-proxy that decides which traffic is blocked.
+    /// The kube-proxy mode that this proxy imitates. The mode decides which traffic is blocked.
     pub mode: Mode,
     /// The layout of the nftables rules.
     pub layout: RuleLayout,
@@ -134,7 +134,7 @@ impl Options {
     }
 
     /// Removes the fields of a Service that the proxy is configured to ignore.
-    pub(crate) fn admit(&self, mut seen: Seen<ServiceWire>) -> Seen<ServiceWire> {
+    pub(crate) fn drop_ignored_fields(&self, mut seen: Seen<ServiceWire>) -> Seen<ServiceWire> {
         if let Seen::Object(service) = &mut seen
             && self.ignore_external_ips
         {
@@ -194,7 +194,7 @@ pub async fn run_with(
     let listeners = Listeners::new(&settings, options.probes, routes, &thread.runtime)?;
     let mut agent = Agent::new(client, settings, options, health, series, listeners, &thread.runtime).await?;
     let result = Box::pin(agent.run(&shutdown)).await;
-    // The agent still holds the node's lock while the ports are closed, so the next proxy that gets the lock finds the ports free.
+    // Close the ports before dropping the agent, which holds the node's lock. The next proxy that gets the lock then finds the ports free.
     thread.stop().await;
     result
 }

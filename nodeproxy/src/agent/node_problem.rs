@@ -13,7 +13,7 @@ pub(super) enum NodeProblem {
     #[error("the Node has no address; node ports are unreachable until it has one")]
     NoAddress,
     #[error(
-        "no {0} address of this node is selected for node ports, so they are unreachable; check --nodeport-addresses \
+        "no {0} address of this node is selected for node ports, so node ports are unreachable; check --nodeport-addresses \
          (nodePortAddresses)"
     )]
     NoSelectedAddress(Family),
@@ -32,7 +32,8 @@ impl NodeProblem {
         node.node_port_ips(settings, family)?.is_empty().then_some(Self::NoSelectedAddress(family))
     }
 
-    /// Whether the problem makes the proxy unready. An operator may select no address on purpose, to have node ports only on some nodes.
+    /// Whether the problem makes the proxy unready. `NoSelectedAddress` does not, because an operator may select no address on purpose, to
+    /// have node ports only on some nodes.
     pub(super) const fn fails_readiness(self) -> bool {
         matches!(self, Self::NotFound | Self::NoAddress)
     }

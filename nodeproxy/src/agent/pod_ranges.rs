@@ -18,7 +18,8 @@ pub(super) enum Mismatch {
     Endpoint(IpAddr, ServiceKey),
 }
 
-/// Returns the first mismatch between `--cluster-cidr` and the node's pods that the Service `key` reveals in this IP family.
+/// Compares `--cluster-cidr` with the Node's pod CIDRs and with the local endpoints of the Service `key`, in one IP family. Returns the
+/// first mismatch.
 pub(super) fn check(known: Known<'_>, key: &ServiceKey, family: Family) -> Option<Mismatch> {
     known.cluster.service(key)?.cluster_ip(family)?;
     if !matches!(known.settings.local_traffic, LocalTraffic::Unknown | LocalTraffic::ClusterCidrs(_)) {

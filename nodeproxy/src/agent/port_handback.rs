@@ -24,7 +24,7 @@ pub(super) struct PortHandback {
 }
 
 impl PortHandback {
-    /// Closes the ports before a sync that kube-proxy has not done yet.
+    /// Closes the ports for long enough that kube-proxy can sync and then bind them.
     pub(super) fn close(&mut self, ports: &mut HealthPorts, min_sync_period: Duration) {
         self.close_for(ports, SYNC_ALLOWANCE + min_sync_period);
     }

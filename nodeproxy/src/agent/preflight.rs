@@ -198,7 +198,7 @@ async fn read_cluster(
 ) -> Result<Cluster, PreflightError> {
     let mut cluster = options.empty_cluster(settings);
     for service in list_and_watch::<ServiceWire>(client, ListParams::default().match_any()).await? {
-        cluster.on_service(options.admit(Seen::Object(service)));
+        cluster.on_service(options.drop_ignored_fields(Seen::Object(service)));
     }
     list_and_watch::<SliceWire>(client, ListParams::default().limit(1)).await?;
     let own_node = ListParams::default().fields(&format!("metadata.name={}", settings.node_name));
@@ -243,7 +243,7 @@ where
     Err(PreflightError::Api { resource: K::plural(&()).into_owned(), cause })
 }
 
-/// Whether the API server reports that this account may not watch the kind. If the access review itself fails, the check passes.
+/// Whether the API server reports that this account may not watch the kind. Returns false if the access review itself fails.
 async fn is_watch_denied<K: Resource<DynamicType = ()>>(client: &Client, name: Option<&str>) -> bool {
     let attributes = ResourceAttributes {
         group: Some(K::group(&()).into_owned()),

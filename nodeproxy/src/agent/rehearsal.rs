@@ -1,4 +1,5 @@
-//! Does the work of a startup without writing a rule, so that a memory limit that is too low kills the check instead of the proxy.
+//! Does the work of a startup without writing a rule, as part of the preflight check. If the memory limit is too low, the kernel then kills
+//! the process that runs the check, and not the proxy.
 
 use std::{hint::black_box, pin::pin, time::Duration};
 
@@ -14,7 +15,7 @@ use super::{
 };
 use crate::{sync::Known, track::Cluster};
 
-/// Extra memory that accounts for the parts that only a serving proxy has: its other threads, its servers and its metrics.
+/// Extra memory to allocate, because a serving proxy also needs memory for its other threads, its servers and its metrics.
 const RESERVE: usize = 4 << 20;
 /// The timeout for all lists together.
 const LIST_TIMEOUT: Duration = Duration::from_mins(3);
@@ -49,7 +50,7 @@ async fn load(client: &Client, settings: &Settings, options: &Options) -> Cluste
     {
         synced.record(&input);
         match input {
-            Input::Service(seen) => drop(cluster.on_service(options.admit(seen))),
+            Input::Service(seen) => drop(cluster.on_service(options.drop_ignored_fields(seen))),
             Input::Slice(seen) => drop(cluster.on_slice(seen)),
             Input::Node(seen) => drop(cluster.on_node(seen)),
             Input::Cidr(seen) => drop(cluster.on_cidr(seen)),

@@ -1,4 +1,4 @@
-//! Log lines (one per outage), Events and counters.
+//! Reports the proxy's problems through logs, Events and metrics. A lasting problem is logged only once.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -32,7 +32,7 @@ use crate::{
 
 /// The source of Events.
 const CONTROLLER: &str = "kube-proxy";
-/// This many repairs in a row, each within `QUIET_PERIOD` of the previous repair, suggest that a second proxy is running.
+/// A second proxy is suspected after this many repairs in a row, each within `QUIET_PERIOD` of the previous repair.
 const SECOND_PROXY_THRESHOLD: usize = 3;
 const QUIET_PERIOD: Duration = Duration::from_mins(5);
 /// The API's limit for the note of an Event, in bytes.
@@ -77,7 +77,7 @@ impl Reporter {
     }
 
     /// Logs when the Node becomes unusable or usable.
-    pub(super) fn node(&mut self, cluster: &Cluster, problem: Option<NodeProblem>) {
+    pub(super) fn log_node_problem(&mut self, cluster: &Cluster, problem: Option<NodeProblem>) {
         if std::mem::replace(&mut self.node_problem, problem) == problem {
             return;
         }
@@ -89,7 +89,7 @@ impl Reporter {
     }
 
     /// Logs once for each family if a Service shows that the pod range is wrong.
-    pub(super) fn pod_ranges(&mut self, known: Known<'_>, key: &ServiceKey, families: &[Family]) {
+    pub(super) fn check_pod_ranges(&mut self, known: Known<'_>, key: &ServiceKey, families: &[Family]) {
         for &family in families {
             if !self.families_with_wrong_pod_range.contains(&family)
                 && let Some(mismatch) = pod_ranges::check(known, key, family)
@@ -105,21 +105,22 @@ impl Reporter {
     }
 
     /// Reports a sync. `rejected` holds all Services whose rules the kernel currently rejects.
-    pub(super) fn synced(
+    pub(super) fn report_sync(
         &mut self,
         report: &Report,
         rejected: &BTreeSet<ServiceKey>,
         cluster: &Cluster,
-        started: bool,
+        has_synced_before: bool,
     ) {
         self.rejected.retain(|key| rejected.contains(key));
         self.metrics.refused.set(i64::try_from(rejected.len()).unwrap_or(0));
         let as_u64 = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         self.metrics.transactions.inc_by(as_u64(report.transactions));
         self.metrics.steps.inc_by(as_u64(report.steps));
-        self.metrics.put_right.inc_by(as_u64(report.put_right));
-        if started {
-            self.repairs += report.put_right;
+        let repair_count = report.put_right;
+        self.metrics.put_right.inc_by(as_u64(repair_count));
+        if has_synced_before {
+            self.repairs += repair_count;
         }
         if let Some(error) = &report.stopped {
             self.metrics.failed(error.category());
@@ -136,7 +137,8 @@ impl Reporter {
         }
     }
 
-    pub(super) fn settled(&mut self) {
+    /// Logs the recovery if the previous sync had failed.
+    pub(super) fn log_recovery(&mut self) {
         if std::mem::take(&mut self.is_sync_failing) {
             tracing::info!("the rules are in sync again");
         }
@@ -150,7 +152,7 @@ impl Reporter {
         }
     }
 
-    pub(super) fn closed_addresses(&mut self, addresses: &str) {
+    pub(super) fn warn_of_closed_addresses(&mut self, addresses: &str) {
         let warning = crate::migrate::CLOSED_ADDRESSES;
         if self.logged_warnings.insert(format!("{warning} {addresses}")) {
             tracing::warn!(addresses, "{warning}");
@@ -162,7 +164,7 @@ impl Reporter {
         self.repairs = 0;
     }
 
-    /// Logs the repairs since the last call. Call it only when it is clear that kube-proxy did not cause them.
+    /// Logs the repairs since the last call. Call this only when it is clear that kube-proxy did not cause the repairs.
     pub(super) fn log_repairs(&mut self) {
         let count = std::mem::take(&mut self.repairs);
         if count == 0 {
@@ -175,7 +177,7 @@ impl Reporter {
             tracing::warn!(
                 count,
                 "repaired rules that another program changed, such as a firewall that reloaded; new connections can fail \
-                 until such a repair, so make the firewall replace only its own tables and chains"
+                 until the rules are repaired, so make the firewall replace only its own tables and chains"
             );
         } else if self.consecutive_repairs < SECOND_PROXY_THRESHOLD {
             tracing::info!(count, "repaired more rules");
@@ -198,7 +200,7 @@ impl Reporter {
     }
 
     /// Warns once if a Service does not get the scheduler that it selects.
-    pub(super) fn scheduler(&mut self, cluster: &Cluster, key: &ServiceKey, backend: Backend) {
+    pub(super) fn check_scheduler(&mut self, cluster: &Cluster, key: &ServiceKey, backend: Backend) {
         let Some(problem) = SchedulerProblem::of(cluster, key, backend) else {
             self.scheduler_problems.remove(key);
             return;

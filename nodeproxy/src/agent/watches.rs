@@ -69,7 +69,7 @@ impl Synced {
         }
     }
 
-    /// Whether all caches are synced. Rules that were built from a partial list would remove endpoints.
+    /// Whether all caches are synced. The first sync must wait for this, because rules built from a partial list would lack endpoints.
     pub(super) const fn complete(self) -> bool {
         self.services && self.slices && self.node && self.cidrs
     }
@@ -81,7 +81,7 @@ const fn is_list_end<K>(seen: &Seen<K>) -> bool {
 }
 
 /// Returns the time of the pod or Service change that triggered a slice's update, from the slice's annotation.
-pub(super) fn trigger(seen: &Seen<SliceWire>) -> Option<Timestamp> {
+pub(super) fn trigger_time(seen: &Seen<SliceWire>) -> Option<Timestamp> {
     let Seen::Object(slice) = seen else { return None };
     slice.metadata.annotations.as_ref()?.get(TRIGGER_TIME_ANNOTATION)?.parse().ok()
 }
@@ -125,7 +125,7 @@ pub(super) fn watches(
     ])
 }
 
-/// How long a watch must have been failing before a normally short-lived cause, such as a closed connection, is logged as a warning.
+/// Some failures, such as a closed connection, are normally brief. They are logged as warnings only after a watch has failed for this long.
 const TRANSIENT_LIMIT: Duration = Duration::from_secs(2);
 
 /// Logs each cause of an outage once, and logs the recovery.
@@ -187,12 +187,14 @@ impl Observer for Monitor {
             return;
         };
         let cause = Cause::of_watch(error);
+        let failures_before_warning = cause.worth_telling();
         let is_transient =
-            cause.is_usual() || (cause.worth_telling() > 1 && failure.duration < TRANSIENT_LIMIT);
+            cause.is_usual() || (failures_before_warning > 1 && failure.duration < TRANSIENT_LIMIT);
+        let message = cause.words().trouble;
         if !is_transient && self.logged.lock().insert(cause.clone()) {
-            tracing::warn!(kind = kind.resource(), lacks = cause.lacks(), %error, "{}", cause.words().trouble);
+            tracing::warn!(kind = kind.resource(), lacks = cause.lacks(), %error, "{}", message);
         } else {
-            tracing::debug!(kind = kind.resource(), %error, "{}", cause.words().trouble);
+            tracing::debug!(kind = kind.resource(), %error, "{}", message);
         }
     }
 }
@@ -201,7 +203,7 @@ fn convert_event<K: Watched + Resource + Default>(event: WatchEvent<Lenient<K>>)
     match event {
         WatchEvent::ListBegins => Some(Seen::ListBegins),
         WatchEvent::ListEnds => Some(Seen::ListEnds),
-        // The proxy does not compare resource versions, so the relist that follows is enough.
+        // The API server was restored from a backup. The relist that follows is enough, because the proxy ignores resource versions.
         WatchEvent::Restored => None,
         WatchEvent::Seen(object) => match object.read {
             Read::Whole(whole) => Some(Seen::Object(*whole)),

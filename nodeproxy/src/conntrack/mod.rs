@@ -27,7 +27,7 @@ use crate::{
     track::{ServiceInfo, Slices},
 };
 
-/// Makes the kernel load connection tracking, which the kernel does on the first conntrack request. Returns a warning if that fails.
+/// Sends a conntrack request, which makes the kernel load its connection tracking module. Returns a warning if that fails.
 pub(crate) fn load_module() -> Option<String> {
     let error = netlink::Conntrack::open().and_then(|mut conntrack| conntrack.check()).err()?;
     Some(format!(
@@ -76,14 +76,14 @@ pub struct Flow {
 /// Returns the UDP frontends of a Service with their serving endpoints. Traffic policies are ignored, so a change of policy does not affect
 /// existing flows, just as with TCP.
 pub fn fronts(service: &ServiceInfo, slices: Option<&Slices>) -> Fronts {
-    fronts_in(Mode::Nftables, service, slices)
+    fronts_in_mode(Mode::Nftables, service, slices)
 }
 
 /// [`fronts`] for any mode.
 ///
-/// In mode `ipvs`, a `Local` policy uses other nodes while this node has no endpoint. Once this node has an endpoint again, those flows
-/// must move to that endpoint, as they do with IPVS. The reason is that the replies from another node do not reach an external client.
-fn fronts_in(mode: Mode, service: &ServiceInfo, slices: Option<&Slices>) -> Fronts {
+/// In mode `ipvs`, a `Local` policy sends flows to other nodes while this node has no endpoint. The replies from another node do not reach
+/// an external client. So once this node has an endpoint again, the flows must move to the local endpoint, as they do with IPVS.
+fn fronts_in_mode(mode: Mode, service: &ServiceInfo, slices: Option<&Slices>) -> Fronts {
     let mut fronts = Fronts::new();
     for port in service.ports.iter().filter(|port| port.protocol == Protocol::Udp) {
         for ip in &service.cluster_ips {
@@ -113,12 +113,12 @@ fn fronts_in(mode: Mode, service: &ServiceInfo, slices: Option<&Slices>) -> Fron
     fronts
 }
 
-/// Whether an entry routes a frontend to an address that is not one of its serving endpoints. `local` has the node's addresses.
+/// Whether a flow is addressed to a frontend, but is routed to none of that frontend's serving endpoints. `local` has the node's addresses.
 pub fn is_stale(flow: &Flow, fronts: &Fronts, local: &BTreeSet<IpAddr>) -> bool {
     is_stale_if(flow, fronts, |ip| local.contains(&ip))
 }
 
-/// Like [`is_stale`], but calls `is_local` only for flows whose staleness depends on whether their destination is an address of the node.
+/// Like [`is_stale`], but `is_local` decides whether an address belongs to the node. `is_local` is called only when needed.
 fn is_stale_if(flow: &Flow, fronts: &Fronts, is_local: impl FnOnce(IpAddr) -> bool) -> bool {
     let to = flow.destination;
     let is_endpoint_gone = |front| fronts.get(&front).map(|serving| !serving.contains(&flow.answers));
@@ -138,7 +138,7 @@ mod tests {
         Place { ip: ip.parse().unwrap(), port: port.parse().unwrap() }
     }
 
-    fn dns(places: &[&str]) -> Fronts {
+    fn dns_fronts(places: &[&str]) -> Fronts {
         let places: BTreeSet<_> = places.iter().map(|text| place(text)).collect();
         let address = Front::Address("10.96.0.10".parse().unwrap(), 53);
         [(address, places.clone()), (Front::NodePort(Family::V4, 30053), places)].into()
@@ -152,11 +152,11 @@ mod tests {
     #[case("8.8.8.8:30053", "8.8.8.8:30053", false)]
     fn an_entry_is_stale_if_its_reply_source_is_not_a_serving_endpoint(
         #[case] to: &str,
-        #[case] answers: &str,
+        #[case] reply_source: &str,
         #[case] stale: bool,
     ) {
-        let flow = Flow { destination: place(to), answers: place(answers) };
+        let flow = Flow { destination: place(to), answers: place(reply_source) };
         let local = ["192.0.2.1".parse().unwrap()].into();
-        assert_eq!(is_stale(&flow, &dns(&["10.1.0.1:53"]), &local), stale);
+        assert_eq!(is_stale(&flow, &dns_fronts(&["10.1.0.1:53"]), &local), stale);
     }
 }

@@ -51,7 +51,7 @@ impl Conntrack {
     }
 
     /// Lists the UDP entries of a family for which `keep` returns true.
-    pub(super) fn udp(
+    pub(super) fn udp_entries(
         &mut self,
         family: Family,
         keep: impl Fn(&Flow) -> bool,
@@ -97,9 +97,9 @@ fn udp_entry(body: &[u8]) -> Option<TrackedFlow> {
         return None;
     }
     let (destination, _) = destination_and_source(&original)?;
-    let (_, answers) = destination_and_source(&attrs.get_tuple_reply().ok()?)?;
+    let (_, reply_source) = destination_and_source(&attrs.get_tuple_reply().ok()?)?;
     Some(TrackedFlow {
-        flow: Flow { destination, answers },
+        flow: Flow { destination, answers: reply_source },
         original: find_attr(raw_attrs, TUPLE_ORIGINAL)?.to_vec(),
         zone: find_attr(raw_attrs, ZONE).map(<[u8]>::to_vec),
     })

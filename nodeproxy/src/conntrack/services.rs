@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::{Front, Fronts, fronts_in};
+use super::{Front, Fronts, fronts_in_mode};
 use crate::{
     config::Mode,
     endpoint::{Place, ServiceKey},
     track::{ServiceInfo, Slices},
 };
 
-/// The serving endpoints of the Services that claim a frontend. As in the rules, the first Service in this order owns the frontend: the
-/// Service that has the address as its cluster IP, or else the oldest Service.
+/// The Services that claim one frontend, each with its serving endpoints. A Service claims a frontend by listing its address and port.
+///
+/// The first entry owns the frontend. As in the packet rules, the owner is the Service that has the address as its cluster IP, or else the
+/// oldest Service. The key produces this order: `((whether the address is external, creation time), Service)`.
 type Claims = BTreeMap<((bool, i64), ServiceKey), BTreeSet<Place>>;
 
 /// The frontends and endpoints of all UDP Services.
@@ -32,7 +34,8 @@ impl UdpServices {
     /// A frontend becomes suspect, meaning that it may have stale entries, if it loses an endpoint or disappears. It also becomes suspect
     /// when it gets its first endpoints, because earlier flows have entries without NAT.
     pub fn update(&mut self, key: &ServiceKey, service: Option<&ServiceInfo>, slices: Option<&Slices>) {
-        let new_fronts = service.map(|service| fronts_in(self.mode, service, slices)).unwrap_or_default();
+        let new_fronts =
+            service.map(|service| fronts_in_mode(self.mode, service, slices)).unwrap_or_default();
         self.claim(key, new_fronts, |front| {
             let cluster_ips = service.map_or(&[][..], |service| &service.cluster_ips);
             let external = !matches!(front, Front::Address(ip, _) if cluster_ips.contains(&ip));
@@ -50,19 +53,19 @@ impl UdpServices {
         let before: BTreeMap<_, _> = old
             .iter()
             .chain(new_fronts.keys())
-            .map(|front| (*front, self.serving(*front).cloned()))
+            .map(|front| (*front, self.serving_endpoints(*front).cloned()))
             .collect();
         for front in old {
             self.release(key, front);
         }
-        for (front, places) in new_fronts {
+        for (front, endpoints) in new_fronts {
             self.by_service.entry(key.clone()).or_default().push(front);
             let claims = self.by_port.entry(front.port()).or_default().entry(front).or_default();
-            claims.insert((rank(front), key.clone()), places);
+            claims.insert((rank(front), key.clone()), endpoints);
         }
         for (front, before) in before {
             let before = before.unwrap_or_default();
-            let is_suspect = self.serving(front).is_none_or(|after| {
+            let is_suspect = self.serving_endpoints(front).is_none_or(|after| {
                 if before.is_empty() { !after.is_empty() } else { !before.is_subset(after) }
             });
             self.suspects.extend(is_suspect.then_some(front));
@@ -81,30 +84,30 @@ impl UdpServices {
         }
     }
 
-    fn serving(&self, front: Front) -> Option<&BTreeSet<Place>> {
+    fn serving_endpoints(&self, front: Front) -> Option<&BTreeSet<Place>> {
         self.by_port.get(&front.port())?.get(&front)?.values().next()
     }
 
-    /// Marks frontends as suspect, whether or not a Service has them.
-    pub(crate) fn suspect(&mut self, fronts: impl IntoIterator<Item = Front>) {
+    /// Marks frontends as suspect, even if no Service claims them.
+    pub(crate) fn mark_possibly_stale(&mut self, fronts: impl IntoIterator<Item = Front>) {
         self.suspects.extend(fronts);
     }
 
-    pub(crate) fn suspect_all(&mut self) {
+    pub(crate) fn mark_all_possibly_stale(&mut self) {
         self.suspects.extend(self.by_port.values().flat_map(BTreeMap::keys));
     }
 
-    /// Returns and resets the suspect frontends, each with the serving endpoints of its owner.
+    /// Returns the suspect frontends, each with the serving endpoints of its owner. Afterwards, no frontend is suspect.
     pub fn take_stale(&mut self) -> Fronts {
         let mut stale = Fronts::new();
         for front in std::mem::take(&mut self.suspects) {
-            stale.insert(front, self.serving(front).cloned().unwrap_or_default());
+            stale.insert(front, self.serving_endpoints(front).cloned().unwrap_or_default());
             // An external IP can be the node's address. Flows to that external IP must not be mistaken for flows to the node port.
             if let Front::NodePort(_, port) = front {
                 let others = self.by_port.get(&port).into_iter().flat_map(BTreeMap::keys);
                 for &other in others.filter(|other| matches!(other, Front::Address(..))) {
-                    let served = self.serving(other).filter(|places| !places.is_empty());
-                    stale.extend(served.map(|places| (other, places.clone())));
+                    let served = self.serving_endpoints(other).filter(|endpoints| !endpoints.is_empty());
+                    stale.extend(served.map(|endpoints| (other, endpoints.clone())));
                 }
             }
         }
@@ -120,7 +123,8 @@ mod tests {
     use super::*;
     use crate::track::{Cluster, Seen};
 
-    /// Records the Service `name`, which was created in the year 2000 + `n` and has the endpoints 10.1.0.x:53.
+    /// Records the Service `name` with the creation year 2000 + `n`, the cluster IP `10.96.0.n` and the external IP 10.96.0.9. Each `x` in
+    /// `endpoints` becomes the endpoint `10.1.0.x:53`.
     fn record_service(udp: &mut UdpServices, name: &str, n: u8, port: &Value, endpoints: &[u8]) {
         let metadata = json!({"namespace": "demo", "name": name, "creationTimestamp": format!("20{n:02}-01-01T00:00:00Z"),
             "labels": {"kubernetes.io/service-name": name}});
@@ -136,7 +140,7 @@ mod tests {
         udp.update(&key, cluster.service(&key), cluster.slices(&key));
     }
 
-    /// Returns the number of serving endpoints of the address that all test Services claim, if it is suspect.
+    /// Returns the number of serving endpoints of the frontend `10.96.0.9:port`, or `None` if the frontend is not suspect.
     fn suspect_endpoint_count(udp: &mut UdpServices, port: u16) -> Option<usize> {
         udp.take_stale().get(&Front::Address([10, 96, 0, 9].into(), port)).map(BTreeSet::len)
     }
@@ -178,7 +182,7 @@ mod tests {
             udp.take_stale()
         };
         let remote = json!({"addresses": ["10.1.0.2"], "nodeName": "two"});
-        assert!(stale_with(json!([remote])).values().all(|places| places.len() == 1));
+        assert!(stale_with(json!([remote])).values().all(|endpoints| endpoints.len() == 1));
 
         let stale = stale_with(json!([remote, {"addresses": ["10.1.0.1"], "nodeName": "one"}]));
 
@@ -206,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn flows_to_an_external_ip_are_not_mistaken_for_those_of_a_node_port() {
+    fn flows_to_an_external_ip_are_not_mistaken_for_flows_to_a_node_port() {
         let mut udp = UdpServices::default();
         record_service(&mut udp, "address", 1, &json!({"port": 30053, "protocol": "UDP"}), &[1, 2]);
         udp.take_stale();

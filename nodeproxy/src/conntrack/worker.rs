@@ -38,11 +38,11 @@ pub struct Cleaner {
 impl Cleaner {
     /// Starts the thread in the network namespace of the calling thread.
     pub fn start(families: &[Family]) -> io::Result<Self> {
-        Self::observed(families, |_, _, _| {})
+        Self::with_observer(families, |_, _, _| {})
     }
 
     /// Starts the thread, which calls `observe` after each scan with the number of deleted entries and the time taken.
-    pub(crate) fn observed(
+    pub(crate) fn with_observer(
         families: &[Family],
         observe: impl Fn(Family, u64, Duration) + Send + 'static,
     ) -> io::Result<Self> {
@@ -100,7 +100,7 @@ fn process_jobs(
 
 fn clean(family: Family, job: &Job) -> Result<u64, SocketError> {
     let mut conntrack = Conntrack::open()?;
-    let mut entries = conntrack.udp(family, |flow| is_stale_if(flow, &job.fronts, |_| true))?;
+    let mut entries = conntrack.udp_entries(family, |flow| is_stale_if(flow, &job.fronts, |_| true))?;
     // The rules serve node ports on every address that has a local route, even if no interface has that address.
     let (mut routes, mut local) = (Socket::route()?, HashMap::new());
     entries.retain(|entry| {

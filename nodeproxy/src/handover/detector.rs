@@ -1,8 +1,8 @@
-//! Watches the kernel for signs of a starting kube-proxy.
+//! Watches the kernel for signs of a starting kube-proxy. A sign is a change that kube-proxy makes to the rules when it starts.
 
 use service_api::address::Family;
 
-use super::traces::{Reader, Sign, Traces};
+use super::traces::{HandleReader, Handles, Sign};
 use crate::{
     config::Backend,
     iptables::{self, Tool},
@@ -18,11 +18,11 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Detector {
     backend: Backend,
-    reader: Option<Reader>,
+    reader: Option<HandleReader>,
     /// Set only for the iptables back end. The nftables back end wakes the event loop itself.
     notifications: Option<(Netlink, Notifications)>,
     generation: Option<u32>,
-    traces: Vec<(Family, Traces)>,
+    handles: Vec<(Family, Handles)>,
 }
 
 impl Detector {
@@ -30,10 +30,10 @@ impl Detector {
         let kernel = (backend == Backend::Iptables).then(Netlink::open).and_then(Result::ok);
         Self {
             backend,
-            reader: Reader::open().ok(),
+            reader: HandleReader::open().ok(),
             notifications: kernel.and_then(|kernel| kernel.notifications().ok().map(|wake| (kernel, wake))),
             generation: None,
-            traces: families.iter().map(|family| (*family, Traces::default())).collect(),
+            handles: families.iter().map(|family| (*family, Handles::default())).collect(),
         }
     }
 
@@ -54,40 +54,45 @@ impl Detector {
         let generation = reader.generation().ok()?;
         let commits =
             self.generation.replace(generation).map(|before| generation.wrapping_sub(before) as usize);
-        // Our own transactions matter only when they create the chain that we watch.
+        // If only this proxy has committed transactions, the handles are normally unchanged. The exception is a missing base chain, which
+        // these transactions may have created.
         let has_base_chains = self.backend == Backend::Nftables
-            && self.traces.iter().all(|(_, traces)| traces.base_chain.is_some());
+            && self.handles.iter().all(|(_, handles)| handles.base_chain.is_some());
         if commits == Some(0) || (has_base_chains && commits == Some(own_transactions)) {
             return None;
         }
         let mut strongest = None;
-        for (family, last_traces) in &mut self.traces {
-            let Ok(traces) = reader.read(*family) else { continue };
-            let before = std::mem::replace(last_traces, traces);
+        for (family, last_handles) in &mut self.handles {
+            let Ok(handles) = reader.read(*family) else { continue };
+            let before = std::mem::replace(last_handles, handles);
             // kube-proxy may have recreated the chain that we had just added.
             let may_be_recreated = self.backend == Backend::Nftables
                 && own_transactions > 0
                 && before.base_chain.is_none()
-                && traces.base_chain.is_some()
+                && handles.base_chain.is_some()
                 && commits > Some(own_transactions);
-            let sign = traces.sign(before, self.backend, own_transactions > 0);
+            let sign = handles.sign(before, self.backend, own_transactions > 0);
             strongest = strongest.max(sign).max(may_be_recreated.then_some(Sign::Disturbed));
         }
         strongest
     }
 
     /// Returns the nftables handles of a family as of the last call of [`Self::check`].
-    pub(super) fn traces(&self, family: Family) -> Traces {
-        self.traces.iter().find(|(of, _)| *of == family).map(|(_, traces)| *traces).unwrap_or_default()
+    pub(super) fn handles(&self, family: Family) -> Handles {
+        self.handles
+            .iter()
+            .find(|(candidate, _)| *candidate == family)
+            .map(|(_, handles)| *handles)
+            .unwrap_or_default()
     }
 
-    /// Checks legacy iptables for kube-proxy's canary chain.
+    /// Checks legacy iptables for the canary, a chain that kube-proxy creates when it starts.
     ///
-    /// Legacy iptables has no notifications, so a proxy with the iptables back end must list the table `nat`. That back end deletes the
-    /// canary in its second sync after the canary appeared.
+    /// Legacy iptables has no notifications, so a proxy with the iptables back end must list the table `nat`. The canary is visible
+    /// only for a while: once it has appeared, the iptables back end keeps it for one sync and then deletes it.
     pub(super) fn check_legacy_iptables(&self) -> impl Future<Output = Option<Sign>> + use<> {
         let family =
-            self.traces.first().map(|(family, _)| *family).filter(|_| self.backend == Backend::Iptables);
+            self.handles.first().map(|(family, _)| *family).filter(|_| self.backend == Backend::Iptables);
         async move {
             let family = family.filter(|family| migrate::has_legacy_nat(*family))?;
             let tool = Tool::system(family);

@@ -1,4 +1,4 @@
-//! Ensures that each node has one writer of rules: decides whether this proxy serves the node or waits for another.
+//! Ensures that each node has one writer of rules: decides whether this proxy serves the node or waits for another proxy.
 //!
 //! Instances of this proxy exclude each other with a lock. kube-proxy takes no lock, so this proxy searches for kube-proxy at startup and
 //! whenever the kernel shows a sign of it (a change that a starting kube-proxy makes). `docs/decisions/0022-one-writer-a-node.md` has the
@@ -26,7 +26,7 @@ use traces::Sign;
 
 /// The pause between two searches.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
-/// How long kube-proxy has to bind a port that this proxy has released. It retries every five seconds.
+/// How long this proxy waits for kube-proxy to bind a released port. kube-proxy retries the bind every five seconds.
 const BIND_GRACE_PERIOD: Duration = Duration::from_secs(8);
 /// How long this proxy, before it exits, waits for kube-proxy to appear and to finish its first sync.
 const EXIT_LIMIT: Duration = Duration::from_secs(15);
@@ -38,13 +38,13 @@ pub(crate) enum Role {
     Starting,
     Serving,
     /// The proxy serves the node, and leaves the metrics port free in case kube-proxy has started.
-    Listening,
+    Suspecting,
     /// The proxy leaves the health and metrics ports to kube-proxy, but keeps writing rules and serving the health check node ports until
     /// kube-proxy has its own rules.
     Yielding,
     /// Like `Yielding`, but kube-proxy has just written its rules and is about to bind the health check node ports.
-    Releasing,
-    /// The proxy leaves all ports and the rules to kube-proxy, which has not been found yet.
+    ReleasingAllPorts,
+    /// The proxy has seen a sign of kube-proxy and leaves all ports and the rules to it, although no search has found kube-proxy yet.
     Paused,
     /// Another proxy serves the node.
     Waiting,
@@ -52,18 +52,18 @@ pub(crate) enum Role {
 
 impl Role {
     pub(crate) const fn writes_rules(self) -> bool {
-        matches!(self, Self::Serving | Self::Listening | Self::Yielding | Self::Releasing)
+        matches!(self, Self::Serving | Self::Suspecting | Self::Yielding | Self::ReleasingAllPorts)
     }
 
     pub(crate) const fn holds_health_ports(self) -> bool {
-        matches!(self, Self::Serving | Self::Listening | Self::Yielding)
+        matches!(self, Self::Serving | Self::Suspecting | Self::Yielding)
     }
 }
 
 #[derive(Debug)]
 pub(crate) struct Handover {
     role: Role,
-    /// When the role began, or the last sign was seen.
+    /// When the role began, or when the last sign of kube-proxy was seen.
     since: Instant,
     proxy_name: Option<String>,
     families: Vec<Family>,
@@ -77,16 +77,16 @@ pub(crate) struct Handover {
     detector: Detector,
     search: Search,
     runtime: Handle,
-    search_task: Option<JoinHandle<Finding>>,
+    search_task: Option<JoinHandle<SearchResult>>,
     /// The result of the last search.
     kube_proxy: Option<KubeProxy>,
-    /// The strongest sign of kube-proxy that is not yet explained, or that made this proxy withdraw.
+    /// The strongest sign of kube-proxy since this proxy last entered the role `Serving`.
     sign: Option<Sign>,
     has_served: bool,
     /// Whether this proxy has logged the warning that the running kube-proxy has not synced.
     has_warned: bool,
     /// The families in which this proxy's rules may still exist alongside kube-proxy's.
-    leftovers: Vec<Family>,
+    families_to_clean: Vec<Family>,
 }
 
 impl Handover {
@@ -115,7 +115,7 @@ impl Handover {
             sign: None,
             has_served: false,
             has_warned: false,
-            leftovers: Vec::new(),
+            families_to_clean: Vec::new(),
         };
         handover.search_after(Duration::ZERO);
         handover
@@ -125,14 +125,15 @@ impl Handover {
         self.role
     }
 
-    /// Whether the other proxy is known to have bound the ports that it wants, and this proxy never competed for those ports.
-    pub(crate) fn other_has_its_ports(&self) -> bool {
+    /// Whether the other proxy is known to have bound its ports. Always false once this proxy has served the node, because the two proxies
+    /// may then have competed for the ports.
+    pub(crate) fn other_proxy_has_bound_ports(&self) -> bool {
         let responds = self.kube_proxy.as_ref().is_some_and(|found| found.address.is_some());
         !self.has_served && self.since.elapsed() > 4 * SEARCH_INTERVAL && (responds || !self.has_lock())
     }
 
     /// Sets the families that have Services. kube-proxy has to sync only these families before this proxy hands the node over.
-    pub(crate) fn set_used(&mut self, has_services: impl Fn(Family) -> bool) {
+    pub(crate) fn set_used_families(&mut self, has_services: impl Fn(Family) -> bool) {
         let mut used_families: Vec<Family> =
             self.families.iter().copied().filter(|family| has_services(*family)).collect();
         if used_families.is_empty() {
@@ -141,11 +142,11 @@ impl Handover {
         self.used_families = Some(used_families);
     }
 
-    /// Whether rules of kube-proxy's mode `iptables` or `ipvs` are on the node, and can serve the traffic that this proxy's table does not
-    /// handle.
+    /// Whether the node still has rules of kube-proxy's mode `iptables` or `ipvs`. Such rules can serve the traffic that this proxy's table
+    /// does not handle.
     pub(crate) fn has_previous_rules(&self) -> bool {
         let has_chains =
-            self.families.iter().any(|family| self.detector.traces(*family).iptables_node_ports.is_some());
+            self.families.iter().any(|family| self.detector.handles(*family).iptables_node_ports.is_some());
         self.proxy_name.is_none()
             && self.backend == Backend::Nftables
             && (has_chains || migrate::has_ipvs_interface())
@@ -162,14 +163,14 @@ impl Handover {
                 && sign.is_none()
                 && !had_chains
                 && self.has_iptables_chains();
-            if is_first_sync && matches!(self.role, Role::Listening | Role::Yielding) {
-                self.role = Role::Releasing;
+            if is_first_sync && matches!(self.role, Role::Suspecting | Role::Yielding) {
+                self.role = Role::ReleasingAllPorts;
             }
         }
     }
 
     /// Checks legacy iptables for signs of kube-proxy, which is too expensive for [`Self::check`].
-    pub(crate) async fn check_thoroughly(&mut self) {
+    pub(crate) async fn check_legacy_iptables(&mut self) {
         if self.proxy_name.is_none() && self.role == Role::Serving {
             let sign = self.detector.check_legacy_iptables().await;
             self.handle_sign(sign);
@@ -183,7 +184,7 @@ impl Handover {
         tracing::debug!(?sign, "kube-proxy may have started");
         (self.sign, self.since) = (self.sign.max(sign), Instant::now());
         self.role = match (self.sign, self.backend) {
-            (Some(Sign::Disturbed | Sign::Restored), _) if self.kube_proxy.is_none() => Role::Listening,
+            (Some(Sign::Disturbed | Sign::Restored), _) if self.kube_proxy.is_none() => Role::Suspecting,
             (Some(Sign::Nftables), _) | (_, Backend::Iptables) => Role::Paused,
             _ => Role::Yielding,
         };
@@ -191,24 +192,24 @@ impl Handover {
     }
 
     /// Completes when nftables may have changed or a search has finished. In the second case, it returns the search's result. Cancel safe.
-    pub(crate) async fn wake(&mut self) -> Option<Finding> {
+    pub(crate) async fn next_search_result(&mut self) -> Option<SearchResult> {
         let Some(search_task) = &mut self.search_task else {
             self.detector.notified().await;
             return None;
         };
-        let finding = tokio::select! {
-            finding = search_task => finding.ok(),
+        let search_result = tokio::select! {
+            search_result = search_task => search_result.ok(),
             () = self.detector.notified() => return None,
         };
         self.search_task = None;
-        if finding.is_none() {
+        if search_result.is_none() {
             self.search_after(SEARCH_INTERVAL);
         }
-        finding
+        search_result
     }
 
     /// Decides the role after a search.
-    pub(crate) async fn decide(&mut self, Finding { found, began }: Finding) {
+    pub(crate) async fn decide(&mut self, SearchResult { found, began }: SearchResult) {
         self.check(0);
         // A single search that finds nothing may have coincided with a restart of kube-proxy.
         let absent = std::mem::replace(&mut self.kube_proxy, found).is_none() && self.kube_proxy.is_none();
@@ -219,23 +220,23 @@ impl Handover {
                 if locked && absent {
                     self.take_over();
                 } else if self.role == Role::Starting {
-                    self.wait();
+                    self.start_waiting();
                 } else if locked && self.rules_would_go_stale() {
-                    self.resume();
+                    self.resume_writing();
                 }
             }
-            Role::Paused if present => self.wait(),
-            _ if present && self.kube_proxy_has_synced() => self.wait(),
-            Role::Listening if present => self.role = Role::Yielding,
+            Role::Paused if present => self.start_waiting(),
+            _ if present && self.kube_proxy_has_synced() => self.start_waiting(),
+            Role::Suspecting if present => self.role = Role::Yielding,
             _ if present && (self.kube_proxy_has_failed() || began > self.since + BIND_GRACE_PERIOD) => {
                 self.warn_of_missing_sync();
             }
             _ if absent && began > self.since + BIND_GRACE_PERIOD => {
                 if self.sign > Some(Sign::Disturbed) {
                     tracing::warn!(
-                        "another program wrote kube-proxy's rules, but no kube-proxy was found; replacing them. If a firewall \
-                         restored them, save its rules again. If kube-proxy runs, stop it, or give both proxies the same \
-                         --metrics-bind-address"
+                        "another program wrote kube-proxy's rules, but no kube-proxy was found; replacing the rules. If a \
+                         firewall restored the rules, make the firewall save its rules again. If kube-proxy is running, stop it, or \
+                         give both proxies the same --metrics-bind-address"
                     );
                 }
                 self.serve();
@@ -253,10 +254,11 @@ impl Handover {
     /// Completes a hand-over that is in progress, so that an exit leaves no rule that overrides kube-proxy.
     pub(crate) async fn finish(&mut self) {
         let finish_handover = async {
-            while !matches!(self.role, Role::Starting | Role::Serving | Role::Waiting) || self.has_leftovers()
+            while !matches!(self.role, Role::Starting | Role::Serving | Role::Waiting)
+                || self.has_rules_to_clean()
             {
-                if let Some(finding) = self.wake().await {
-                    self.decide(finding).await;
+                if let Some(search_result) = self.next_search_result().await {
+                    self.decide(search_result).await;
                 }
                 if self.kube_proxy_has_failed() && !self.kube_proxy_has_synced() {
                     break;
@@ -269,25 +271,26 @@ impl Handover {
         }
         if self.role.writes_rules() && !self.kube_proxy_has_synced() {
             tracing::warn!(
-                "kube-proxy has not synced yet, so this proxy's rules stay and will override its rules; restart kube-proxy to remove them"
+                "kube-proxy has not synced yet, so this proxy's rules stay and will override kube-proxy's rules; restart \
+                 kube-proxy to remove this proxy's rules"
             );
             return;
         }
         if self.role != Role::Waiting {
-            self.wait();
+            self.start_waiting();
         }
         self.remove_leftovers(true).await;
     }
 
-    fn has_leftovers(&self) -> bool {
-        self.has_served && self.kube_proxy.is_some() && !self.leftovers.is_empty()
+    fn has_rules_to_clean(&self) -> bool {
+        self.has_served && self.kube_proxy.is_some() && !self.families_to_clean.is_empty()
     }
 
     const fn has_lock(&self) -> bool {
         self.lock.is_some() || self.ignores_lock
     }
 
-    /// Tries to take the node's lock. Returns false if another of our proxies with the same name runs on the node.
+    /// Tries to take the node's lock. Returns false if the node runs another instance of this proxy with the same `--service-proxy-name`.
     async fn take_lock(&mut self) -> bool {
         if self.has_lock() {
             return true;
@@ -307,21 +310,21 @@ impl Handover {
         match bound {
             Ok(lock) => self.lock = Some(lock),
             Err(error) => {
-                tracing::warn!(%error, "cannot take the node's lock, and no proxy has it; make sure that no second proxy runs");
+                tracing::warn!(%error, "cannot take the node's lock, although no proxy holds it; make sure that no second proxy runs");
                 self.ignores_lock = true;
             }
         }
         true
     }
 
-    /// Starts serving a node on which no other proxy was found. If the other proxy may only be restarting, this waits until the Services
-    /// are known, so that this proxy is able to replace the other proxy's rules.
+    /// Starts serving a node on which no other proxy was found.
     ///
-    /// A restarting kube-proxy finds its chains in place and so leaves no sign. If this proxy took the ports too early, kube-proxy would
-    /// never get them back.
+    /// If another proxy has served the node, that proxy may only be restarting. The takeover is then postponed until the Services have been
+    /// listed, so that this proxy can replace the other proxy's rules right away. Otherwise, a restarting kube-proxy would find its chains
+    /// in place and leave no sign, and this proxy would never release the ports to it.
     fn take_over(&mut self) {
-        let mut traces = self.families.iter().map(|family| self.detector.traces(*family));
-        let has_canary = traces.any(|traces| traces.canary.is_some() || traces.ipvs_canary.is_some());
+        let mut handles = self.families.iter().map(|family| self.detector.handles(*family));
+        let has_canary = handles.any(|handles| handles.canary.is_some() || handles.ipvs_canary.is_some());
         let knows_services = self.used_families.is_some();
         if !knows_services && (self.role == Role::Waiting || has_canary) {
             return;
@@ -337,15 +340,15 @@ impl Handover {
         self.sign = None;
         self.has_served = true;
         self.has_warned = false;
-        self.leftovers.clear();
+        self.families_to_clean.clear();
     }
 
     /// Serves the node alongside a kube-proxy that has no rules.
-    fn resume(&mut self) {
+    fn resume_writing(&mut self) {
         self.role = Role::Yielding;
         self.since = Instant::now();
         self.has_served = true;
-        self.leftovers.clear();
+        self.families_to_clean.clear();
         self.warn_of_missing_sync();
     }
 
@@ -354,13 +357,13 @@ impl Handover {
             let families: Vec<String> = self.unsynced_families().map(|family| family.to_string()).collect();
             tracing::warn!(
                 families = families.join(", "),
-                "kube-proxy runs but has not synced; this proxy keeps the rules up to date until it has. If this lasts, read \
-                 kube-proxy's log, or stop it"
+                "kube-proxy runs but has not synced; this proxy keeps the rules up to date until kube-proxy has synced. If \
+                 kube-proxy does not sync soon, read its log or stop it"
             );
         }
     }
 
-    fn wait(&mut self) {
+    fn start_waiting(&mut self) {
         let other = match &self.kube_proxy {
             Some(KubeProxy { address: Some(address), .. }) => format!("kube-proxy on {address}"),
             Some(KubeProxy { pid: Some(pid), .. }) => format!("kube-proxy, process {pid}"),
@@ -369,7 +372,7 @@ impl Handover {
         tracing::warn!(other, "waiting: another proxy serves this node; stop it, and this proxy takes over");
         (self.role, self.since) = (Role::Waiting, Instant::now());
         // An earlier instance of this proxy that was killed may have left a table too.
-        self.leftovers.clone_from(&self.families);
+        self.families_to_clean.clone_from(&self.families);
     }
 
     fn search_after(&mut self, delay: Duration) {
@@ -378,20 +381,20 @@ impl Handover {
         }
         let (search, previous) = (self.search.clone(), self.kube_proxy.clone());
         let read_sync_status =
-            self.role.writes_rules() || !self.leftovers.is_empty() || !self.kube_proxy_has_synced();
+            self.role.writes_rules() || !self.families_to_clean.is_empty() || !self.kube_proxy_has_synced();
         // A proxy with `--service-proxy-name` runs alongside kube-proxy, and waits only for the lock.
         let is_named_proxy = self.proxy_name.is_some();
         self.search_task = Some(self.runtime.spawn(async move {
             tokio::time::sleep(delay).await;
-            Finding {
+            SearchResult {
                 began: Instant::now(),
                 found: if is_named_proxy { None } else { search.run(previous, read_sync_status).await },
             }
         }));
     }
 
-    /// Removes this proxy's rules from each family in which kube-proxy has written its own rules. With `force`, it also removes them from
-    /// the families without Services.
+    /// Removes this proxy's rules from each family in which kube-proxy has written its own rules. With `force`, this proxy's rules are
+    /// also removed from the families without Services.
     async fn remove_leftovers(&mut self, force: bool) {
         let Some(found) = &self.kube_proxy else { return };
         let kube_proxy_backend = found.backend.or(match self.sign {
@@ -400,15 +403,16 @@ impl Handover {
             _ => None,
         });
         let shares_chains_with_ipvs = found.uses_ipvs && self.has_served && self.backend == Backend::Iptables;
-        // kube-proxy may serve only one family.
+        // kube-proxy may serve only one family. So after the grace period, this proxy stops waiting for kube-proxy's rules in the families
+        // without Services.
         let force = force || (self.has_served && self.since.elapsed() > BIND_GRACE_PERIOD);
-        for family in std::mem::take(&mut self.leftovers) {
-            let traces = self.detector.traces(family);
+        for family in std::mem::take(&mut self.families_to_clean) {
+            let handles = self.detector.handles(family);
             let complete = match kube_proxy_backend {
-                Some(Backend::Iptables) if traces.table.is_some() || shares_chains_with_ipvs => {
+                Some(Backend::Iptables) if handles.table.is_some() || shares_chains_with_ipvs => {
                     self.has_synced(family)
                 }
-                Some(Backend::Nftables) if self.has_served => traces.base_chain.is_some(),
+                Some(Backend::Nftables) if self.has_served => handles.base_chain.is_some(),
                 None if self.has_served => false,
                 _ => continue,
             };
@@ -423,12 +427,12 @@ impl Handover {
                     migrate::remove_rules(&[family], kube_proxy_backend, 0).await.map(|()| true)
                 }
                 Some(Backend::Nftables) => migrate::remove_shared_sets(family).map(|done| done || force),
-                // The table may be kube-proxy's by now.
+                // kube-proxy's mode is unknown, so the table is kept: kube-proxy may be using it by now.
                 None => Ok(true),
             };
             match result {
                 Ok(true) => {}
-                Ok(false) => self.leftovers.push(family),
+                Ok(false) => self.families_to_clean.push(family),
                 Err(error) => {
                     tracing::warn!(%family, %error, "cannot remove this proxy's rules; restart kube-proxy");
                 }
@@ -445,7 +449,7 @@ impl Handover {
 
 /// The result of a search, for [`Handover::decide`].
 #[derive(Debug)]
-pub(crate) struct Finding {
+pub(crate) struct SearchResult {
     found: Option<KubeProxy>,
     /// When the search began. A long sync can delay the decision until much later.
     began: Instant,

@@ -21,7 +21,7 @@ pub(super) fn is_privileged(user: u32) -> bool {
     user == 0 || fs::metadata("/proc/self").is_ok_and(|this_process| this_process.uid() == user)
 }
 
-/// Whether the holder of an abstract Unix socket is certainly not one of our proxies.
+/// Whether it is certain that the process holding an abstract Unix socket is not an instance of this proxy.
 pub(super) async fn is_impostor(socket: &str) -> bool {
     match UnixStream::connect(socket).await.and_then(|stream| stream.peer_cred()) {
         Ok(holder) => !is_privileged(holder.uid()),

@@ -32,13 +32,13 @@ pub(super) struct KubeProxy {
     /// The address at which kube-proxy responded.
     pub(super) address: Option<SocketAddr>,
     pub(super) pid: Option<u32>,
-    /// The back end of its mode, if it reports the mode. Mode `ipvs` counts as iptables.
+    /// The back end that matches kube-proxy's mode, if kube-proxy reports its mode. Mode `ipvs` counts as iptables.
     pub(super) backend: Option<Backend>,
     /// Whether it reports that its mode is `ipvs`.
     pub(super) uses_ipvs: bool,
     /// The families that it has synced, if its metrics were read.
     pub(super) synced: Option<Vec<Family>>,
-    /// Whether its metrics count a failed sync.
+    /// Whether its metrics show that a sync has failed.
     pub(super) has_failed: bool,
 }
 
@@ -112,8 +112,10 @@ fn candidates(configured: Option<SocketAddr>, default_port: u16) -> Vec<SocketAd
     all
 }
 
-/// Adds to `candidates` the other addresses on which a privileged process listens on a candidate's port, such as the node's own address.
-/// Removes the candidates on whose port only unprivileged processes listen.
+/// Adjusts `candidates` to the sockets that listen on their ports:
+///
+/// - The address of each privileged listener is added. This can be the node's own address, for example.
+/// - A candidate is removed if all listeners on its port are unprivileged.
 fn adjust_to_listeners(candidates: &[SocketAddr], listeners: &[Listener]) -> Vec<SocketAddr> {
     let mut refined = Vec::new();
     for candidate in candidates {
@@ -160,6 +162,7 @@ fn synced_families(metrics: &str) -> Vec<Family> {
         .lines()
         .filter_map(|line| line.strip_prefix("kubeproxy_sync_proxy_rules_last_timestamp_seconds"));
     let done: Vec<&str> = series.filter(|series| !series.ends_with(" 0")).collect();
+    // A series counts for a family unless it has the label of the other family.
     let families = [(Family::V4, "IPv6"), (Family::V6, "IPv4")].into_iter();
     families
         .filter(|(_, other)| done.iter().any(|series| !series.contains(other)))
@@ -167,7 +170,7 @@ fn synced_families(metrics: &str) -> Vec<Family> {
         .collect()
 }
 
-/// Whether kube-proxy's metrics count a sync that failed.
+/// Whether kube-proxy's metrics show that a sync has failed.
 fn has_failed(metrics: &str) -> bool {
     let counters = ["iptables_restore_failures_total", "nftables_sync_failures_total"];
     let mut series = metrics.lines().filter_map(|line| line.strip_prefix("kubeproxy_sync_proxy_rules_"));

@@ -13,12 +13,15 @@ impl Handover {
 
     pub(super) fn has_synced(&self, family: Family) -> bool {
         let Some(found) = &self.kube_proxy else { return false };
-        let traces = self.detector.traces(family);
-        let has_chains = traces.iptables_node_ports.is_some();
-        // Only metrics show the rules of legacy iptables and IPVS. Without metrics, the chains are the only evidence.
+        let handles = self.detector.handles(family);
+        let has_chains = handles.iptables_node_ports.is_some();
+        // kube-proxy's metrics are preferred, because rules in legacy iptables and IPVS are invisible in nftables. If the metrics were
+        // not read, the chains in nftables are the only evidence.
         let Some(synced) = &found.synced else { return has_chains };
-        // Older versions have one series for both families, so the sync of an empty family would count for the other.
-        let lacks_chains = found.backend == Some(Backend::Iptables) && traces.canary.is_some() && !has_chains;
+        // Older versions of kube-proxy have one metric series for both families, so the sync of a family without Services makes both
+        // families look synced. The chains of this family are therefore checked too.
+        let lacks_chains =
+            found.backend == Some(Backend::Iptables) && handles.canary.is_some() && !has_chains;
         synced.contains(&family) && !lacks_chains
     }
 
@@ -30,7 +33,7 @@ impl Handover {
         self.unsynced_families().next().is_none()
     }
 
-    /// Whether kube-proxy may use IPVS, which is assumed if its mode is unknown. Returns `None` if no kube-proxy was found.
+    /// Whether kube-proxy's mode is `ipvs` or unknown. Returns `None` if no kube-proxy was found.
     pub(crate) fn kube_proxy_may_use_ipvs(&self) -> Option<bool> {
         self.kube_proxy.as_ref().map(|found| found.uses_ipvs || found.backend.is_none())
     }
@@ -41,21 +44,21 @@ impl Handover {
 
     /// Whether each family with Services has the chains of a complete sync in mode `iptables`.
     pub(super) fn has_iptables_chains(&self) -> bool {
-        self.used_families().iter().all(|family| self.detector.traces(*family).iptables_node_ports.is_some())
+        self.used_families().iter().all(|family| self.detector.handles(*family).iptables_node_ports.is_some())
     }
 
-    /// Whether a family's traffic depends on rules that nothing updates: the rules belong to this proxy's back end, and kube-proxy does not
-    /// replace them.
+    /// Whether the rules of some IP family would become outdated if this proxy kept waiting. That is the case if the node has rules of this
+    /// proxy's back end, and the running kube-proxy is not going to replace them.
     pub(super) fn rules_would_go_stale(&self) -> bool {
         let Some(found) = self.kube_proxy.as_ref().filter(|found| found.synced.is_some()) else {
             return false;
         };
         let has_rules = |family| {
-            let traces = self.detector.traces(family);
+            let handles = self.detector.handles(family);
             if self.backend == Backend::Nftables {
-                traces.table.is_some()
+                handles.table.is_some()
             } else {
-                traces.iptables_node_ports.is_some()
+                handles.iptables_node_ports.is_some()
             }
         };
         // If kube-proxy uses the same back end and has not failed, its first sync may only be slow, and our writes would disturb that sync.

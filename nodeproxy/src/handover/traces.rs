@@ -20,23 +20,26 @@ const NLM_F_ACK: u16 = 4;
 const NFTA_CHAIN_HANDLE: u16 = 2;
 const NFTA_TABLE_HANDLE: u16 = 4;
 
-/// A change that kube-proxy makes when it starts, weakest first. A firewall that reloads can cause each of them too.
+/// A change that kube-proxy makes when it starts. The variants are ordered from the weakest evidence to the strongest. A firewall that
+/// reloads can cause each of these changes too.
+///
+/// The canary is a chain that kube-proxy creates when it starts in mode `iptables` or `ipvs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Sign {
-    /// Our table was deleted, which kube-proxy does in the modes `iptables` and `ipvs`, or another program wrote to the table while we were
-    /// creating it.
+    /// Another program deleted our table, or wrote to it while we were creating it. kube-proxy deletes the table in the modes `iptables`
+    /// and `ipvs`.
     Disturbed,
     /// The canary and the chains of a complete sync appeared together, as when a firewall loads saved rules.
     Restored,
-    /// The canary appeared: the chain that shows that kube-proxy has started in mode `iptables` or `ipvs`.
+    /// The canary appeared.
     Iptables,
-    /// The base chains of our table were recreated, as the first sync of mode `nftables` does.
+    /// The base chains of our table were recreated. kube-proxy does this in its first sync in mode `nftables`.
     Nftables,
 }
 
-/// The nftables handles of the table and the chains that reveal kube-proxy in one IP family. A handle is `None` if its object is missing.
+/// The nftables handles that can reveal a starting kube-proxy in one IP family. A handle is `None` if its table or chain is missing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Traces {
+pub(super) struct Handles {
     pub(super) table: Option<u64>,
     pub(super) base_chain: Option<u64>,
     pub(super) canary: Option<u64>,
@@ -45,9 +48,9 @@ pub(super) struct Traces {
     pub(super) iptables_node_ports: Option<u64>,
 }
 
-impl Traces {
-    /// Returns the sign of kube-proxy, if any, that the changes since `before` amount to for a proxy with this back end. `wrote` is whether
-    /// this proxy has synced since `before` was read.
+impl Handles {
+    /// Compares these handles with `before`, and returns the sign of kube-proxy that the changes show, if any. `backend` is this proxy's
+    /// back end, and `wrote` is whether this proxy has synced since `before` was read.
     pub(super) fn sign(self, before: Self, backend: Backend, wrote: bool) -> Option<Sign> {
         let uses_nftables = backend == Backend::Nftables;
         let deleted = before.table.is_some() && self.table != before.table;
@@ -69,9 +72,9 @@ impl Traces {
 
 /// Reads the nftables handles, each with one small request.
 #[derive(Debug)]
-pub(super) struct Reader(Socket);
+pub(super) struct HandleReader(Socket);
 
-impl Reader {
+impl HandleReader {
     pub(super) fn open() -> Result<Self, SocketError> {
         Socket::netfilter().map(Self)
     }
@@ -84,8 +87,8 @@ impl Reader {
         Ok(generation.unwrap_or(0))
     }
 
-    pub(super) fn read(&mut self, family: Family) -> Result<Traces, SocketError> {
-        Ok(Traces {
+    pub(super) fn read(&mut self, family: Family) -> Result<Handles, SocketError> {
+        Ok(Handles {
             base_chain: self.handle(family, TABLE, Some("nat-prerouting"))?,
             table: self.handle(family, TABLE, None)?,
             canary: self.handle(family, "nat", Some(CANARY))?,
@@ -131,9 +134,9 @@ mod tests {
     use super::*;
 
     /// The handles of the table, the base chain and the canary; zero if absent.
-    fn traces(handles: [u64; 3]) -> Traces {
+    fn with_handles(handles: [u64; 3]) -> Handles {
         let [table, base_chain, canary] = handles.map(|handle| (handle > 0).then_some(handle));
-        Traces { table, base_chain, canary, ..Traces::default() }
+        Handles { table, base_chain, canary, ..Handles::default() }
     }
 
     #[rstest::rstest]
@@ -150,6 +153,6 @@ mod tests {
         #[case] wrote: bool,
         #[case] sign: Option<Sign>,
     ) {
-        assert_eq!(traces(after).sign(traces(before), Backend::Nftables, wrote), sign);
+        assert_eq!(with_handles(after).sign(with_handles(before), Backend::Nftables, wrote), sign);
     }
 }

@@ -40,6 +40,7 @@ pub struct Wanted {
 /// The server on one address.
 #[derive(Debug)]
 struct Listener {
+    /// The number of local endpoints that the server reports.
     count: Arc<AtomicUsize>,
     task: JoinHandle<()>,
     /// Whether an unspecified address stands for both IP families.
@@ -77,7 +78,8 @@ impl HealthPorts {
         Self { health, open: HashMap::new(), failed: BTreeMap::new(), runtime: None }
     }
 
-    pub(crate) fn on(self, runtime: Handle) -> Self {
+    /// Makes the servers run on `runtime`.
+    pub(crate) fn with_runtime(self, runtime: Handle) -> Self {
         Self { runtime: Some(runtime), ..self }
     }
 
@@ -87,7 +89,7 @@ impl HealthPorts {
     }
 
     /// The number of endpoints that a Service's port reports for a family.
-    pub(crate) fn reported(&self, service: &ServiceKey, family: Family) -> usize {
+    pub(crate) fn reported_count(&self, service: &ServiceKey, family: Family) -> usize {
         let mut listeners = self.open.get(service).into_iter().flatten();
         let listener = listeners.find(|(address, _)| Family::of(address.ip()) == family);
         listener.map_or(0, |(_, listener)| listener.count.load(Ordering::Relaxed))
@@ -126,7 +128,7 @@ impl HealthPorts {
         self.failed.remove(service);
         let listen_addresses =
             wanted.as_ref().map(|wanted| listen_addresses(wanted, addresses)).unwrap_or_default();
-        // As in kube-proxy 1.34, the port of a single-stack Service responds in both families if it is open on all addresses.
+        // As in kube-proxy 1.34, a port that is open on all addresses responds in both families, even for a single-stack Service.
         let is_single_stack = wanted.as_ref().is_some_and(|wanted| wanted.endpoints.len() == 1);
         let is_dual_stack = |address: SocketAddr| is_single_stack && address.ip().is_unspecified();
         let mut open = BTreeMap::new();
@@ -259,7 +261,7 @@ mod tests {
         response
     }
 
-    /// A port that a listener can bind, and that the kernel gives to no other test while the socket lives.
+    /// Reserves a port. A listener can still bind the port, but the kernel gives it to no other test while the returned socket is open.
     fn reserved_port() -> (TcpSocket, u16) {
         let socket = TcpSocket::new_v4().unwrap();
         socket.set_reuseaddr(true).unwrap();

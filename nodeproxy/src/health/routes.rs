@@ -21,7 +21,7 @@ use service_client::metrics::{CONTENT_TYPE, exposition};
 use super::state::Health;
 use crate::config::Backend;
 
-/// The `Server` header, which shows another instance of this proxy that the response does not come from kube-proxy.
+/// The value of the `Server` header. Other instances of this proxy use it to distinguish this proxy's responses from kube-proxy's.
 pub(crate) const IDENTITY: &str = "service-controller-manager";
 
 #[derive(Debug)]
@@ -69,10 +69,10 @@ fn health_check_route(
     let responses = Family::<[(&str, u16); 1], Counter>::default();
     registry.register(format!("kubeproxy_proxy_{name}"), format!("Responses of /{name}"), responses.clone());
     get(move |State(health): State<Health>| async move {
-        let shown = health.show(check_node_eligibility);
-        let status = if shown.healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        let body = health.show(check_node_eligibility);
+        let status = if body.healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         responses.get_or_create(&[("code", status.as_u16())]).inc();
-        (status, [(header::X_CONTENT_TYPE_OPTIONS, "nosniff")], Json(shown))
+        (status, [(header::X_CONTENT_TYPE_OPTIONS, "nosniff")], Json(body))
     })
 }
 

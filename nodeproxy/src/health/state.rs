@@ -59,8 +59,8 @@ impl Health {
         })))
     }
 
-    /// Creates a state that lets changes be pending for longer than a sync and its retries should ever take, even if the minimum sync
-    /// period delays them.
+    /// Creates a state whose `max_pending` is derived from the sync periods. The limit is long enough for a sync and its retries, even if
+    /// the minimum sync period delays them.
     pub(crate) fn for_sync_periods(sync_period: Duration, min_sync_period: Duration) -> Self {
         Self::new(sync_period.max(min_sync_period) * 2 + Duration::from_secs(5))
     }
@@ -117,7 +117,7 @@ impl Health {
         self.0.lock().eligible = eligible;
     }
 
-    /// Whether no change has been pending for too long.
+    /// Whether the proxy is healthy. It is unhealthy while a change has been pending for too long.
     pub fn is_healthy(&self, now: Instant) -> bool {
         let inner = self.0.lock();
         inner.pending_since.is_none_or(|since| now.saturating_duration_since(since) < inner.max_pending)

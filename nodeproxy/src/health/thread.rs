@@ -18,17 +18,17 @@ pub(crate) struct HealthThread {
 impl HealthThread {
     pub(crate) async fn start() -> io::Result<Self> {
         let (start, started) = oneshot::channel();
-        let (stop, stopping) = oneshot::channel::<()>();
-        let (end, stopped) = oneshot::channel();
+        let (stop, stop_requested) = oneshot::channel::<()>();
+        let (stopped_sender, stopped) = oneshot::channel();
         std::thread::Builder::new().name("health".to_owned()).spawn(move || {
             match Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => {
                     let _ = start.send(Ok(runtime.handle().clone()));
-                    let _ = runtime.block_on(stopping);
+                    let _ = runtime.block_on(stop_requested);
                 }
                 Err(error) => drop(start.send(Err(error))),
             }
-            let _ = end.send(());
+            let _ = stopped_sender.send(());
         })?;
         Ok(Self { runtime: started.await.map_err(io::Error::other)??, stop, stopped })
     }

@@ -48,9 +48,10 @@ pub(super) fn script(current: &Ruleset, desired: &Ruleset) -> String {
     text
 }
 
-/// Replaces the text of each intact chain in `saved` with its text in `written`, and returns the number of damaged chains.
+/// Compares the output of `iptables-save` with the rules that this proxy wrote, and returns the number of damaged chains.
 ///
-/// `iptables-save` rewords rules, so a saved chain counts as intact if its rules have the same effect as the rules that were written.
+/// `iptables-save` rewords rules, so a saved chain counts as intact if its rules have the same effect as the written rules. Each intact
+/// chain in `saved` gets its wording from `written`, so that [`script`] does not rewrite it.
 pub(super) fn normalize_intact_chains(saved: &mut Ruleset, written: &Ruleset) -> usize {
     let mut damaged = 0;
     for (table, chains) in written {

@@ -1,12 +1,12 @@
 //! The chain names of a proxy with `--service-proxy-name`.
 //!
-//! The back end works with kube-proxy's names, which are translated in the input of `iptables-restore` and in the output of
-//! `iptables-save`.
+//! Such a proxy has its own prefix in place of `KUBE-`. The iptables back end uses kube-proxy's chain names internally, so this module
+//! translates the names in the input of `iptables-restore` and in the output of `iptables-save`.
 
 use crate::names;
 
 const MAIN: &str = "KUBE-";
-/// The prefix that the main proxy's chains get when a named proxy reads them, so that the named proxy does not change them.
+/// Replaces `KUBE-` in the output of `iptables-save`, so that a proxy with `--service-proxy-name` leaves the main proxy's chains alone.
 const FOREIGN: &str = "OTHER-";
 
 /// The prefix that replaces `KUBE-`. It leaves room for the longest name within iptables' limit of 28 characters.

@@ -45,7 +45,7 @@ pub(crate) fn render(
     variant: Variant,
     skip: &BTreeSet<ServiceKey>,
 ) -> String {
-    let mut text = RuleCollector::new(known, family);
+    let mut collector = RuleCollector::new(known, family);
     let mut services: Vec<_> = known.cluster.services().filter(|(key, _)| !skip.contains(key)).collect();
     services.sort_by_key(|(key, _)| *key);
     let owners = Owners::of(known.cluster, family);
@@ -55,11 +55,12 @@ pub(crate) fn render(
             let endpoints = of_port(known.cluster.slices(key), port, family);
             let choice =
                 choose(&endpoints, service, port, &known.node.info).in_mode(known.cluster.mode(), service);
-            Port { key, service, info: port, cluster_ip, choice: &choice, owners: &owners }.write(&mut text);
+            Port { key, service, info: port, cluster_ip, choice: &choice, owners: &owners }
+                .write(&mut collector);
         }
     }
-    text.load_balancers();
-    text.finish(variant)
+    collector.add_load_balancer_rules();
+    collector.finish(variant)
 }
 
 fn hash(text: &str) -> String {
@@ -97,7 +98,7 @@ impl<'a> RuleCollector<'a> {
         }
     }
 
-    /// Returns the matches for traffic from this node's pods. Such traffic meets at least one of them.
+    /// Returns the matches for traffic from this node's pods. Pod traffic satisfies at least one of the matches.
     fn pod_matches(&self) -> Vec<String> {
         match &self.known.settings.local_traffic {
             LocalTraffic::Bridge(name) => vec![format!("-i {name}")],
@@ -127,9 +128,9 @@ impl<'a> RuleCollector<'a> {
         self.chains.entry(chain.to_owned()).or_default().push(rule.into());
     }
 
-    /// Adds the rules for the addresses that `load-balancer-controller` assigned. These rules answer ping, and reject all other traffic to
-    /// the addresses that no earlier rule has matched.
-    fn load_balancers(&mut self) {
+    /// Adds the rules for the addresses that `load-balancer-controller` assigned. These rules answer ping. They reject any other packet
+    /// for these addresses, unless an earlier rule has matched the packet.
+    fn add_load_balancer_rules(&mut self) {
         let ping = match self.family {
             Family::V4 => "-p icmp -m icmp --icmp-type 8",
             Family::V6 => "-p ipv6-icmp -m icmp6 --icmpv6-type 128",
@@ -137,8 +138,8 @@ impl<'a> RuleCollector<'a> {
         for ip in self.known.cluster.assigned_addresses(self.family) {
             let to = format!("-m comment --comment \"assigned load balancer IP\" -d {}", host_cidr(ip));
             self.services.push(format!("{to} {ping} -j REDIRECT"));
-            // TCP is rejected with a reset. For a client on the same link, the kernel sends an ICMP redirect, which uses up the rate limit
-            // that an ICMP rejection would need.
+            // TCP is rejected with a reset. An ICMP rejection might not be sent: for a client on the same link, the kernel first sends an
+            // ICMP redirect, which uses up the ICMP rate limit.
             self.blocked_external.push(format!("{to} -p tcp -j REJECT --reject-with tcp-reset"));
             self.blocked_external.push(format!("{to} -j REJECT"));
             self.blocked_services.push(format!("{to} -m addrtype --src-type LOCAL -j REJECT"));
@@ -296,8 +297,8 @@ impl Port<'_> {
         format!("KUBE-{prefix}-{}", hash(&format!("{}{}", self.name(), self.info.protocol)))
     }
 
-    fn endpoint_chain(&self, place: Place) -> String {
-        format!("KUBE-SEP-{}", hash(&format!("{}{}{place}", self.name(), self.info.protocol)))
+    fn endpoint_chain(&self, endpoint: Place) -> String {
+        format!("KUBE-SEP-{}", hash(&format!("{}{}{endpoint}", self.name(), self.info.protocol)))
     }
 
     fn comment(&self, what: &str) -> String {
@@ -314,7 +315,7 @@ impl Port<'_> {
         format!("-m {protocol} -p {protocol} -d {} --dport {}", host_cidr(ip), self.info.port)
     }
 
-    /// The addresses of this family at which no other Service has precedence.
+    /// Returns the addresses in `ips` that have the cluster IP's family. An address is omitted if another Service owns this port on it.
     fn owned_addresses(&self, ips: &[IpAddr]) -> Vec<IpAddr> {
         let owns = |ip: &IpAddr| {
             self.owners.owns(self.key, Key::AddressAndPort(*ip, self.info.protocol, self.info.port))
@@ -322,192 +323,221 @@ impl Port<'_> {
         ips.iter().copied().filter(owns).filter(|ip| Family::of(*ip) == Family::of(self.cluster_ip)).collect()
     }
 
-    fn write(&self, text: &mut RuleCollector<'_>) {
-        let (svc, svl) = (self.chain("SVC"), self.chain("SVL"));
-        for (chain, places) in [(&svc, &self.choice.cluster), (&svl, &self.choice.local)] {
-            self.write_endpoint_selection(text, chain, places);
+    /// Adds all rules of the port. The `SVC` chain selects an endpoint in the whole cluster, and the `SVL` chain selects one on this node.
+    fn write(&self, collector: &mut RuleCollector<'_>) {
+        let (cluster_chain, local_chain) = (self.chain("SVC"), self.chain("SVL"));
+        for (chain, places) in [(&cluster_chain, &self.choice.cluster), (&local_chain, &self.choice.local)] {
+            self.write_endpoint_selection(collector, chain, places);
         }
         let local_only = self.service.internal_local;
         let cluster_ip_chain = match (local_only, self.choice.local.is_empty()) {
             (true, true) => None,
-            (true, false) => Some(svl.clone()),
-            (false, _) => self.choice.any.then(|| svc.clone()),
+            (true, false) => Some(local_chain.clone()),
+            (false, _) => self.choice.any.then(|| cluster_chain.clone()),
         };
-        let what = if self.choice.any { "has no local endpoints" } else { "has no endpoints" };
+        let block_reason = if self.choice.any { "has no local endpoints" } else { "has no endpoints" };
         let verdict = if self.choice.any { "DROP" } else { "REJECT" };
         match &cluster_ip_chain {
             Some(chain) => {
                 let comment = self.comment("cluster IP");
-                text.services.push(format!("{comment} {} -j {chain}", self.match_address(self.cluster_ip)));
-                self.masquerade(text, chain);
+                collector
+                    .services
+                    .push(format!("{comment} {} -j {chain}", self.match_address(self.cluster_ip)));
+                self.write_masquerade_rule(collector, chain);
             }
-            None => text.blocked_services.push(format!(
+            None => collector.blocked_services.push(format!(
                 "{} {} -j {verdict}",
-                self.comment(what),
+                self.comment(block_reason),
                 self.match_address(self.cluster_ip)
             )),
         }
         if from_outside(self.service, self.info) {
-            self.write_external_rules(text, &svc, &svl, (what, verdict));
+            self.write_external_rules(collector, &cluster_chain, &local_chain, (block_reason, verdict));
         }
         if let Some(port) = self.service.health_port {
             let comment = self.comment("health check node port");
-            text.health.push(format!("{comment} -m tcp -p tcp --dport {port} -j ACCEPT"));
+            collector.health.push(format!("{comment} -m tcp -p tcp --dport {port} -j ACCEPT"));
         }
     }
 
-    fn masquerade(&self, text: &mut RuleCollector<'_>, chain: &str) {
-        let all = text.known.settings.masquerade_all;
+    fn write_masquerade_rule(&self, collector: &mut RuleCollector<'_>, chain: &str) {
+        let all = collector.known.settings.masquerade_all;
         let from =
-            if all { Some(String::new()) } else { text.non_pod_match().map(|from| format!("{from} ")) };
+            if all { Some(String::new()) } else { collector.non_pod_match().map(|from| format!("{from} ")) };
         if let Some(from) = from {
             let rule = format!(
                 "{} {} {from}-j KUBE-MARK-MASQ",
                 self.comment("cluster IP"),
                 self.match_address(self.cluster_ip)
             );
-            text.chains.entry(chain.to_owned()).or_default().insert(0, rule);
+            collector.chains.entry(chain.to_owned()).or_default().insert(0, rule);
         }
     }
 
-    fn write_endpoint_selection(&self, text: &mut RuleCollector<'_>, chain: &str, places: &[Place]) {
+    fn write_endpoint_selection(&self, collector: &mut RuleCollector<'_>, chain: &str, places: &[Place]) {
         let seconds = self.service.affinity;
-        for place in places.iter().filter(|_| seconds.is_some()) {
-            let (to, seconds) = (self.endpoint_chain(*place), seconds.unwrap_or_default());
-            let comment = self.comment(&format!("-> {place}"));
-            text.add(
+        for endpoint in places.iter().filter(|_| seconds.is_some()) {
+            let (to, seconds) = (self.endpoint_chain(*endpoint), seconds.unwrap_or_default());
+            let comment = self.comment(&format!("-> {endpoint}"));
+            collector.add(
                 chain,
                 format!("{comment} -m recent --name {to} --rcheck --seconds {seconds} --reap -j {to}"),
             );
         }
-        let scheduler = text.known.cluster.scheduler(self.key);
+        let scheduler = collector.known.cluster.scheduler(self.key);
         let mut places = places.to_vec();
-        scheduler.rotate(&mut places, text.known.cluster.salt(self.key));
-        for (i, place) in places.iter().enumerate() {
-            let (to, comment) = (self.endpoint_chain(*place), self.comment(&format!("-> {place}")));
+        scheduler.rotate(&mut places, collector.known.cluster.salt(self.key));
+        for (i, endpoint) in places.iter().enumerate() {
+            let (to, comment) = (self.endpoint_chain(*endpoint), self.comment(&format!("-> {endpoint}")));
             let remaining = u32::try_from(places.len() - i).unwrap_or(u32::MAX);
-            let chance = match scheduler {
+            let selector = match scheduler {
                 _ if remaining == 1 => String::new(),
                 Scheduler::RoundRobin => format!("-m statistic --mode nth --every {remaining} --packet 0 "),
                 Scheduler::Random | Scheduler::SourceHash => {
                     format!("-m statistic --mode random --probability {:.10} ", 1.0 / f64::from(remaining))
                 }
             };
-            text.add(chain, format!("{comment} {chance}-j {to}"));
-            self.endpoint(text, *place);
+            collector.add(chain, format!("{comment} {selector}-j {to}"));
+            self.write_endpoint_chain(collector, *endpoint);
         }
     }
 
-    fn endpoint(&self, text: &mut RuleCollector<'_>, place: Place) {
-        let chain = self.endpoint_chain(place);
-        if text.chains.contains_key(&chain) {
+    fn write_endpoint_chain(&self, collector: &mut RuleCollector<'_>, endpoint: Place) {
+        let chain = self.endpoint_chain(endpoint);
+        if collector.chains.contains_key(&chain) {
             return;
         }
         let comment = self.comment("");
-        text.add(&chain, format!("{comment} -s {} -j KUBE-MARK-MASQ", host_cidr(place.ip)));
+        collector.add(&chain, format!("{comment} -s {} -j KUBE-MARK-MASQ", host_cidr(endpoint.ip)));
         let recent = if self.service.affinity.is_some() {
             format!("-m recent --name {chain} --set ")
         } else {
             String::new()
         };
         let protocol = self.info.protocol;
-        text.add(
+        collector.add(
             &chain,
-            format!("{comment} {recent}-m {protocol} -p {protocol} -j DNAT --to-destination {place}"),
+            format!("{comment} {recent}-m {protocol} -p {protocol} -j DNAT --to-destination {endpoint}"),
         );
     }
 
     fn write_external_rules(
         &self,
-        text: &mut RuleCollector<'_>,
-        svc: &str,
-        svl: &str,
-        (what, verdict): (&str, &str),
+        collector: &mut RuleCollector<'_>,
+        cluster_chain: &str,
+        local_chain: &str,
+        (block_reason, verdict): (&str, &str),
     ) {
-        let ext = self.chain("EXT");
+        let external_chain = self.chain("EXT");
         let local = self.service.external_local;
         let is_blocked = !self.choice.any || (local && self.choice.local.is_empty());
         let (external, vips) =
             (self.owned_addresses(&self.service.external_ips), self.owned_addresses(&self.service.vips));
         if self.choice.any {
-            self.external_chain(text, &ext, svc, svl);
+            self.write_external_chain(collector, &external_chain, cluster_chain, local_chain);
             for ip in &external {
-                text.services.push(format!(
-                    "{} {} -j {ext}",
+                collector.services.push(format!(
+                    "{} {} -j {external_chain}",
                     self.comment("external IP"),
                     self.match_address(*ip)
                 ));
             }
-            let load_balancer_target = self.firewall(text, &vips, &ext);
+            let load_balancer_target = self.write_source_range_rules(collector, &vips, &external_chain);
             for ip in &vips {
                 let comment = self.comment("loadbalancer IP");
-                text.services
+                collector
+                    .services
                     .push(format!("{comment} {} -j {load_balancer_target}", self.match_address(*ip)));
             }
             if let Some(port) = self.info.node_port {
-                text.node_ports.push(format!("{} {} -j {ext}", self.comment(""), self.match_port(port)));
+                collector.node_ports.push(format!(
+                    "{} {} -j {external_chain}",
+                    self.comment(""),
+                    self.match_port(port)
+                ));
             }
         }
         if is_blocked {
             for ip in external.iter().chain(&vips) {
-                let rule = format!("{} {} -j {verdict}", self.comment(what), self.match_address(*ip));
-                text.blocked_external.push(rule);
+                let rule = format!("{} {} -j {verdict}", self.comment(block_reason), self.match_address(*ip));
+                collector.blocked_external.push(rule);
             }
             if let Some(port) = self.info.node_port {
-                for address in text.unserved_node_port_destinations() {
-                    let rule =
-                        format!("{} {address} {} -j {verdict}", self.comment(what), self.match_port(port));
-                    text.blocked_external.push(rule);
+                for address in collector.unserved_node_port_destinations() {
+                    let rule = format!(
+                        "{} {address} {} -j {verdict}",
+                        self.comment(block_reason),
+                        self.match_port(port)
+                    );
+                    collector.blocked_external.push(rule);
                 }
             }
         }
     }
 
-    fn external_chain(&self, text: &mut RuleCollector<'_>, ext: &str, svc: &str, svl: &str) {
+    fn write_external_chain(
+        &self,
+        collector: &mut RuleCollector<'_>,
+        external_chain: &str,
+        cluster_chain: &str,
+        local_chain: &str,
+    ) {
         let external_comment =
             |what: &str| format!("-m comment --comment \"{what} for {} external destinations\"", self.name());
         if !self.service.external_local {
-            text.add(ext, format!("{} -j KUBE-MARK-MASQ", external_comment("masquerade traffic")));
-            text.add(ext, format!("-j {svc}"));
+            collector
+                .add(external_chain, format!("{} -j KUBE-MARK-MASQ", external_comment("masquerade traffic")));
+            collector.add(external_chain, format!("-j {cluster_chain}"));
             return;
         }
-        for pods in text.pod_matches() {
-            text.add(ext, format!("{} {pods} -j {svc}", external_comment("pod traffic")));
+        for pods in collector.pod_matches() {
+            collector.add(
+                external_chain,
+                format!("{} {pods} -j {cluster_chain}", external_comment("pod traffic")),
+            );
         }
         let from_node = "-m addrtype --src-type LOCAL";
-        text.add(
-            ext,
+        collector.add(
+            external_chain,
             format!("{} {from_node} -j KUBE-MARK-MASQ", external_comment("masquerade LOCAL traffic")),
         );
-        text.add(ext, format!("{} {from_node} -j {svc}", external_comment("route LOCAL traffic")));
+        collector.add(
+            external_chain,
+            format!("{} {from_node} -j {cluster_chain}", external_comment("route LOCAL traffic")),
+        );
         if !self.choice.local.is_empty() {
-            text.add(ext, format!("-j {svl}"));
+            collector.add(external_chain, format!("-j {local_chain}"));
         }
     }
 
     /// Adds the rules for `loadBalancerSourceRanges`, if any, and returns the chain to which traffic to a load balancer address jumps.
-    fn firewall(&self, text: &mut RuleCollector<'_>, vips: &[IpAddr], ext: &str) -> String {
+    fn write_source_range_rules(
+        &self,
+        collector: &mut RuleCollector<'_>,
+        vips: &[IpAddr],
+        external_chain: &str,
+    ) -> String {
         let family = Family::of(self.cluster_ip);
         let nets: Vec<_> =
             self.service.source_ranges.iter().filter(|net| Family::of(net.addr()) == family).collect();
         if vips.is_empty() || nets.is_empty() || nets.iter().any(|net| net.prefix_len() == 0) {
-            return ext.to_owned();
+            return external_chain.to_owned();
         }
         let chain = self.chain("FW");
         let comment = self.comment("loadbalancer IP");
         let mut allows_node = false;
         for net in nets {
-            text.add(&chain, format!("{comment} -s {net} -j {ext}"));
-            allows_node |= text.known.node.info.primary(family).is_some_and(|ip| net.contains(&ip));
+            collector.add(&chain, format!("{comment} -s {net} -j {external_chain}"));
+            allows_node |= collector.known.node.info.primary(family).is_some_and(|ip| net.contains(&ip));
         }
         for ip in vips.iter().filter(|_| allows_node) {
-            text.add(&chain, format!("{comment} -s {} -j {ext}", host_cidr(*ip)));
+            collector.add(&chain, format!("{comment} -s {} -j {external_chain}", host_cidr(*ip)));
         }
         let dropped = format!("other traffic to {} will be dropped by KUBE-PROXY-FIREWALL", self.name());
-        text.add(&chain, format!("-m comment --comment \"{dropped}\""));
+        collector.add(&chain, format!("-m comment --comment \"{dropped}\""));
         for ip in vips {
             let comment = self.comment(&format!("traffic not accepted by {chain}"));
-            text.firewall.push(format!("{comment} {} -j DROP", self.match_address(*ip)));
+            collector.firewall.push(format!("{comment} {} -j DROP", self.match_address(*ip)));
         }
         chain
     }

@@ -20,7 +20,7 @@ use crate::{
     endpoint::ServiceKey,
     names::{CANARY, IPVS_CANARY},
     nft::run::RunError,
-    switch::Switch,
+    switch::BooleanSysctl,
     sync::{Known, Report},
 };
 
@@ -36,7 +36,7 @@ struct Tables {
     unreadable: BTreeMap<&'static str, String>,
     /// UDP frontends in chains that this process did not write.
     found_fronts: BTreeSet<Front>,
-    /// Whether the last read found the canary of a starting kube-proxy.
+    /// Whether the last read found the canary, a chain that kube-proxy creates when it starts.
     has_seen_canary: bool,
 }
 
@@ -55,7 +55,7 @@ impl Tables {
                 Err(cause) => {
                     let problem = format!(
                         "cannot read the table {table}, so missing jumps to the proxy's chains are not added to it: {cause}; \
-                         move rules that were written with nft to a table of another name, or use --backend=nftables"
+                         if the table has rules that were written with nft, move them to a table of another name, or use --backend=nftables"
                     );
                     if table != "nat" && !self.unreadable.contains_key(table) {
                         tracing::warn!(family = %self.family, "{problem}");
@@ -90,7 +90,7 @@ impl Tables {
         }
     }
 
-    /// Omits the jumps from built-in chains in the tables that cannot be listed, because the jumps may already exist there.
+    /// Omits the jumps from built-in chains in the tables that cannot be listed, because adding the jumps could duplicate them.
     fn omit_jumps_in_unreadable_tables(&self, desired: &mut Ruleset) {
         for (_, chains) in
             desired.iter_mut().filter(|(table, _)| self.unreadable.contains_key(table.as_str()))
@@ -150,7 +150,7 @@ impl IptablesSyncer {
         })
     }
 
-    pub(crate) fn configured(mut self, localhost_node_ports: bool, forward_invalid: bool) -> Self {
+    pub(crate) fn with_sysctls(mut self, localhost_node_ports: bool, forward_invalid: bool) -> Self {
         self.variant =
             Variant { localhost_node_ports: Some(localhost_node_ports), forward_invalid, ..self.variant };
         self
@@ -204,12 +204,13 @@ impl IptablesSyncer {
         &self.rejected
     }
 
-    /// Returns and resets the UDP frontends of the chains that were replaced. There may be no watch event for their Services.
+    /// Returns and resets the UDP frontends of the chains that were replaced. These frontends may have stale conntrack
+    /// entries, even if no watch event ever arrives for their Services.
     pub(crate) fn take_removed_fronts(&mut self) -> Vec<Front> {
         self.families.iter_mut().flat_map(|tables| std::mem::take(&mut tables.found_fronts)).collect()
     }
 
-    /// Writes the chains that changed. A Service whose rule iptables rejects is left out and reported.
+    /// Writes the chains that changed. If iptables rejects a rule of a Service, that Service is left out and reported.
     pub async fn sync(&mut self, known: Known<'_>, now: Instant) -> Report {
         let mut report = Report::default();
         self.failed.clear();
@@ -229,8 +230,8 @@ impl IptablesSyncer {
         let (tool, mut reread) =
             (Tool::system(tables.family).for_proxy(known.cluster.proxy_name()), self.reread);
         let variant = Variant {
-            forward_invalid: self.variant.forward_invalid || Switch::tcp_be_liberal().is_on(),
-            routes_loopback: Switch::route_localnet().is_on(),
+            forward_invalid: self.variant.forward_invalid || BooleanSysctl::tcp_be_liberal().is_on(),
+            routes_loopback: BooleanSysctl::route_localnet().is_on(),
             ..self.variant
         };
         let mut damaged = 0;
@@ -277,7 +278,7 @@ fn update_error(source: io::Error) -> RunError {
     RunError::Refused { step: "update iptables".to_owned(), source }
 }
 
-/// Finds the line of `script` that an error of `iptables-restore` points to, and returns the Service that the line's comment names.
+/// Returns the Service whose rule `iptables-restore` rejected. `error` gives a line of `script`, and that line's comment names the Service.
 fn rejected_service(script: &str, error: &str) -> Option<ServiceKey> {
     let (_, rest) = error.split_once(" line")?;
     let number: usize = rest.split([' ', ':']).find(|word| !word.is_empty())?.parse().ok()?;

@@ -7,39 +7,44 @@ use tokio::{io::AsyncWriteExt as _, process::Command};
 
 use super::Prefix;
 
-/// The pair of programs for one family, found on `PATH`.
+/// The save and restore programs for one IP family, found on `PATH`.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Tool(&'static str, Option<Prefix>);
+pub(crate) struct Tool {
+    /// The programs' name without `-save` or `-restore`.
+    name: &'static str,
+    /// The prefix of the chain names, for a proxy with `--service-proxy-name`.
+    chain_prefix: Option<Prefix>,
+}
 
 impl Tool {
     /// The variant of iptables (nft or legacy) that the distribution selected.
     pub(crate) const fn system(family: Family) -> Self {
-        Self(
-            match family {
+        Self {
+            name: match family {
                 Family::V4 => "iptables",
                 Family::V6 => "ip6tables",
             },
-            None,
-        )
+            chain_prefix: None,
+        }
     }
 
     pub(crate) const fn legacy(family: Family) -> Self {
-        Self(
-            match family {
+        Self {
+            name: match family {
                 Family::V4 => "iptables-legacy",
                 Family::V6 => "ip6tables-legacy",
             },
-            None,
-        )
+            chain_prefix: None,
+        }
     }
 
-    /// Returns a tool that sees only the chains of the proxy with this `--service-proxy-name`, under kube-proxy's names.
+    /// Returns a tool for the proxy with this `--service-proxy-name`. The tool presents that proxy's chains under kube-proxy's names.
     pub(crate) fn for_proxy(self, name: Option<&str>) -> Self {
-        Self(self.0, name.map(Prefix::of))
+        Self { chain_prefix: name.map(Prefix::of), ..self }
     }
 
     pub(crate) const fn name(self) -> &'static str {
-        self.0
+        self.name
     }
 
     /// Whether this is iptables-nft.
@@ -63,7 +68,7 @@ impl Tool {
         // For some rules in nft's own syntax, `iptables-save` prints only a comment that calls the table incompatible, and exits with
         // status 0.
         match text.lines().find(|line| line.starts_with("# Table") && line.contains("incompatible")) {
-            Some(comment) => Err(io::Error::other(format!("{}-save printed \"{comment}\"", self.0))),
+            Some(comment) => Err(io::Error::other(format!("{}-save printed \"{comment}\"", self.name))),
             None => Ok(text),
         }
     }
@@ -79,8 +84,8 @@ impl Tool {
     }
 
     async fn run(self, verb: &str, arguments: &[&str], input: &str) -> io::Result<String> {
-        let program = format!("{}-{verb}", self.0);
-        let renamed = self.1.map(|prefix| prefix.apply(input));
+        let program = format!("{}-{verb}", self.name);
+        let renamed = self.chain_prefix.map(|prefix| prefix.apply(input));
         let input = renamed.as_deref().unwrap_or(input);
         let mut child = Command::new(&program)
             .args(arguments)
@@ -100,7 +105,7 @@ impl Tool {
         let output = tokio::join!(write, child.wait_with_output()).1?;
         if output.status.success() {
             let text = String::from_utf8_lossy(&output.stdout);
-            return Ok(match self.1 {
+            return Ok(match self.chain_prefix {
                 Some(prefix) => prefix.remove(&text),
                 None => text.into_owned(),
             });

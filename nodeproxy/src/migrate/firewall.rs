@@ -14,10 +14,16 @@ use crate::{iptables::Tool, nft::wire::Socket};
 
 const KUBELET_CHAIN: &str = "KUBE-KUBELET-CANARY";
 
-/// Writes `KUBE-FORWARD` even if nothing drops packets yet, so that rules that other programs insert later come before the jump to it.
+/// Writes the chain `KUBE-FORWARD` and the jump to it from `FORWARD`. The jump is written even if nothing drops packets yet. A rule that
+/// another program inserts later then comes before the jump.
 ///
-/// With `append`, the existing rules of `FORWARD` also come before the jump, unless they drop every packet.
-pub(crate) async fn allow_forwarding(family: Family, mark: u32, is_start: bool, append: bool) -> Result<()> {
+/// With `append`, the jump goes below the existing rules of `FORWARD`, unless that chain drops packets by default.
+pub(crate) async fn allow_forwarding(
+    family: Family,
+    mark: u32,
+    is_startup: bool,
+    append: bool,
+) -> Result<()> {
     let legacy = read_legacy(family, "filter").await.ok().flatten().unwrap_or_default();
     // Like kube-proxy, this uses only one variant of iptables. It chooses the variant that has the kubelet's chain (nft if both have it),
     // or else the variant on `PATH`.
@@ -25,17 +31,17 @@ pub(crate) async fn allow_forwarding(family: Family, mark: u32, is_start: bool, 
         && (legacy.chains.iter().any(|chain| chain == KUBELET_CHAIN)
             || matches!(Tool::system(family).uses_nftables().await, Ok(false)))
     {
-        if is_start || !legacy.has_forward_chain() {
+        if is_startup || !legacy.has_forward_chain() {
             Tool::legacy(family).restore(&forward_chain::script(mark, &legacy, append)).await?;
-            log_written(Tool::legacy(family), &legacy, is_start);
+            log_written(Tool::legacy(family), &legacy, is_startup);
         }
         return Ok(());
     }
     let filter = netlink::read_filter_chain(family, "FORWARD").map_err(Error::other)?;
-    if is_start || !filter.has_forward_chain() {
+    if is_startup || !filter.has_forward_chain() {
         let transaction = forward_chain::transaction(family, mark, &filter, append);
         Socket::netfilter().and_then(|mut socket| socket.transact(&transaction)).map_err(Error::other)?;
-        log_written(Tool::system(family), &filter, is_start);
+        log_written(Tool::system(family), &filter, is_startup);
     }
     Ok(())
 }
@@ -49,14 +55,14 @@ pub(super) async fn read_legacy(family: Family, table: &str) -> Result<Option<In
     Ok(Inventory::parse(&saved).remove(table))
 }
 
-fn log_written<Id>(tool: Tool, before: &Inventory<Id>, is_start: bool) {
-    if is_start || before.has_jump("FORWARD", KUBE_FORWARD) || before.jumps.is_empty() {
+fn log_written<Id>(tool: Tool, before: &Inventory<Id>, is_startup: bool) {
+    if is_startup || before.has_jump("FORWARD", KUBE_FORWARD) || before.jumps.is_empty() {
         tracing::info!(tool = tool.name(), "wrote {KUBE_FORWARD} to accept Service traffic");
     } else {
         tracing::warn!(
             tool = tool.name(),
-            "another program removed {KUBE_FORWARD}; it is at the top of FORWARD again, so the rules there do not block \
-             node ports or load balancers; to ban a client, use the chain PREROUTING of the table raw"
+            "another program removed {KUBE_FORWARD}; the jump to it is at the top of FORWARD again, so the other rules of \
+             FORWARD do not block node ports or load balancers; to ban a client, use the chain PREROUTING of the table raw"
         );
     }
 }

@@ -36,7 +36,7 @@ const RELATED_OR_ESTABLISHED: u16 = 0b110;
 const COMMENT: &str = "kubernetes forwarding rules";
 const CONNTRACK_COMMENT: &str = "kubernetes forwarding conntrack rule";
 
-/// Returns a script that replaces the rules of `KUBE-FORWARD`, and adds a jump to it from `FORWARD` unless the jump already exists.
+/// Returns a script that replaces the rules of `KUBE-FORWARD`. The script also adds the jump from `FORWARD`, unless that jump exists.
 pub(super) fn script(mark: u32, filter: &Inventory<String>, append: bool) -> String {
     let command = if append && !filter.drops("FORWARD") { "-A" } else { "-I" };
     let jump = format!("{command} FORWARD -m comment --comment \"{COMMENT}\" -j {KUBE_FORWARD}\n");

@@ -1,5 +1,5 @@
-//! Removes the rules that kube-proxy or the other back end left on the node, and replaces or warns about the behaviour that depended on
-//! them.
+//! Removes old rules from the node. They come from kube-proxy, or from this proxy when it used a different back end. If something depended
+//! on those rules, this module provides a replacement or a warning.
 //!
 //! Rules that are no longer updated keep sending traffic to deleted pods. The old rules are removed only once the new rules are complete,
 //! so traffic is not interrupted.
@@ -35,10 +35,10 @@ pub(crate) use node_ports::{CLOSED_ADDRESSES, closed_addresses};
 use plan::Inventory;
 pub(crate) use warnings::Replacement;
 
-/// Removes all Service rules except the rules of the back end in use.
+/// Removes all Service rules except the rules of the back end in use. With `None`, no back end keeps its rules.
 pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, _mark: u32) -> io::Result<()> {
     let has_nftables = has_nftables();
-    let takeover = in_use.is_some();
+    let is_takeover = in_use.is_some();
     let mut results = Vec::new();
     for &family in families {
         let system = Tool::system(family);
@@ -59,12 +59,12 @@ pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, _mark: u
             }
         };
         if has_nftables && writes_nft != Some(true) {
-            let removed = tokio::task::spawn_blocking(move || netlink::remove(family, takeover)).await?;
+            let removed = tokio::task::spawn_blocking(move || netlink::remove(family, is_takeover)).await?;
             results.push(removed.map(|chains| log(system, chains)).map_err(io::Error::other));
         }
         if writes_nft != Some(false) && has_legacy_nat(family) {
             let legacy = Tool::legacy(family);
-            match remove_with(legacy, takeover).await {
+            match remove_with(legacy, is_takeover).await {
                 Ok(chains) => log(legacy, chains),
                 Err(error) => tracing::warn!(
                     %error,
@@ -85,7 +85,7 @@ pub async fn remove_named_rules(families: &[Family], name: &str, in_use: Option<
             remove_table(family, Some(name))?;
         }
         let tool = Tool::system(family).for_proxy(Some(name));
-        // Where the tools do not work, the iptables back end has written nothing.
+        // If the iptables programs do not work, the iptables back end cannot have written any rules.
         if in_use != Some(Backend::Iptables) && tool.check().await.is_ok() {
             let saved = tool.save_table("filter").await? + &tool.save_table("nat").await?;
             let (script, _) = removal_script(&saved, false);
@@ -101,7 +101,7 @@ pub(crate) fn remove_table(family: Family, proxy_name: Option<&str>) -> io::Resu
     removed.map_err(io::Error::other)
 }
 
-/// Empties the filter chains of the iptables back end that kube-proxy's mode `ipvs` does not rewrite.
+/// Empties three filter chains that the iptables back end wrote. kube-proxy's mode `ipvs` does not rewrite these chains.
 pub(crate) async fn flush_filter_chains(family: Family) -> io::Result<()> {
     let script =
         "*filter\n:KUBE-SERVICES - [0:0]\n:KUBE-EXTERNAL-SERVICES - [0:0]\n:KUBE-NODEPORTS - [0:0]\nCOMMIT\n";
@@ -137,22 +137,23 @@ fn has_legacy_table(family: Family, table: &str) -> bool {
     names.lines().any(|name| name == table)
 }
 
-async fn remove_with(tool: Tool, takeover: bool) -> io::Result<usize> {
-    let (script, deleted) = removal_script(&tool.save().await?, takeover);
+async fn remove_with(tool: Tool, is_takeover: bool) -> io::Result<usize> {
+    let (script, deleted) = removal_script(&tool.save().await?, is_takeover);
     tool.restore(&script).await?;
     Ok(deleted)
 }
 
 /// Returns the script that removes kube-proxy's chains from the tables in `saved`, and the number of chains that the script deletes.
-fn removal_script(saved: &str, takeover: bool) -> (String, usize) {
+fn removal_script(saved: &str, is_takeover: bool) -> (String, usize) {
     let (mut script, mut deleted) = (String::new(), 0);
     for (table, inventory) in Inventory::parse(saved).iter().rev() {
-        let removal = inventory.removal(takeover);
+        let removal = inventory.removal(is_takeover);
         deleted += removal.delete.len();
-        let steps: Vec<String> = (removal.unhook.iter().map(|jump| format!("-D {} {}", jump.chain, jump.id)))
-            .chain(removal.flush.iter().map(|chain| format!("-F {chain}")))
-            .chain(removal.delete.iter().map(|chain| format!("-X {chain}")))
-            .collect();
+        let steps: Vec<String> =
+            (removal.delete_jumps.iter().map(|jump| format!("-D {} {}", jump.chain, jump.id)))
+                .chain(removal.flush.iter().map(|chain| format!("-F {chain}")))
+                .chain(removal.delete.iter().map(|chain| format!("-X {chain}")))
+                .collect();
         if !steps.is_empty() {
             let _ = writeln!(script, "*{table}\n{}\nCOMMIT", steps.join("\n"));
         }

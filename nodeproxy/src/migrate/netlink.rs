@@ -57,16 +57,16 @@ const BATCH: usize = 1000;
 const READ_ATTEMPTS: usize = 5;
 
 /// Removes kube-proxy's chains, and returns the number of deleted chains.
-pub(super) fn remove(family: Family, takeover: bool) -> Result<usize, SocketError> {
+pub(super) fn remove(family: Family, is_takeover: bool) -> Result<usize, SocketError> {
     let mut socket = Socket::netfilter()?;
     let header = of_family(family_number(family));
     let mut batch_header = Nfgenmsg::new();
     batch_header.set_res_id(NFNL_SUBSYS_NFTABLES);
     let mut deleted = 0;
     for (table, inventory) in TABLES.into_iter().zip(read(&mut socket, &header)?) {
-        let removal = inventory.removal(takeover);
+        let removal = inventory.removal(is_takeover);
         let steps: Vec<_> =
-            (removal.unhook.iter().map(|jump| (Kind::DeleteRule, jump.chain.as_str(), Some(jump.id))))
+            (removal.delete_jumps.iter().map(|jump| (Kind::DeleteRule, jump.chain.as_str(), Some(jump.id))))
                 .chain(removal.flush.iter().map(|chain| (Kind::DeleteRule, *chain, None)))
                 .chain(removal.delete.iter().map(|chain| (Kind::DeleteChain, *chain, None)))
                 .collect();
@@ -128,7 +128,8 @@ pub(super) fn read_nat(family: Family) -> Result<Inventory<u64>, SocketError> {
     Ok(nat)
 }
 
-/// Reads a built-in chain, and only those other chains that decide whether it drops packets. A node can have thousands of chains.
+/// Reads a built-in chain and the chains that it jumps to unconditionally. That is enough to tell whether the built-in chain drops packets
+/// by default. The other chains are skipped, because a node can have thousands of them.
 pub(super) fn read_filter_chain(family: Family, built_in: &str) -> Result<Inventory<u64>, SocketError> {
     let (mut socket, header) = (Socket::netfilter()?, of_family(family_number(family)));
     let mut inventory = Inventory::default();
@@ -141,7 +142,7 @@ pub(super) fn read_filter_chain(family: Family, built_in: &str) -> Result<Invent
         let jumps = read_jumps(&mut socket, &header, "filter", &chain)?;
         pending.extend(jumps.iter().filter(|jump| jump.is_unconditional).map(|jump| jump.target.clone()));
         inventory.jumps.extend(jumps);
-        inventory.dropping.extend(policy_drops(&attrs).then(|| chain.clone()));
+        inventory.chains_with_drop_policy.extend(policy_drops(&attrs).then(|| chain.clone()));
         inventory.chains.push(chain);
     }
     Ok(inventory)
@@ -153,8 +154,8 @@ pub(crate) fn has_chain(family: Family, table: &str, chain: &str) -> bool {
     matches!(found, Ok(Some(_)))
 }
 
-/// Returns the forward chains outside iptables that drop connections with DNAT unless another rule accepts those connections. The names are
-/// in the format of `nft`.
+/// Returns the chains of the forward hook that drop DNAT connections by default. The chain `FORWARD` of iptables is left out. Each chain is
+/// returned as `family table chain`, the format that `nft` uses.
 pub(super) fn dropping_forward_chains() -> Result<Vec<String>, SocketError> {
     let (mut socket, mut found) = (Socket::netfilter()?, Vec::new());
     for (family, number) in

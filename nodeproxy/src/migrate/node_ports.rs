@@ -1,4 +1,4 @@
-//! Finds the addresses on which kube-proxy served node ports and this proxy will not.
+//! Finds the addresses on which node ports stop working when this proxy replaces kube-proxy.
 
 use std::net::IpAddr;
 
@@ -8,7 +8,7 @@ use super::{firewall::read_legacy, ipvs, netlink, plan::Destination};
 use crate::{addresses, sync::Known};
 
 pub(crate) const CLOSED_ADDRESSES: &str = "node ports will stop working on addresses where the previous rules served them; to keep \
-    them, use kube-proxy's configuration file, or --proxy-mode=iptables and its --nodeport-addresses";
+    the node ports working, use kube-proxy's configuration file, or --proxy-mode=iptables with kube-proxy's --nodeport-addresses";
 
 /// Returns the addresses that will lose their node ports, as text, or `None` if there is no such address. `localhost` is whether this proxy
 /// serves node ports on 127.0.0.1.

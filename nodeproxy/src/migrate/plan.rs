@@ -25,13 +25,14 @@ pub(super) struct Inventory<Id> {
     pub(super) chains: Vec<String>,
     pub(super) jumps: Vec<Jump<Id>>,
     /// The built-in chains whose policy is `DROP`.
-    pub(super) dropping: Vec<String>,
+    pub(super) chains_with_drop_policy: Vec<String>,
 }
 
 /// The steps that remove kube-proxy's chains from a table. The fields are in the order in which the steps must run.
 #[derive(Debug)]
 pub(super) struct Removal<'a, Id> {
-    pub(super) unhook: Vec<&'a Jump<Id>>,
+    /// The jumps to delete from the built-in chains.
+    pub(super) delete_jumps: Vec<&'a Jump<Id>>,
     pub(super) flush: Vec<&'a str>,
     pub(super) delete: Vec<&'a str>,
 }
@@ -40,10 +41,11 @@ impl Inventory<String> {
     /// The tables in the output of `iptables-save`. The ID of a rule is its text.
     pub(super) fn parse(saved: &str) -> BTreeMap<String, Self> {
         let policies = saved.lines().filter_map(|line| line.strip_prefix(':')?.split_once(" DROP "));
-        let dropping: Vec<String> = policies.map(|(chain, _)| chain.to_owned()).collect();
+        let chains_with_drop_policy: Vec<String> = policies.map(|(chain, _)| chain.to_owned()).collect();
         let mut tables = BTreeMap::new();
         for (table, chains) in iptables::parse(saved) {
-            let mut inventory = Self { dropping: dropping.clone(), ..Self::default() };
+            let mut inventory =
+                Self { chains_with_drop_policy: chains_with_drop_policy.clone(), ..Self::default() };
             for (chain, rules) in chains {
                 inventory.jumps.extend(rules.into_iter().filter_map(|rule| Jump::parse(&chain, rule)));
                 inventory.chains.push(chain);
@@ -80,19 +82,20 @@ impl<Id> Inventory<Id> {
         self.rules_of(chain).any(|jump| jump.target == target)
     }
 
-    /// Whether a chain drops every packet that it does not accept. The kernel rejects loops of jumps, so the recursion ends.
+    /// Whether a chain drops packets by default. The kernel rejects loops of jumps, so the recursion ends.
     pub(super) fn drops(&self, chain: &str) -> bool {
         matches!(chain, "DROP" | "REJECT")
-            || self.dropping.iter().any(|name| name == chain)
+            || self.chains_with_drop_policy.iter().any(|name| name == chain)
             || self.rules_of(chain).any(|jump| jump.is_unconditional && self.drops(&jump.target))
     }
 
+    /// Whether `FORWARD` jumps to `KUBE-FORWARD`, and `KUBE-FORWARD` has both of its accepting rules.
     pub(super) fn has_forward_chain(&self) -> bool {
         let accepting = self.rules_of(KUBE_FORWARD).filter(|jump| jump.target == "ACCEPT").count();
         self.has_jump("FORWARD", KUBE_FORWARD) && accepting == 2
     }
 
-    /// A NAT rule that acts on packets before kube-proxy does.
+    /// Returns a NAT rule of `chain` that acts on packets before the jump to `KUBE-SERVICES`, if there is such a rule.
     pub(super) fn rule_before_services(&self, chain: &str) -> Option<&Jump<Id>> {
         let position = self.rules_of(chain).position(|jump| jump.target == "KUBE-SERVICES")?;
         self.rules_of(chain)
@@ -107,21 +110,24 @@ impl<Id> Inventory<Id> {
 
     /// Plans the removal of kube-proxy's chains.
     ///
-    /// Two chains that refer to no Service may stay. `KUBE-MARK-MASQ` stays if another program jumps to it. `KUBE-FORWARD` stays during a
-    /// takeover, because the position of the jump to it decides which of the firewall's rules apply to Services.
-    pub(super) fn removal(&self, takeover: bool) -> Removal<'_, Id> {
+    /// Two chains may stay, and neither refers to a Service:
+    ///
+    /// - `KUBE-MARK-MASQ` stays if another program jumps to it.
+    /// - `KUBE-FORWARD` stays if this proxy takes over the node. The position of the jump to this chain decides which of the firewall's
+    ///   rules apply to Services.
+    pub(super) fn removal(&self, is_takeover: bool) -> Removal<'_, Id> {
         let (hooks, foreign): (Vec<_>, Vec<_>) =
             self.foreign_jumps().partition(|jump| is_built_in(&jump.chain) && jump.target != KUBE_MARK_MASQ);
         let in_use: HashSet<&str> = foreign.iter().map(|jump| jump.target.as_str()).collect();
         let is_removed = |chain: &str| match chain {
             KUBE_MARK_MASQ => !in_use.contains(chain),
-            KUBE_FORWARD => !takeover,
+            KUBE_FORWARD => !is_takeover,
             _ => is_proxy_chain(chain),
         };
         let flush: Vec<&str> =
             self.chains.iter().map(String::as_str).filter(|chain| is_removed(chain)).collect();
         Removal {
-            unhook: hooks.into_iter().filter(|jump| is_removed(&jump.target)).collect(),
+            delete_jumps: hooks.into_iter().filter(|jump| is_removed(&jump.target)).collect(),
             delete: flush.iter().copied().filter(|chain| !in_use.contains(chain)).collect(),
             flush,
         }
@@ -183,11 +189,11 @@ mod tests {
                     ..Jump::<()>::default()
                 })
                 .into(),
-            dropping: Vec::new(),
+            chains_with_drop_policy: Vec::new(),
         };
         let removal = inventory.removal(true);
         assert_eq!(removal.flush, ["KUBE-SERVICES", "KUBE-SVC-A"]);
-        assert_eq!((removal.delete, removal.unhook.len()), (vec!["KUBE-SERVICES"], 1));
+        assert_eq!((removal.delete, removal.delete_jumps.len()), (vec!["KUBE-SERVICES"], 1));
         assert_eq!(inventory.removal(false).delete, ["KUBE-FORWARD", "KUBE-SERVICES"]);
     }
 }

@@ -1,4 +1,4 @@
-//! Finds what works only because of kube-proxy, and would fail after the takeover or after the next reboot.
+//! Warns about node setups that depend on kube-proxy, and that would fail after this proxy takes over or after the next reboot.
 
 use std::path::Path;
 
@@ -19,7 +19,7 @@ use crate::{
     track::ServiceInfo,
 };
 
-const WARNING_PERSISTS: &str = "this warning stays after you have done so";
+const WARNING_PERSISTS: &str = "this warning stays even after you have made the change";
 
 /// The settings and the state of the proxy that replaces kube-proxy.
 #[derive(Clone, Copy)]
@@ -35,7 +35,7 @@ pub(crate) struct Replacement<'a> {
 impl Replacement<'_> {
     /// Returns all warnings, each with its remedy. Call this while kube-proxy's rules are still on the node.
     pub(crate) async fn warnings(self) -> Vec<String> {
-        let mut warnings = self.about_firewalls().await;
+        let mut warnings = self.firewall_warnings().await;
         if has_ipvs_interface() {
             warnings.extend(self.ipvs_warnings());
         }
@@ -56,45 +56,48 @@ impl Replacement<'_> {
         let checks = [
             (
                 true,
-                "a takeover drains and removes kube-ipvs0: the node then stops answering ARP for external IPs, which need a route \
-                 or an announcer instead, and it reaches cluster IPs only if it has a default route or a route to them",
+                "a takeover drains and removes kube-ipvs0. The node then stops answering ARP for external IPs, so external IPs need a \
+                 route or an announcer. To reach cluster IPs, the node needs a default route or a route to the cluster IPs",
             ),
             (
                 true,
-                "IPVS traffic passes the firewall's INPUT chain, but this proxy's does not, so a takeover opens the node ports and \
-                 load balancers that are blocked there; use loadBalancerSourceRanges or nodePortAddresses, or filter in prerouting",
+                "IPVS traffic passes the firewall's INPUT chain, but this proxy's traffic bypasses INPUT, so a takeover opens \
+                 the node ports and load balancers that INPUT blocks; use loadBalancerSourceRanges or nodePortAddresses, or filter in \
+                 prerouting",
             ),
             (
                 !has_nftables(),
-                "IPVS cannot be drained on a kernel without nftables, so a takeover ends its connections; drain the node first",
+                "IPVS cannot be drained on a kernel without nftables, so a takeover ends all IPVS connections; drain the node first",
             ),
             (
                 !self.sysctls.ip_forward,
                 "kube-proxy's mode ipvs sets net.ipv4.ip_forward, and with strictARP also arp_ignore and arp_announce; to keep \
-                 them after a reboot, use kube-proxy's configuration file, or set them in /etc/sysctl.d",
+                 these sysctls after a reboot, use kube-proxy's configuration file, or set them in /etc/sysctl.d",
             ),
             (
                 usage.has_foreign_servers,
-                "another program has IPVS virtual servers; if it relies on the net.ipv4.vs sysctls that kube-proxy sets, such as \
-                 conntrack=1, set them in /etc/sysctl.d and list ip_vs in /etc/modules-load.d before the next reboot",
+                "another program has IPVS virtual servers; if that program relies on the net.ipv4.vs sysctls that kube-proxy sets, \
+                 such as conntrack=1, set the sysctls in /etc/sysctl.d and list ip_vs in /etc/modules-load.d before the next reboot",
             ),
             (
                 // The first rule with this match makes the kernel load br_netfilter.
                 Path::new("/sys/module/xt_physdev").exists(),
-                "kube-proxy's rules for external IPs may have loaded br_netfilter; if pods are attached to a bridge, list that \
-                 module in /etc/modules-load.d before the next reboot",
+                "kube-proxy's rules for external IPs may have loaded br_netfilter; if pods are attached to a bridge, list \
+                 br_netfilter in /etc/modules-load.d before the next reboot",
             ),
         ];
         let firewalls = netlink::dropping_forward_chains().unwrap_or_default().into_iter().map(|chain| {
             format!(
-                "the nftables chain {chain} drops forwarded packets by default, which IPVS bypasses and this proxy cannot; unless \
-                 it accepts pod traffic, add `ct status dnat accept` to it in the node's firewall"
+                "the nftables chain {chain} drops forwarded packets by default. IPVS traffic bypasses the chain, but this proxy's \
+                 traffic must pass it. Unless the chain accepts pod traffic, add `ct status dnat accept` to the chain in the node's \
+                 firewall"
             )
         });
         let excluded = usage.first_excluded(self.drain).map(|ip| {
             format!(
-                "ipvs.excludeCIDRs covers virtual servers of kube-proxy, such as those on {ip}, which would stay until a reboot and \
-                 can send traffic to removed pods; remove the range for this proxy, which leaves other programs' servers alone anyway"
+                "ipvs.excludeCIDRs covers virtual servers of kube-proxy, such as those on {ip}. These servers would stay until a \
+                 reboot and can send traffic to removed pods. Remove the range from this proxy's configuration; this proxy never \
+                 changes the virtual servers of other programs"
             )
         });
         checks
@@ -108,25 +111,25 @@ impl Replacement<'_> {
     }
 
     /// Warns about `Local` traffic policies. On a node without an endpoint, IPVS ignores both the internal and the external policy. This
-    /// proxy ignores them only in its mode `ipvs`.
+    /// proxy enforces both policies, except in its mode `ipvs`.
     fn traffic_policy_warnings(self) -> impl Iterator<Item = String> {
         let enforces_policies = self.known.cluster.mode() != Mode::Ipvs;
-        let first = |applies: fn(&ServiceInfo) -> bool| {
+        let first_service_with = |applies: fn(&ServiceInfo) -> bool| {
             let affected =
                 self.known.cluster.services().filter(|(_, service)| enforces_policies && applies(service));
             affected.map(|(key, _)| key).min()
         };
-        let internal = first(|service| service.internal_local).map(|key| {
+        let internal = first_service_with(|service| service.internal_local).map(|key| {
             format!(
-                "Services such as {key} have internalTrafficPolicy: Local; on a node without one of their endpoints, IPVS uses \
-                 those of other nodes, but this proxy drops the traffic; use mode ipvs, or run an endpoint on every node"
+                "Services such as {key} have internalTrafficPolicy: Local. If a node has no endpoint of such a Service, IPVS uses \
+                 the endpoints of other nodes, but this proxy drops the traffic; use mode ipvs, or run an endpoint on every node"
             )
         });
         let pods_are_unknown = self.known.settings.local_traffic == LocalTraffic::Unknown;
-        let external = first(|service| service.external_local).filter(|_| pods_are_unknown).map(|key| {
+        let external = first_service_with(|service| service.external_local).filter(|_| pods_are_unknown).map(|key| {
             format!(
-                "Services such as {key} have externalTrafficPolicy: Local; on a node without one of their endpoints, IPVS lets \
-                 pods reach their external addresses, but this proxy drops that traffic unless it can recognize pods; set \
+                "Services such as {key} have externalTrafficPolicy: Local. If a node has no endpoint of such a Service, IPVS still \
+                 lets pods reach the Service's external addresses. This proxy drops that traffic unless it can recognize pods; set \
                  clusterCIDR or detectLocalMode"
             )
         });
@@ -134,7 +137,7 @@ impl Replacement<'_> {
     }
 
     /// The warnings that can also arise later, with a new Service or a new firewall.
-    pub(crate) async fn about_firewalls(self) -> Vec<String> {
+    pub(crate) async fn firewall_warnings(self) -> Vec<String> {
         let mut warnings = Vec::new();
         for &family in self.families.iter().filter(|family| self.known.cluster.has_services(**family)) {
             let (tool, legacy) = (Tool::system(family).name(), Tool::legacy(family).name());
@@ -147,8 +150,8 @@ impl Replacement<'_> {
                     warnings.extend(self.health_check_warning(legacy, &filter));
                 }
                 Err(error) => warnings.push(format!(
-                    "cannot check the firewall in legacy iptables ({error}), and kube-proxy's rules there last only until a reboot; \
-                     if `{legacy} -S` shows that FORWARD or INPUT drops packets, open the health check node ports, and {}",
+                    "cannot check the firewall in legacy iptables ({error}). kube-proxy's rules in that firewall last only until a \
+                     reboot, so if `{legacy} -S` shows that FORWARD or INPUT drops packets, open the health check node ports, and {}",
                     forwarding_remedy(legacy)
                 )),
             }
@@ -158,7 +161,7 @@ impl Replacement<'_> {
 
     fn forwarding_warning<Id>(self, tool: &str, filter: &Inventory<Id>) -> Option<String> {
         let consequence = if has_ipvs_interface() {
-            "IPVS bypasses it and this proxy cannot, so Services can fail after the takeover"
+            "IPVS traffic bypasses FORWARD, but this proxy's traffic must pass it, so Services can fail after the takeover"
         } else if self.writes_forward_chain || self.backend == Backend::Iptables {
             return None;
         } else {
@@ -175,7 +178,7 @@ impl Replacement<'_> {
         let (key, port) = services.filter_map(|(key, service)| Some((key, service.health_port?))).min()?;
         (self.backend == Backend::Nftables && filter.drops("INPUT")).then_some(format!(
             "the INPUT chain of {tool} drops packets by default, and this proxy does not open health check node ports, such as \
-             {port} of {key}; if load balancers check them, open them for TCP in the node's firewall; {WARNING_PERSISTS}"
+             {port} of {key}; if load balancers check these ports, open the ports for TCP in the node's firewall; {WARNING_PERSISTS}"
         ))
     }
 }
@@ -184,24 +187,26 @@ fn nat_warnings<Id>(tool: Tool, nat: &Inventory<Id>) -> Vec<String> {
     let (tool, mut warnings) = (tool.name(), Vec::new());
     if let Some(Jump { chain, .. }) = nat.foreign_jumps().find(|jump| jump.target == KUBE_MARK_MASQ) {
         warnings.push(format!(
-            "the {tool} chain {chain:?} jumps to {KUBE_MARK_MASQ}, which will not exist after a reboot; make its program use a \
-             chain of its own, for example by removing externalSetMarkChain from the CNI plugin portmap"
+            "the {tool} chain {chain:?} jumps to {KUBE_MARK_MASQ}, which will not exist after a reboot; configure the program \
+             that owns the jump to use a chain of its own, for example by removing externalSetMarkChain from the CNI plugin portmap"
         ));
     }
     let earlier = nat.rule_before_services("PREROUTING").or_else(|| nat.rule_before_services("OUTPUT"));
     if let Some(Jump { chain, target, .. }) = earlier {
         warnings.push(format!(
-            "`{tool} -t nat -S {chain}` has the target {target} before KUBE-SERVICES, but after a takeover Services come first; \
-             if it blocks, marks or redirects Service traffic, use an nftables chain with a priority below -101, or --backend=iptables"
+            "`{tool} -t nat -S {chain}` has the target {target} before KUBE-SERVICES, but after a takeover the Service rules run \
+             first. If the {target} rule blocks, marks or redirects Service traffic, move it to an nftables chain with a priority \
+             below -101, or use --backend=iptables"
         ));
     }
     warnings
 }
 
-/// The advice to append an accepting rule. At the top of the chain, that rule would exempt Services from network policies.
+/// Returns the advice to append a rule that accepts Service traffic. The rule must not go to the top of `FORWARD`, where it would exempt
+/// Services from network policies.
 fn forwarding_remedy(tool: &str) -> String {
     format!(
         "add `{tool} -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT` to the node's firewall, after the rules for network policies \
-         and before any rule that rejects the rest; {WARNING_PERSISTS}"
+         and before any rule that rejects all remaining traffic; {WARNING_PERSISTS}"
     )
 }

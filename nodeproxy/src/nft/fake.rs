@@ -64,7 +64,8 @@ impl FakeKernel {
                 }
             }
             Op::DeleteSet(name) => {
-                if self.rules().any(|rule| rule.statements.iter().any(|of| uses_set(of, name))) {
+                if self.rules().any(|rule| rule.statements.iter().any(|statement| uses_set(statement, name)))
+                {
                     return Err(FakeError::Busy(name.to_string()));
                 }
                 self.sets.remove(name).ok_or_else(|| FakeError::Missing(name.to_string()))?;
@@ -74,12 +75,13 @@ impl FakeKernel {
             }
             Op::FlushChain(name) => self.chain(name)?.rules.clear(),
             Op::DeleteChain(name) => {
-                let is_referenced =
-                    self.rules().any(|rule| rule.statements.iter().any(|of| refers_to_chain(of, name)))
-                        || self
-                            .elements
-                            .values()
-                            .any(|element| element.verdict == Some(Verdict::Goto(name.clone())));
+                let is_referenced = self
+                    .rules()
+                    .any(|rule| rule.statements.iter().any(|statement| refers_to_chain(statement, name)))
+                    || self
+                        .elements
+                        .values()
+                        .any(|element| element.verdict == Some(Verdict::Goto(name.clone())));
                 if is_referenced || !self.chain(name)?.rules.is_empty() {
                     return Err(FakeError::Busy(name.to_string()));
                 }

@@ -1,4 +1,4 @@
-//! The kernel options that the rules need, and a small trial transaction that tests for each. No I/O.
+//! The kernel options that the rules need. Each option has a trial: a small transaction that tests whether the kernel has it. No I/O.
 
 use std::net::IpAddr;
 
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{endpoint::Place, scheduler::Scheduler};
 
-/// The table of the trials. It is never committed, and no `--service-proxy-name` leads to this name.
+/// The table of the trials. It is never committed, and its name cannot collide with the table of any proxy.
 pub(super) const TRIAL_TABLE: &str = "kube-proxy/preflight";
 const CHAIN: &str = "trial";
 
@@ -72,7 +72,7 @@ impl Feature {
         }
     }
 
-    /// Whether no Service works without this feature, given the chains that all Services share.
+    /// Whether every Service needs this feature. `base` holds the chains that all Services share.
     pub(crate) fn is_required(self, base: &Fragment) -> bool {
         let mut statements =
             base.chains.iter().flat_map(|chain| &chain.rules).flat_map(|rule| &rule.statements);
@@ -83,7 +83,7 @@ impl Feature {
         }
     }
 
-    /// The warning about a feature that is missing and not required.
+    /// The warning to log if this feature is optional and the kernel lacks it.
     pub(crate) fn warning(self, family: Family) -> String {
         let effect = match self {
             Self::Hash => "Services with the scheduler source-hash get random endpoints",

@@ -1,4 +1,4 @@
-//! Reads the endpoints of one Service back from the kernel. Works on both layouts and on the table that kube-proxy writes.
+//! Reads the endpoints of one Service back from the kernel. Works with every `--rule-layout`, and with kube-proxy's own table.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -48,8 +48,9 @@ pub fn service_endpoints_of(
     let mut frontends = Vec::new();
     let infix = format!("-{service}/");
     // Chains are named `KIND-HASH-namespace/name/...`.
-    let is_service_chain =
-        |name: &str| name.match_indices('-').nth(1).is_some_and(|(at, _)| name[at..].starts_with(&infix));
+    let is_service_chain = |name: &str| {
+        name.match_indices('-').nth(1).is_some_and(|(index, _)| name[index..].starts_with(&infix))
+    };
     for &family in families {
         let mut snapshot = kernel.read(family)?;
         let chains = snapshot.chains.iter().filter(|(name, _)| is_service_chain(name));
@@ -125,9 +126,9 @@ fn collect_endpoints(
 /// Formats frontends as a table with a header.
 pub fn table(frontends: &[Frontend]) -> String {
     let mut rows = vec![("FRONTEND".to_owned(), "CLIENTS", "ENDPOINTS".to_owned())];
-    let list = |places: &BTreeSet<Place>| {
-        let places: Vec<String> = places.iter().map(Place::to_string).collect();
-        if places.is_empty() { "<none>".to_owned() } else { places.join(",") }
+    let list = |endpoints: &BTreeSet<Place>| {
+        let endpoints: Vec<String> = endpoints.iter().map(Place::to_string).collect();
+        if endpoints.is_empty() { "<none>".to_owned() } else { endpoints.join(",") }
     };
     for frontend in frontends {
         let name = match frontend.key {

@@ -141,7 +141,8 @@ fn ping_rule(family: Family) -> Value {
 }
 
 fn rule_object(chain: &Chain, rule: &Rule, family: Family, scheduler: Scheduler) -> Value {
-    let statements: Vec<Value> = rule.statements.iter().map(|of| statement(of, family, scheduler)).collect();
+    let statements: Vec<Value> =
+        rule.statements.iter().map(|statement| statement_json(statement, family, scheduler)).collect();
     let mut object = json!({"family": family_word(family), "table": TABLE, "chain": chain.name.as_ref(),
         "expr": statements});
     if let Some(comment) = rule.comment {
@@ -163,11 +164,11 @@ fn matches(op: &str, left: Value, right: Value) -> Value {
     json!({"match": {"op": op, "left": left, "right": right}})
 }
 
-fn op(negated: bool) -> &'static str {
+fn comparison(negated: bool) -> &'static str {
     if negated { "!=" } else { "==" }
 }
 
-fn net(net: &IpNet) -> Value {
+fn net_json(net: &IpNet) -> Value {
     if net.prefix_len() == net.max_prefix_len() {
         return json!(net.addr().to_string());
     }
@@ -179,7 +180,7 @@ fn port() -> Value {
 }
 
 /// The key and the data of a map that chooses an endpoint or a chain from `slots`.
-fn choice<T>(
+fn slot_map<T>(
     slots: &Slots<'_, T>,
     value: impl Fn(&T) -> Value,
     family: Family,
@@ -206,17 +207,17 @@ fn choose_slot(slots: u32, family: Family, scheduler: Scheduler) -> Value {
     }
 }
 
-fn statement(of: &Statement, family: Family, scheduler: Scheduler) -> Value {
-    match of {
+fn statement_json(statement: &Statement, family: Family, scheduler: Scheduler) -> Value {
+    match statement {
         Statement::ConnectionIsNew => matches("in", json!({"ct": {"key": "state"}}), json!("new")),
         Statement::ConnectionIsRewritten => matches("in", json!({"ct": {"key": "status"}}), json!("dnat")),
         Statement::ProtocolIs(protocol) => matches("==", meta("l4proto"), json!(protocol.as_str())),
         Statement::AddressIn { side, negated, nets } => {
             let right = match &nets[..] {
-                [one] => net(one),
-                nets => json!({"set": nets.iter().map(net).collect::<Vec<_>>()}),
+                [one] => net_json(one),
+                nets => json!({"set": nets.iter().map(net_json).collect::<Vec<_>>()}),
             };
-            matches(op(*negated), address(*side, family), right)
+            matches(comparison(*negated), address(*side, family), right)
         }
         Statement::AddressInSet { side, set } => {
             matches("==", address(*side, family), json!(format!("@{set}")))
@@ -226,7 +227,7 @@ fn statement(of: &Statement, family: Family, scheduler: Scheduler) -> Value {
         }
         Statement::Interface { negated, name, prefix } => {
             let star = if *prefix { "*" } else { "" };
-            matches(op(*negated), meta("iifname"), json!(format!("{name}{star}")))
+            matches(comparison(*negated), meta("iifname"), json!(format!("{name}{star}")))
         }
         Statement::Marked(bits) => matches("!=", json!({"&": [meta("mark"), bits]}), json!(0)),
         Statement::ConnectionInSet(set) => {
@@ -248,8 +249,8 @@ fn statement(of: &Statement, family: Family, scheduler: Scheduler) -> Value {
     }
 }
 
-fn terminal_statement(of: &Statement, family: Family, scheduler: Scheduler) -> Value {
-    match of {
+fn terminal_statement(statement: &Statement, family: Family, scheduler: Scheduler) -> Value {
+    match statement {
         Statement::ByAddress(map) => {
             let key = json!({"concat": [address(Side::Destination, family), meta("l4proto"), port()]});
             json!({"vmap": {"key": key, "data": format!("@{map}")}})
@@ -259,11 +260,11 @@ fn terminal_statement(of: &Statement, family: Family, scheduler: Scheduler) -> V
         }
         Statement::SendToOneOf(places) => {
             let value = |place: &Place| json!({"concat": [place.ip.to_string(), place.port]});
-            let map = json!({"map": choice(&scheduler.endpoint_slots(places), value, family, scheduler)});
+            let map = json!({"map": slot_map(&scheduler.endpoint_slots(places), value, family, scheduler)});
             json!({"dnat": {"family": family_word(family), "addr": map}})
         }
         Statement::GotoOneOf(chains) => {
-            json!({"vmap": choice(&scheduler.chain_slots(chains), goto, family, scheduler)})
+            json!({"vmap": slot_map(&scheduler.chain_slots(chains), goto, family, scheduler)})
         }
         Statement::SendTo(place) => json!({"dnat": {"addr": place.ip.to_string(), "port": place.port}}),
         Statement::Masquerade => json!({"masquerade": {"flags": "fully-random"}}),

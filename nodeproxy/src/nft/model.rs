@@ -32,8 +32,11 @@ impl Side {
     }
 }
 
-/// A part of a rule. The variants form three groups. Matches continue with the next statement or skip the rest of the rule. Actions change
-/// the packet or a set and continue. The remaining statements decide what happens to the packet.
+/// A part of a rule. The variants form three groups:
+///
+/// - A match tests the packet. If the test fails, the rest of the rule is skipped.
+/// - An action changes the packet or a set, and then the rule continues.
+/// - The remaining statements decide what happens to the packet.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Statement {
     /// Matches the first packet of a connection.
@@ -171,10 +174,10 @@ pub const PRIORITY_SRCNAT: i32 = 100;
 /// When a table's NAT rules run, relative to the NAT rules of other programs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum NatOrder {
-    /// At the priorities of iptables, like kube-proxy's mode `nftables`. The kernel runs the newer chain first.
+    /// At the priorities of iptables, like kube-proxy's mode `nftables`. At equal priority, the kernel runs the newer chain first.
     #[default]
     Standard,
-    /// Just before iptables. Network plugins append their iptables rules so that those rules run after kube-proxy's rules.
+    /// Just before iptables. Network plugins expect their iptables rules to run after the Service rules, as with kube-proxy.
     BeforeIptables,
 }
 
@@ -312,7 +315,7 @@ pub enum Key {
     AddressAndPort(IpAddr, Protocol, u16),
     /// A protocol and a port.
     Port(Protocol, u16),
-    /// An address as source and destination, a protocol and a port.
+    /// An address that is both the source and the destination, followed by a protocol and a port.
     Connection(IpAddr, Protocol, u16),
 }
 

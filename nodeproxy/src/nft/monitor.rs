@@ -33,7 +33,7 @@ pub(super) struct Monitor {
     socket: Socket,
     /// The netlink port that sends the proxy's own transactions.
     own_port: u32,
-    /// The last generation whose notifications are accounted for.
+    /// The last generation whose notifications were read or are known to be lost. Every nftables transaction increments the generation.
     generation: Option<u32>,
     pending: [(Family, Interference); 2],
 }
@@ -71,7 +71,7 @@ impl Monitor {
 
     /// Continues at `generation` after notifications were lost, and records that another process may have changed the tables.
     ///
-    /// The loss is harmless, and is not recorded, if only the notifications of the proxy's own last transaction are missing.
+    /// Nothing is recorded if all the lost notifications belong to the proxy's own last transaction.
     pub(super) fn resume(&mut self, generation: Option<u32>, after_own_commit: bool) {
         let next = self.generation.map(|generation| generation.wrapping_add(1));
         if !(after_own_commit && next.is_some() && next == generation) {
@@ -84,7 +84,7 @@ impl Monitor {
 
     /// Returns and resets the record of external changes to one family's table.
     pub(super) fn take(&mut self, family: Family) -> Interference {
-        let pending = self.pending.iter_mut().find(|(of, _)| *of == family);
+        let pending = self.pending.iter_mut().find(|(candidate, _)| *candidate == family);
         pending.map_or(Interference::None, |(_, pending)| std::mem::replace(pending, Interference::None))
     }
 }

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     names::{self, Name},
-    switch::Switch,
+    switch::BooleanSysctl,
 };
 
 /// `NLM_F_DUMP`.
@@ -36,13 +36,14 @@ const ACK: u16 = 4;
 pub struct Netlink {
     socket: Socket,
     table: Name,
-    /// Absent without `CAP_NET_ADMIN`, in which case every request fails as well.
+    /// `None` if the process lacks `CAP_NET_ADMIN`. In that case, every request fails as well.
     monitor: Option<Monitor>,
     /// Names for the anonymous sets of each family's table.
     names: HashMap<Family, AnonymousSetNames>,
-    route_localnet: Switch,
-    /// The families in which an element could not be added. Only a dump is sure to find the conflicting element.
-    conflicted: HashSet<Family>,
+    route_localnet: BooleanSysctl,
+    /// The families in which an element could not be added. The next read dumps their maps instead of looking up the expected keys,
+    /// because a lookup could miss the conflicting element.
+    conflicted_families: HashSet<Family>,
     dumped_bytes: usize,
     is_dry_run: bool,
 }
@@ -64,8 +65,8 @@ impl Netlink {
             table: names::table(None),
             monitor,
             names: HashMap::new(),
-            route_localnet: Switch::route_localnet(),
-            conflicted: HashSet::new(),
+            route_localnet: BooleanSysctl::route_localnet(),
+            conflicted_families: HashSet::new(),
             dumped_bytes: 0,
             is_dry_run: false,
         })
@@ -140,8 +141,8 @@ impl Netlink {
         });
         self.drain_notifications(false);
         match result {
-            // A commit to any table marks a dump as interrupted, so on a busy node the retries would never stop. If the commit changed our
-            // table, the monitor has seen it and another full sync follows.
+            // An interrupted dump is not retried. A commit to any table interrupts a dump, so on a busy node the retries would never stop.
+            // If the commit changed our table, the monitor has seen the commit, and another full sync follows.
             Err(SocketError::Disturbed) => Ok(()),
             Err(SocketError::Refused { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result.map_err(request_error),
@@ -155,7 +156,7 @@ impl Netlink {
         match self.socket.transact(&encode_trial(&steps, family, TRIAL_TABLE)) {
             Ok(()) => Ok(true),
             Err(SocketError::Refused { source, .. }) if means_unsupported(&source) => Ok(false),
-            // A trial that fails for another reason must not keep a working kernel from getting its rules.
+            // If the trial fails for another reason, assume that the features exist, so that a working kernel still gets its rules.
             Err(SocketError::Refused { source, .. }) if source.kind() != io::ErrorKind::PermissionDenied => {
                 tracing::debug!(error = %source, ?features, "cannot try kernel features");
                 Ok(true)
@@ -203,7 +204,7 @@ impl Kernel for Netlink {
             };
             let step = index.and_then(|index| steps.get(*index as usize));
             if matches!(step, Some(Step::AddEntry(..))) {
-                self.conflicted.insert(family);
+                self.conflicted_families.insert(family);
             }
             RunError::from_step(error, step)
         })
@@ -218,10 +219,10 @@ impl Kernel for Netlink {
         self.get(Kind::GetChain, family, None, |body| snapshot.on_chain(body))?;
         self.get(Kind::GetSet, family, None, |body| snapshot.on_set(body))?;
         self.get(Kind::GetRule, family, None, |body| snapshot.on_rule(body))?;
-        let conflicted = self.conflicted.remove(&family);
-        for set in snapshot.to_read() {
+        let had_conflict = self.conflicted_families.remove(&family);
+        for set in snapshot.sets_to_read() {
             let looked_up = match SharedSet::by_name(&set) {
-                Some(SharedSet::Endpoints(list)) if !conflicted => snapshot
+                Some(SharedSet::Endpoints(list)) if !had_conflict => snapshot
                     .look_up_endpoints(&mut self.socket, &self.table, family, list)
                     .map_err(request_error)?,
                 _ => false,

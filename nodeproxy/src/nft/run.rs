@@ -1,4 +1,4 @@
-//! The interface to a kernel, and its errors.
+//! The interface through which the proxy reads and writes the kernel's nftables, and the errors of that interface.
 
 use std::io;
 
@@ -12,7 +12,7 @@ use super::{
     wire::{Snapshot, SocketError},
 };
 
-/// A kernel with a table of each family.
+/// Access to the proxy's nftables tables in a kernel. There is one table for each IP family.
 pub trait Kernel: Send {
     /// Applies all steps atomically, and returns their encoded size in bytes.
     fn apply(&mut self, ops: &[Op], family: Family) -> Result<usize, RunError>;
@@ -23,7 +23,7 @@ pub trait Kernel: Send {
     /// Returns a counter that increases whenever any process changes any table.
     fn generation(&mut self) -> Result<u32, RunError>;
 
-    /// [`Self::apply`] for either layout. The default supports only the steps that are an [`Op`].
+    /// Like [`Self::apply`], but also for the steps that an [`Op`] cannot express. The default implementation rejects such steps.
     fn commit(&mut self, transaction: Transaction<'_>, family: Family) -> Result<usize, RunError> {
         let ops: Option<Vec<Op>> = transaction.0.iter().map(|step| step.op().cloned()).collect();
         let lacks = || RunError::Lacks {
@@ -33,7 +33,7 @@ pub trait Kernel: Send {
         self.apply(&ops.ok_or_else(lacks)?, family)
     }
 
-    /// Whether another process changed the table since the last call. `None` if there are no notifications, so that only
+    /// Whether another process changed the table since the last call. Returns `None` if notifications are unavailable. In that case, only
     /// [`Self::generation`] can reveal such a change.
     fn interference(&mut self, _family: Family) -> Option<Interference> {
         None
@@ -126,7 +126,7 @@ mod errno {
     pub(super) const EAFNOSUPPORT: i32 = 97;
 }
 
-/// Whether `error` is one of the errors with which the kernel rejects a family, chain type or expression that it was built without.
+/// Whether `error` can mean that the kernel was built without the requested family, chain type or expression.
 pub(super) fn means_unsupported(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(errno::ENOENT | errno::EOPNOTSUPP | errno::EAFNOSUPPORT))
 }
@@ -165,7 +165,7 @@ impl RunError {
         }
     }
 
-    /// Whether reading the table again may resolve the error.
+    /// Whether the error calls for a resync, because reading the table again may resolve the error.
     pub const fn asks_for_a_look(&self) -> bool {
         matches!(self, Self::Differs { .. })
     }
@@ -188,7 +188,7 @@ impl RunError {
     }
 }
 
-/// Returns the kernel feature that must be missing if this step fails as unsupported.
+/// Returns the kernel feature to blame if the kernel rejects this step as unsupported.
 fn required_feature(step: &Step) -> Option<&'static str> {
     match step.op()? {
         Op::AddTable => Some("nftables for this family (CONFIG_NF_TABLES_IPV4, CONFIG_NF_TABLES_IPV6)"),
@@ -201,10 +201,10 @@ fn required_feature(step: &Step) -> Option<&'static str> {
 /// for a missing chain.
 fn kernel_option_of_step(step: &Step) -> Option<&'static str> {
     match step {
-        Step::Op(Op::AddRule { rule, .. }) => rule.statements.iter().find_map(kernel_option),
+        Step::Op(Op::AddRule { rule, .. }) => rule.statements.iter().find_map(kernel_option_of_statement),
         Step::AddScheduledRule { .. } => Some("CONFIG_NFT_NAT, CONFIG_NFT_NUMGEN or CONFIG_NFT_HASH"),
         Step::AddRule { terms, .. } => terms.iter().find_map(|term| match term {
-            Term::Plain(statement) => kernel_option(statement),
+            Term::Plain(statement) => kernel_option_of_statement(statement),
             Term::FrontendIn(_) => None,
             Term::RedirectPing => Some("CONFIG_NFT_REDIR"),
             _ => Some("CONFIG_NFT_NAT or CONFIG_NFT_NUMGEN"),
@@ -213,7 +213,7 @@ fn kernel_option_of_step(step: &Step) -> Option<&'static str> {
     }
 }
 
-const fn kernel_option(statement: &Statement) -> Option<&'static str> {
+const fn kernel_option_of_statement(statement: &Statement) -> Option<&'static str> {
     match statement {
         Statement::SendTo(_) => Some("CONFIG_NFT_NAT"),
         Statement::SendToOneOf(_) => Some("CONFIG_NFT_NAT or CONFIG_NFT_NUMGEN"),
@@ -257,7 +257,7 @@ mod tests {
         let error = kernel_error(code, &[step]);
         assert!(matches!(error, RunError::Lacks { .. }), "{error:?}");
         assert!(error.to_string().contains(name), "{error}");
-        assert!(!error.asks_for_a_look(), "reading the table again does not help");
+        assert!(!error.asks_for_a_look(), "a missing feature must not trigger a resync");
     }
 
     #[test]
@@ -287,7 +287,10 @@ mod tests {
     ) {
         let step = [Op::AddRule { chain: "services".into(), rule: Rule::new([statement]) }];
         let error = kernel_error(errno::ENOENT, &step);
-        assert!(error.asks_for_a_look(), "another process may have removed the chain");
+        assert!(
+            error.asks_for_a_look(),
+            "ENOENT must trigger a resync, because another process may have removed the chain"
+        );
         let text = error.to_string();
         assert_eq!(text.contains("the kernel lacks"), name.is_some(), "{text}");
         assert!(name.is_none_or(|name| text.contains(name)), "{text}");

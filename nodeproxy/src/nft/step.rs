@@ -1,4 +1,4 @@
-//! The steps of a transaction, in either layout.
+//! The steps of an nftables transaction. They cover both rule layouts: kube-proxy's layout and the shared layout.
 
 use std::fmt;
 
@@ -16,6 +16,7 @@ pub(crate) const PING_CHAIN: &str = "load-balancer/ping";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
     Op(Op),
+    /// Creates a set of the shared layout, in which all Services use the same sets and chains.
     AddSet(SharedSet),
     AddRule {
         chain: Name,
@@ -27,6 +28,7 @@ pub(crate) enum Step {
         rule: Rule,
         scheduler: Scheduler,
     },
+    /// Adds an element to a shared set. The key is the element's frontend: an address and port, or a node port.
     AddEntry(Key, Entry),
     DeleteEntry(Key, Entry),
 }
@@ -50,10 +52,10 @@ impl Step {
         let ping = (&*chain.name == PING_CHAIN)
             .then(|| Self::AddRule { chain: chain.name.clone(), terms: vec![Term::RedirectPing] });
         ping.into_iter().chain(chain.rules.iter().cloned().map(move |rule| {
-            let chooses =
+            let chooses_endpoint =
                 matches!(rule.statements.last(), Some(Statement::SendToOneOf(_) | Statement::GotoOneOf(_)));
             let chain = chain.name.clone();
-            if chooses && scheduler != Scheduler::Random {
+            if chooses_endpoint && scheduler != Scheduler::Random {
                 Self::AddScheduledRule { chain, rule, scheduler }
             } else {
                 Op::AddRule { chain, rule }.into()

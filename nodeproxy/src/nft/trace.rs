@@ -56,7 +56,7 @@ pub enum Landing {
 pub struct Tracer<'a> {
     table: &'a Table,
     shared: HashMap<Name, Vec<Vec<Term>>>,
-    /// The clients of the shared layout, with the IDs of their endpoints.
+    /// The clients that the shared layout has recorded for session affinity, each with the ID of its endpoint.
     clients: BTreeSet<(IpAddr, u32)>,
     chains: HashMap<&'a str, &'a Chain>,
     elements: HashMap<Slot, &'a Element>,
@@ -118,7 +118,7 @@ impl<'a> Tracer<'a> {
                 None if self.local.contains(&state.packet.destination) => Hook::Input,
                 None => Hook::Forward,
             };
-            if let Outcome::Final(landing) = self.hook(hook, &mut state) {
+            if let Outcome::Final(landing) = self.run_hook(hook, &mut state) {
                 return landing;
             }
         }
@@ -130,7 +130,7 @@ impl<'a> Tracer<'a> {
         }
     }
 
-    fn hook(&mut self, hook: Hook, state: &mut PacketState) -> Outcome {
+    fn run_hook(&mut self, hook: Hook, state: &mut PacketState) -> Outcome {
         let mut chains: Vec<&'a Chain> = self
             .chains
             .values()
@@ -139,7 +139,7 @@ impl<'a> Tracer<'a> {
             .collect();
         chains.sort_by_key(|chain| chain.base.map(|base| (base.priority, base.kind == BaseKind::Nat)));
         for chain in chains {
-            if let Some(Outcome::Final(landing)) = self.chain(&chain.name, state) {
+            if let Some(Outcome::Final(landing)) = self.run_chain(&chain.name, state) {
                 return Outcome::Final(landing);
             }
         }
@@ -147,24 +147,24 @@ impl<'a> Tracer<'a> {
     }
 
     /// Runs a chain. Returns `None` if it reaches no verdict.
-    fn chain(&mut self, name: &str, state: &mut PacketState) -> Option<Outcome> {
+    fn run_chain(&mut self, name: &str, state: &mut PacketState) -> Option<Outcome> {
         let outcome = if let Some(rules) = self.shared.get(name).cloned() {
-            rules
-                .iter()
-                .find_map(|terms| terms.iter().try_for_each(|term| self.term(term, state)).break_value()?)
+            rules.iter().find_map(|terms| {
+                terms.iter().try_for_each(|term| self.run_term(term, state)).break_value()?
+            })
         } else {
             let chain = *self.chains.get(name)?;
             chain.rules.iter().find_map(|rule| {
                 rule.statements
                     .iter()
-                    .try_for_each(|statement| self.statement(statement, state))
+                    .try_for_each(|statement| self.run_statement(statement, state))
                     .break_value()?
             })
         };
         outcome.filter(|outcome| !matches!(outcome, Outcome::Returns))
     }
 
-    fn statement(&mut self, statement: &Statement, state: &mut PacketState) -> Flow {
+    fn run_statement(&mut self, statement: &Statement, state: &mut PacketState) -> Flow {
         if let Some(matches) = self.matches(statement, state) {
             return only_if(matches);
         }
@@ -183,9 +183,9 @@ impl<'a> Tracer<'a> {
         Flow::Continue(())
     }
 
-    fn term(&mut self, term: &Term, state: &mut PacketState) -> Flow {
+    fn run_term(&mut self, term: &Term, state: &mut PacketState) -> Flow {
         match *term {
-            Term::Plain(ref statement) => self.statement(statement, state),
+            Term::Plain(ref statement) => self.run_statement(statement, state),
             Term::FrontendIn(set) => only_if(matches!(set, SharedSet::Frontends(kind, policy)
                 if self.route(kind, &state.packet).is_some_and(|route| route.policy == policy))),
             Term::SizeIs(list, slots) => only_if(
@@ -206,7 +206,7 @@ impl<'a> Tracer<'a> {
             // A traced packet is never ICMP.
             Term::RedirectPing => only_if(false),
             Term::OneIn(count) => {
-                // Each miss uses up one of the alternatives.
+                // Consecutive rules each offer one alternative. Decrementing `pick` after each miss makes the rule at that index match.
                 let index = state.pick % count as usize;
                 state.pick = index.saturating_sub(1);
                 only_if(index == 0)
@@ -221,7 +221,7 @@ impl<'a> Tracer<'a> {
         })
     }
 
-    /// Evaluates a match. Returns `None` if the statement is not a match.
+    /// Returns whether the packet satisfies a condition, or `None` if the statement is not a condition.
     fn matches(&self, statement: &Statement, state: &PacketState) -> Option<bool> {
         let packet = &state.packet;
         let address_of = |side: Side| match side {
@@ -274,15 +274,15 @@ impl<'a> Tracer<'a> {
             Statement::ByAddress(map) | Statement::ByPort(map) => {
                 match self.element(map, key).and_then(|element| element.verdict.as_ref())? {
                     Verdict::Drop => Some(Outcome::Final(Landing::Dropped)),
-                    Verdict::Goto(chain) => Some(self.chain(chain, state).unwrap_or(Outcome::Returns)),
+                    Verdict::Goto(chain) => Some(self.run_chain(chain, state).unwrap_or(Outcome::Returns)),
                 }
             }
-            Statement::Goto(chain) => Some(self.chain(chain, state).unwrap_or(Outcome::Returns)),
+            Statement::Goto(chain) => Some(self.run_chain(chain, state).unwrap_or(Outcome::Returns)),
             Statement::GotoOneOf(chains) => {
                 let chain = chains.get(state.pick % chains.len().max(1))?;
-                Some(self.chain(chain, state).unwrap_or(Outcome::Returns))
+                Some(self.run_chain(chain, state).unwrap_or(Outcome::Returns))
             }
-            Statement::Jump(chain) => self.chain(chain, state),
+            Statement::Jump(chain) => self.run_chain(chain, state),
             Statement::SendToOneOf(places) => {
                 let place = *places.get(state.pick % places.len().max(1))?;
                 Some(rewrite(state, place))

@@ -12,16 +12,16 @@ use crate::nft::model::{
     PRIORITY_SRCNAT, Rule, Side, Statement,
 };
 use crate::nft::shared::{
-    ENTRY_CHAIN, FrontendKind, List, NODE_IPS_CHAIN, OWN_NODE_PORTS_CHAIN, Policy, SharedSet,
+    ENTRY_CHAIN, EndpointList, FrontendKind, NODE_IPS_CHAIN, OWN_NODE_PORTS_CHAIN, Policy, SharedSet,
 };
 
 /// The chain that rejects a packet with an error reply.
 pub(super) const REJECT: &str = "reject-chain";
 /// The chain that rejects or drops traffic to a Service port without usable endpoints.
 pub(super) const ENDPOINTS_CHECK: &str = "service-endpoints-check";
-/// An empty chain. Going to it ends the check of source ranges in the shared layout.
+/// An empty chain. In the shared layout, a `goto` to this chain lets a packet pass the check of source ranges.
 pub(super) const ALLOW: &str = "shared/allow";
-/// An empty chain. Going to it ends the checks of the input hook in mode `iptables`.
+/// An empty chain. In mode `iptables`, a `goto` to this chain skips the remaining checks of the input hook.
 const ALLOW_INPUT: &str = "iptables/allow-input";
 const NODE_PORTS_CHECK: &str = "nodeport-endpoints-check";
 const CLUSTER_IPS_CHECK: &str = "cluster-ips-check";
@@ -29,7 +29,7 @@ const CLUSTER_IPS_CHECK: &str = "cluster-ips-check";
 pub(crate) const NAT_ENTRY_CHAINS: [&str; 4] =
     ["nat-prerouting", "nat-output", "early/nat-prerouting", "early/nat-output"];
 const PRE_DNAT: &str = "filter-prerouting-pre-dnat";
-/// The check of source ranges has a priority this much lower than DNAT, so that it runs first.
+/// Subtracted from the priority of DNAT, so that the check of source ranges runs before DNAT.
 const PRE_DNAT_PRIORITY_OFFSET: i32 = 10;
 
 /// Plans the chains that every table has. `cidrs` are the ranges from which cluster IPs are allocated.
@@ -37,8 +37,8 @@ pub fn plan_base(view: View<'_>, cidrs: &[IpNet]) -> Fragment {
     plan_base_in(RuleLayout::KubeProxy, Mode::Nftables, view, cidrs, false)
 }
 
-/// [`plan_base`] for any layout and mode. `routes_loopback` is the value of `route_localnet`, which stays on after the proxy that enabled
-/// it has exited.
+/// Like [`plan_base`], for any rule layout and mode. `routes_loopback` is the value of `route_localnet`, which stays on after the proxy
+/// that enabled it has exited.
 pub(crate) fn plan_base_in(
     layout: RuleLayout,
     mode: Mode,
@@ -57,7 +57,7 @@ pub(crate) fn plan_base_in(
         cluster_ips_check(mode, cidrs),
         Chain::new(
             NODE_PORTS_CHECK,
-            [node_ports(node_port_ips.is_none(), check_is_local, view, unserved_node_ports)],
+            [node_ports_rule(node_port_ips.is_none(), check_is_local, view, unserved_node_ports)],
         ),
         Chain::new(ENDPOINTS_CHECK, [by_address(Container::NoEndpointServices)]),
         Chain::new("firewall-check", [by_address(Container::FirewallIps)]),
@@ -97,8 +97,10 @@ pub(crate) fn plan_base_in(
 
 /// Moves the rules of each NAT base chain to a new chain that runs just before iptables.
 ///
-/// The emptied chains stay, because every release of this proxy treats their recreation as a sign that kube-proxy has started. The slash in
-/// the new names makes kube-proxy and older releases remove the new chains, as they remove the chains of a deleted Service.
+/// The emptied chains stay. A starting kube-proxy recreates them, and that is how every release of this proxy detects kube-proxy.
+///
+/// The new names contain a slash, like the names of a Service's chains. So after a rollback, kube-proxy or an older release of this proxy
+/// removes the new chains as leftovers of a deleted Service.
 pub(crate) fn precede_iptables(fragment: &mut Fragment, mark: u32) {
     let mut early = vec![mark_hairpin(mark)];
     for chain in &mut fragment.chains {
@@ -133,7 +135,7 @@ fn mark_hairpin(mark: u32) -> Chain {
 fn shared_chains(view: View<'_>, node_port_ips: Option<&[IpAddr]>) -> Vec<Chain> {
     let look_up = Statement::Goto(FrontendKind::NodePort.chain());
     let to_node = match node_port_ips {
-        None => vec![node_ports(true, true, view, look_up)],
+        None => vec![node_ports_rule(true, true, view, look_up)],
         Some([]) => Vec::new(),
         Some(ips) => {
             let nets = ips.iter().copied().map(IpNet::from).collect();
@@ -146,7 +148,7 @@ fn shared_chains(view: View<'_>, node_port_ips: Option<&[IpAddr]>) -> Vec<Chain>
         Chain::new(ALLOW, []),
     ];
     for kind in FrontendKind::ALL {
-        let [cluster, local] = [false, true].map(|local| List { kind, local }.chain());
+        let [cluster, local] = [false, true].map(|local| EndpointList { kind, local }.chain());
         for &policy in kind.policies() {
             let rules = match policy {
                 Policy::Internal => vec![Rule::new([Statement::Goto(cluster.clone())])],
@@ -197,8 +199,8 @@ fn base_chains(mode: Mode) -> Vec<Chain> {
     let jump = |to: &str| Rule::new([Statement::Jump(to.into())]);
     let if_new = |to: &str| Rule::new([Statement::ConnectionIsNew, Statement::Jump(to.into())]);
     let (input, output) = if mode == Mode::Iptables {
-        // kube-proxy checks the endpoints of a cluster IP only in the forward and output hooks, and the endpoints of an external address
-        // only in the input and forward hooks. Either address may also belong to a host, which stays reachable through the remaining hook.
+        // Like kube-proxy, these rules skip the check for endpoints in two cases: for cluster IPs in the input hook, and for external
+        // addresses in the output hook. The reason is that a Service address may also belong to a host that must stay reachable.
         let if_cluster_ip = |action| Rule::new([Statement::ConnectionIsNew, to_cluster_ips(), action]);
         let skip_cluster_ips = if_cluster_ip(Statement::Goto(ALLOW_INPUT.into()));
         (
@@ -245,21 +247,22 @@ fn services(layout: RuleLayout, view: View<'_>, all_addresses: bool) -> Chain {
     // Addresses take precedence over node ports. The shared layout has further addresses to look up after this chain, so it looks up node
     // ports later.
     if layout == RuleLayout::KubeProxy {
-        rules.push(node_ports(all_addresses, true, view, by_port(Container::ServiceNodePorts)));
+        rules.push(node_ports_rule(all_addresses, true, view, by_port(Container::ServiceNodePorts)));
     }
     Chain::new("services", rules)
 }
 
 /// Removes the mark that [`services`] set on a packet for a cluster IP, if no Service has translated the packet.
 ///
-/// Mode `iptables` routes such a packet. With the mark, it would be masqueraded, and `KUBE-FORWARD` would let it bypass the firewall.
+/// In mode `iptables`, such a packet is routed rather than rejected. If the packet kept the mark, it would be masqueraded, and
+/// `KUBE-FORWARD` would let it bypass the firewall.
 fn unmark_unused_ports(mark: u32) -> Rule {
     Rule::new([to_cluster_ips(), Statement::Marked(mark), Statement::FlipMark(mark)])
         .because("do not masquerade unused ports of ClusterIPs")
 }
 
 /// A rule that applies `action` to packets for the addresses that serve node ports.
-fn node_ports(all_addresses: bool, check_is_local: bool, view: View<'_>, action: Statement) -> Rule {
+fn node_ports_rule(all_addresses: bool, check_is_local: bool, view: View<'_>, action: Statement) -> Rule {
     let mut statements = Vec::new();
     if all_addresses {
         if check_is_local {
@@ -297,7 +300,7 @@ fn masquerading(view: View<'_>) -> Chain {
 /// Plans the chain for packets that are still addressed to the Service range after DNAT, because no Service has their address and port.
 ///
 /// Such packets may be meant for a pod or a host in that range, so each mode blocks only as much as the same mode of kube-proxy blocks. The
-/// chain exists even if it is empty, so that a full sync removes the rules of another mode or an earlier release from it.
+/// chain exists even if it is empty, so that a full sync removes any rules that another mode or an earlier release left in it.
 fn cluster_ips_check(mode: Mode, cidrs: &[IpNet]) -> Chain {
     let mut rules = Vec::new();
     if mode != Mode::Iptables {

@@ -12,8 +12,8 @@ use crate::{
 
 /// Returns the endpoints of a port, keyed and sorted by address and port.
 ///
-/// An address can appear twice, while an endpoint moves between slices or a new pod reuses it. A ready endpoint is then preferred, followed
-/// by an endpoint that is not terminating.
+/// The slices can list an address twice, for example while an endpoint moves between slices, or when a new pod reuses the address. A ready
+/// endpoint is then preferred, followed by an endpoint that is not terminating.
 pub fn of_port<'a>(
     slices: Option<&'a Slices>,
     port: &PortInfo,
@@ -23,11 +23,14 @@ pub fn of_port<'a>(
         |endpoint: &EndpointInfo| (endpoint.ready, !endpoint.terminating, endpoint.serving, endpoint.local);
     let mut endpoints = BTreeMap::new();
     for slice in slices.into_iter().flat_map(Slices::values).filter(|slice| slice.family == family) {
-        let ports = slice.ports.iter().filter(|of| of.name == port.name && of.protocol == port.protocol);
-        for number in ports.map(|of| of.port) {
+        let ports = slice
+            .ports
+            .iter()
+            .filter(|slice_port| slice_port.name == port.name && slice_port.protocol == port.protocol);
+        for number in ports.map(|slice_port| slice_port.port) {
             for endpoint in &slice.endpoints {
-                let place = Place { ip: endpoint.ip, port: number };
-                let best = endpoints.entry(place).or_insert(endpoint);
+                let address = Place { ip: endpoint.ip, port: number };
+                let best = endpoints.entry(address).or_insert(endpoint);
                 if rank(endpoint) >= rank(best) {
                     *best = endpoint;
                 }
@@ -44,7 +47,7 @@ pub struct Choice {
     pub cluster: Vec<Place>,
     /// The endpoints for the traffic policy `Local`.
     pub local: Vec<Place>,
-    /// The endpoints of either list that are on this node.
+    /// The endpoints in `cluster` or `local` that are on this node.
     pub here: Vec<Place>,
     /// Whether the port has a usable endpoint on any node.
     pub any: bool,
@@ -69,9 +72,10 @@ pub fn from_outside(service: &ServiceInfo, port: &PortInfo) -> bool {
 
 /// Chooses among the endpoints of a port.
 ///
-/// Terminating endpoints are chosen only if no endpoint is ready, which is decided separately for each traffic policy. Topology hints apply
-/// only if every ready endpoint has a hint and at least one hint names this node or its zone. Otherwise the hints would send all traffic to
-/// a few endpoints.
+/// Terminating endpoints are chosen only if no endpoint is ready. This is decided separately for each traffic policy.
+///
+/// Topology hints apply only if every ready endpoint has a hint and at least one hint names this node or its zone. Following incomplete
+/// hints would send all traffic to a few endpoints.
 pub fn choose(
     endpoints: &BTreeMap<Place, &EndpointInfo>,
     service: &ServiceInfo,
@@ -93,7 +97,7 @@ pub fn choose(
         choice.any |= endpoints.values().any(|endpoint| endpoint.ready || serves_while_terminating(endpoint));
         choice.local = ready_or_terminating(endpoints, |endpoint| endpoint.local, |endpoint| endpoint.local);
     }
-    let local = |place: &&Place| endpoints.get(place).is_some_and(|endpoint| endpoint.local);
+    let local = |address: &&Place| endpoints.get(address).is_some_and(|endpoint| endpoint.local);
     choice.here = choice.cluster.iter().chain(&choice.local).filter(local).copied().collect();
     choice.here.sort_unstable();
     choice.here.dedup();
@@ -112,7 +116,7 @@ fn ready_or_terminating(
     terminating_wanted: impl Fn(&EndpointInfo) -> bool,
 ) -> Vec<Place> {
     let places = |keep: &dyn Fn(&EndpointInfo) -> bool| -> Vec<Place> {
-        endpoints.iter().filter(|(_, endpoint)| keep(endpoint)).map(|(place, _)| *place).collect()
+        endpoints.iter().filter(|(_, endpoint)| keep(endpoint)).map(|(address, _)| *address).collect()
     };
     let ready = places(&|endpoint| endpoint.ready && wanted(endpoint));
     if ready.is_empty() {

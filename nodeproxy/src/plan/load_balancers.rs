@@ -1,7 +1,8 @@
 //! The chains for the addresses that `load-balancer-controller` assigned.
 //!
-//! No interface has these addresses, so the node would route every packet that no Service matches back to the network. The chains exist
-//! only while there are such addresses. The slash in their names makes kube-proxy remove them when it takes the table over.
+//! No interface has these addresses, so without these chains the node would route unmatched packets back to the network. The chains exist
+//! only while there are such addresses. Because the chains have a slash in their names, kube-proxy removes them when it takes over the
+//! table.
 
 use std::net::IpAddr;
 
@@ -17,11 +18,11 @@ const UNSERVED: &str = "load-balancer/unserved";
 /// A NAT chain that runs after the usual DNAT priority sees only the new connections that no proxy has translated.
 const PRIORITY: i32 = PRIORITY_DSTNAT + 10;
 
-/// Plans the chains for traffic to `addresses` that no Service matches. They answer ping if `can_redirect` is true, which means that the
-/// kernel supports redirects, and they reject all other traffic.
+/// Plans the chains for traffic that goes to one of `addresses` but matches no Service port. If the kernel supports redirects
+/// (`can_redirect`), the chains answer ping. They reject all other traffic.
 ///
-/// Rejecting in the forward hook would be too late: the ICMP redirect that routing sends to a client on the same link uses up the
-/// rate limit for the rejection.
+/// Rejecting in the forward hook would be too late. By then, the kernel has sent an ICMP redirect to a client on the same link. That
+/// redirect uses up the ICMP rate limit, so the rejection would not be sent.
 pub(crate) fn load_balancer_chains(addresses: &[IpAddr], can_redirect: bool) -> Vec<Chain> {
     if addresses.is_empty() {
         return Vec::new();

@@ -1,5 +1,5 @@
-//! Decides which Service gets an address and port that several Services claim. It is used by back ends that render the whole cluster in
-//! each sync.
+//! Decides which Service gets the traffic if several Services claim the same address and port. This module is used by back ends that render
+//! the whole cluster in each sync.
 
 use std::collections::HashMap;
 
@@ -7,7 +7,8 @@ use service_api::address::Family;
 
 use crate::{endpoint::ServiceKey, nft::model::Key, track::Cluster};
 
-/// The owner of each frontend: the Service that has the address as its cluster IP, or else the oldest Service.
+/// The owner of each frontend (an address and port, or a node port). The owner is the Service that has the address as its cluster IP, or
+/// else the oldest Service. So the lowest tuple `(is not a cluster IP, creation time, Service)` wins.
 ///
 /// The nftables [`Table`](crate::nft::diff::Table) applies the same order incrementally.
 #[derive(Debug)]

@@ -30,7 +30,8 @@ pub fn plan_service(
     plan_service_in(RuleLayout::KubeProxy, Mode::Nftables, key, service, slices, &BTreeSet::new(), view).0
 }
 
-/// [`plan_service`] for any layout and mode. `ips_without_node` are the endpoints without a `nodeName`, which may be on this node.
+/// Like [`plan_service`], for any rule layout and mode. `ips_without_node` holds the addresses of the endpoints that have no `nodeName`.
+/// Such an endpoint may be on this node.
 pub(crate) fn plan_service_in(
     layout: RuleLayout,
     mode: Mode,
@@ -48,12 +49,12 @@ pub(crate) fn plan_service_in(
         let choice = choose(&endpoints, service, port, &view.node.info).in_mode(mode, service);
         set_elements.insert((Container::ClusterIps, Key::Address(cluster_ip)));
         // A connection from an endpoint to itself must be masqueraded, or the replies would bypass the node.
-        let possibly_local = choice.cluster.iter().filter(|place| ips_without_node.contains(&place.ip));
+        let possibly_local = choice.cluster.iter().filter(|endpoint| ips_without_node.contains(&endpoint.ip));
         let hairpins: BTreeSet<Place> = possibly_local.chain(&choice.here).copied().collect();
-        for place in &hairpins {
+        for endpoint in &hairpins {
             set_elements.insert((
                 Container::HairpinConnections,
-                Key::Connection(place.ip, port.protocol, place.port),
+                Key::Connection(endpoint.ip, port.protocol, endpoint.port),
             ));
         }
         PortPlan {
@@ -121,16 +122,16 @@ struct PortPlan<'a> {
 
 impl PortPlan<'_> {
     fn write(self, fragment: &mut Fragment, shared: &mut SharedPart) {
-        // Affinity needs rules of its own in either layout.
-        let own_chains = self.layout == RuleLayout::KubeProxy || self.service.affinity.is_some();
-        if own_chains {
-            self.endpoint_chains(fragment);
-            self.policy_chains(fragment, shared);
-            self.external_chain(fragment);
+        // In the shared layout, a port has its own chains only with session affinity.
+        let has_own_chains = self.layout == RuleLayout::KubeProxy || self.service.affinity.is_some();
+        if has_own_chains {
+            self.add_endpoint_chains(fragment);
+            self.add_policy_chains(fragment, shared);
+            self.add_external_chain(fragment);
         }
         // kube-proxy's mode `iptables` applies the source ranges only to a port that has endpoints.
         if self.choice.any || self.mode != Mode::Iptables {
-            self.firewall(fragment);
+            self.add_source_range_check(fragment);
         }
         for (frontend, policy) in self.frontends() {
             let (served, unserved) = match frontend {
@@ -153,7 +154,7 @@ impl PortPlan<'_> {
             if endpoints.is_empty() {
                 continue;
             }
-            if own_chains {
+            if has_own_chains {
                 fragment.elements.push(goto(served, frontend, self.first_chain(policy)));
             }
             if self.layout == RuleLayout::Shared {
@@ -196,70 +197,74 @@ impl PortPlan<'_> {
         }
     }
 
-    /// Returns the verdict for traffic without a usable endpoint. The traffic is rejected if no node has an endpoint.
+    /// Returns the verdict for traffic that this node cannot send to an endpoint.
     ///
-    /// The traffic is dropped if another node has an endpoint, because an external client should be sent to that node instead.
+    /// If another node has an endpoint, the traffic is dropped, because an external client should be sent to that node instead. Otherwise,
+    /// the traffic is rejected.
     fn no_endpoint_verdict(&self) -> Verdict {
         if self.choice.any { Verdict::Drop } else { Verdict::Goto(REJECT.into()) }
     }
 
     /// With session affinity, each endpoint has a set of its clients and a chain that adds the client to that set.
-    fn endpoint_chains(&self, fragment: &mut Fragment) {
+    fn add_endpoint_chains(&self, fragment: &mut Fragment) {
         let (RuleLayout::KubeProxy, Some(timeout)) = (self.layout, self.service.affinity) else { return };
-        let mut places: Vec<Place> = self.choice.cluster.iter().chain(&self.choice.local).copied().collect();
-        places.sort_unstable();
-        places.dedup();
-        for place in places {
-            let (chain, set) = self.endpoint_names(place);
+        let mut endpoint_addresses: Vec<Place> =
+            self.choice.cluster.iter().chain(&self.choice.local).copied().collect();
+        endpoint_addresses.sort_unstable();
+        endpoint_addresses.dedup();
+        for endpoint in endpoint_addresses {
+            let (chain, set) = self.endpoint_names(endpoint);
             // kube-proxy 1.34 keeps this chain when it takes over, but does not use `hairpin-connections`. So the chain itself must mark
             // hairpin traffic.
-            let hairpin = self.hairpins.contains(&place).then(|| {
-                let nets = vec![place.ip.into()];
+            let hairpin = self.hairpins.contains(&endpoint).then(|| {
+                let nets = vec![endpoint.ip.into()];
                 let from_itself = Statement::AddressIn { side: Side::Source, negated: false, nets };
                 Rule::new([from_itself, Statement::Mark(self.view.settings.mark)])
             });
             let rules = hairpin.into_iter().chain([
                 Rule::new([Statement::Remember(set.clone())]),
-                Rule::new([Statement::ProtocolIs(self.port.protocol), Statement::SendTo(place)]),
+                Rule::new([Statement::ProtocolIs(self.port.protocol), Statement::SendTo(endpoint)]),
             ]);
             fragment.chains.push(Chain::new(chain, rules.collect::<Vec<_>>()));
             fragment.affinity.push(AffinitySet { name: set, timeout });
         }
     }
 
-    fn endpoint_names(&self, place: Place) -> (Name, Name) {
-        let base = names::endpoint_base(self.key, self.port.protocol, &self.port.name, place);
+    fn endpoint_names(&self, endpoint: Place) -> (Name, Name) {
+        let base = names::endpoint_base(self.key, self.port.protocol, &self.port.name, endpoint);
         (format!("endpoint-{base}").into(), format!("affinity-{base}").into())
     }
 
-    fn policy_chains(&self, fragment: &mut Fragment, shared: &mut SharedPart) {
-        for (name, places) in
+    fn add_policy_chains(&self, fragment: &mut Fragment, shared: &mut SharedPart) {
+        for (name, endpoint_addresses) in
             [(&self.names().cluster, &self.choice.cluster), (&self.names().local, &self.choice.local)]
         {
-            if places.is_empty() {
+            if endpoint_addresses.is_empty() {
                 continue;
             }
             if let (RuleLayout::Shared, Some(timeout)) = (self.layout, self.service.affinity) {
                 fragment.chains.push(Chain::new(name.clone(), []));
                 // The affinity IDs are placeholders. The table assigns the real IDs when it stores the Service's part.
-                let endpoints = places.iter().map(|place| (*place, 0)).collect();
+                let endpoints = endpoint_addresses.iter().map(|endpoint| (*endpoint, 0)).collect();
                 let port = (self.port.protocol, self.port.name.clone());
                 shared.affinity.push(AffinityChain { name: name.clone(), port, timeout, endpoints });
             } else {
-                fragment.chains.push(Chain::new(name.clone(), self.endpoint_selection_rules(places)));
+                fragment
+                    .chains
+                    .push(Chain::new(name.clone(), self.endpoint_selection_rules(endpoint_addresses)));
             }
         }
     }
 
     /// Returns the rules that choose one of the endpoints. With session affinity, a known client gets its previous endpoint.
-    fn endpoint_selection_rules(&self, places: &[Place]) -> Vec<Rule> {
+    fn endpoint_selection_rules(&self, endpoint_addresses: &[Place]) -> Vec<Rule> {
         if self.service.affinity.is_none() {
             let protocol = Statement::ProtocolIs(self.port.protocol);
-            return vec![Rule::new([protocol, Statement::SendToOneOf(places.to_vec())])];
+            return vec![Rule::new([protocol, Statement::SendToOneOf(endpoint_addresses.to_vec())])];
         }
         let (mut rules, mut chains) = (Vec::new(), Vec::new());
-        for place in places {
-            let (chain, set) = self.endpoint_names(*place);
+        for endpoint in endpoint_addresses {
+            let (chain, set) = self.endpoint_names(*endpoint);
             let is_known_client = Statement::AddressInSet { side: Side::Source, set };
             rules.push(Rule::new([is_known_client, Statement::Goto(chain.clone())]));
             chains.push(chain);
@@ -268,7 +273,7 @@ impl PortPlan<'_> {
         rules
     }
 
-    fn external_chain(&self, fragment: &mut Fragment) {
+    fn add_external_chain(&self, fragment: &mut Fragment) {
         if !self.choice.any || !from_outside(self.service, self.port) {
             return;
         }
@@ -280,7 +285,7 @@ impl PortPlan<'_> {
 
     /// Plans the check of `loadBalancerSourceRanges`. If the ranges allow this node, the load balancer's addresses are allowed too, because
     /// the node's own traffic can loop back with such an address as its source.
-    fn firewall(&self, fragment: &mut Fragment) {
+    fn add_source_range_check(&self, fragment: &mut Fragment) {
         let vips = self.external_addresses(&self.service.vips);
         let family = self.view.family;
         let of_family = |net: &&ipnet::IpNet| service_api::address::Family::of(net.addr()) == family;

@@ -67,12 +67,14 @@ impl Fixture {
     }
 
     /// Adds a younger Service `demo/a` at 10.96.0.2:80 and 192.0.2.5:80, with the endpoint 10.7.5.5.
-    fn add_younger(&mut self, source_range: &str) {
-        self.add(&json!({"type": "LoadBalancer", "clusterIPs": ["10.96.0.2"], "ports": [{"port": 80}],
-            "loadBalancerSourceRanges": [source_range]}));
+    fn add_younger_service(&mut self, source_range: &str) {
+        self.add_service(
+            &json!({"type": "LoadBalancer", "clusterIPs": ["10.96.0.2"], "ports": [{"port": 80}],
+            "loadBalancerSourceRanges": [source_range]}),
+        );
     }
 
-    fn add(&mut self, spec: &Value) {
+    fn add_service(&mut self, spec: &Value) {
         let metadata = json!({"namespace": "demo", "name": "a", "creationTimestamp": "2026-01-01T00:00:00Z",
             "labels": {"kubernetes.io/service-name": "a"}});
         let service = json!({"metadata": metadata, "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.5"}]}},
@@ -166,10 +168,10 @@ fn all_traffic_is_rejected_without_endpoints(
 }
 
 #[rstest]
-#[case::from_outside_stays_here(local_and_remote_endpoints(), OUTSIDE, "192.168.7.1:30080", &["10.7.0.2"])]
-#[case::a_pod_goes_anywhere(local_and_remote_endpoints(), POD, "192.168.7.1:30080", &["10.7.0.2", "10.7.1.2"])]
-#[case::the_node_too(local_and_remote_endpoints(), NODE, "192.168.7.1:30080", &["10.7.0.2 masqueraded", "10.7.1.2 masqueraded"])]
-#[case::inside_is_another_policy(local_and_remote_endpoints(), POD, "10.96.0.1:80", &["10.7.0.2", "10.7.1.2"])]
+#[case::external_client_gets_local_endpoints(local_and_remote_endpoints(), OUTSIDE, "192.168.7.1:30080", &["10.7.0.2"])]
+#[case::pod_gets_all_endpoints(local_and_remote_endpoints(), POD, "192.168.7.1:30080", &["10.7.0.2", "10.7.1.2"])]
+#[case::node_gets_all_endpoints(local_and_remote_endpoints(), NODE, "192.168.7.1:30080", &["10.7.0.2 masqueraded", "10.7.1.2 masqueraded"])]
+#[case::cluster_ip_is_unaffected(local_and_remote_endpoints(), POD, "10.96.0.1:80", &["10.7.0.2", "10.7.1.2"])]
 #[case::no_local_endpoint(remote_endpoint(), OUTSIDE, "192.168.7.1:30080", &["dropped"])]
 #[case::no_local_endpoint_from_a_pod(remote_endpoint(), POD, "192.168.7.1:30080", &["10.7.1.2"])]
 #[case::external_address(local_and_remote_endpoints(), OUTSIDE, "192.0.2.4:80", &["10.7.0.2"])]
@@ -209,7 +211,7 @@ fn internal_traffic_policy_local_keeps_cluster_ip_traffic_on_the_node(
 #[case(OUTSIDE, "192.0.2.5:80", &["dropped"])]
 #[case(POD, "192.0.2.5:80", &["dropped"])]
 #[case::node_ports_are_open_to_all(OUTSIDE, "192.168.7.1:30080", &["10.7.0.2 masqueraded", "10.7.1.2 masqueraded"])]
-#[case::so_is_the_cluster_ip(POD, "10.96.0.1:80", &["10.7.0.2", "10.7.1.2"])]
+#[case::cluster_ip_is_open_to_all(POD, "10.96.0.1:80", &["10.7.0.2", "10.7.1.2"])]
 fn source_ranges_restrict_only_load_balancer_addresses(
     #[case] from: &str,
     #[case] to: &str,
@@ -221,7 +223,7 @@ fn source_ranges_restrict_only_load_balancer_addresses(
 }
 
 #[test]
-fn a_node_in_the_source_ranges_may_loop_back_with_the_balancers_address() {
+fn source_ranges_that_allow_the_node_also_allow_the_load_balancer_address() {
     let service = json!({"type": "LoadBalancer", "loadBalancerSourceRanges": ["192.168.7.0/24"],
         "loadBalancer": {"ingress": [{"ip": "192.0.2.5"}]}});
     let actual = fixture(&service, &local_and_remote_endpoints()).all_outcomes("192.0.2.5", "192.0.2.5:80");
@@ -256,23 +258,23 @@ fn terminating_endpoints_are_used_only_without_ready_ones(
     assert_eq!(fixture(&service, &json!(endpoints)).all_outcomes(from, to), expected_outcome);
 }
 
-fn zone(name: &str) -> Value {
+fn zone_hint(name: &str) -> Value {
     json!({"forZones": [{"name": name}]})
 }
 
-fn node(name: &str) -> Value {
+fn node_hint(name: &str) -> Value {
     json!({"forNodes": [{"name": name}]})
 }
 
 #[rstest]
-#[case::this_zone(&[(1, zone("a")), (2, zone("b"))], &["10.7.9.1"])]
-#[case::no_endpoint_for_this_zone(&[(1, zone("b")), (2, zone("c"))], &["10.7.9.1", "10.7.9.2"])]
-#[case::one_without_a_hint(&[(1, zone("a")), (2, json!(null))], &["10.7.9.1", "10.7.9.2"])]
-#[case::this_node(&[(1, node("one")), (2, node("two"))], &["10.7.9.1"])]
-#[case::no_endpoint_for_this_node(&[(1, node("two")), (2, node("three"))], &["10.7.9.1", "10.7.9.2"])]
+#[case::this_zone(&[(1, zone_hint("a")), (2, zone_hint("b"))], &["10.7.9.1"])]
+#[case::no_endpoint_for_this_zone(&[(1, zone_hint("b")), (2, zone_hint("c"))], &["10.7.9.1", "10.7.9.2"])]
+#[case::one_without_a_hint(&[(1, zone_hint("a")), (2, json!(null))], &["10.7.9.1", "10.7.9.2"])]
+#[case::this_node(&[(1, node_hint("one")), (2, node_hint("two"))], &["10.7.9.1"])]
+#[case::no_endpoint_for_this_node(&[(1, node_hint("two")), (2, node_hint("three"))], &["10.7.9.1", "10.7.9.2"])]
 #[case::nodes_before_zones(&[(1, json!({"forNodes": [{"name": "one"}], "forZones": [{"name": "b"}]})),
     (2, json!({"forNodes": [{"name": "two"}], "forZones": [{"name": "a"}]}))], &["10.7.9.1"])]
-#[case::zones_where_nodes_do_not_help(&[(1, json!({"forNodes": [{"name": "three"}], "forZones": [{"name": "b"}]})),
+#[case::zone_hints_if_no_node_hint_matches(&[(1, json!({"forNodes": [{"name": "three"}], "forZones": [{"name": "b"}]})),
     (2, json!({"forNodes": [{"name": "two"}], "forZones": [{"name": "a"}]}))], &["10.7.9.2"])]
 fn hints_apply_only_if_all_endpoints_have_them_and_one_matches(
     #[case] hints: &[(u8, Value)],
@@ -285,8 +287,8 @@ fn hints_apply_only_if_all_endpoints_have_them_and_one_matches(
 #[test]
 fn an_endpoint_that_is_not_ready_needs_no_hint() {
     let endpoints = json!([
-        endpoint(1, "x", "rs", &zone("a")),
-        endpoint(2, "x", "rs", &zone("b")),
+        endpoint(1, "x", "rs", &zone_hint("a")),
+        endpoint(2, "x", "rs", &zone_hint("b")),
         endpoint(3, "x", "", &json!(null))
     ]);
     assert_eq!(fixture(&json!({}), &endpoints).all_outcomes(POD, "10.96.0.1:80"), ["10.7.9.1"]);
@@ -351,8 +353,8 @@ fn pod_traffic_is_recognized_by_the_configured_mode(
 }
 
 #[rstest]
-#[case::the_older_has_no_endpoints(json!([]), "0.0.0.0/0", "192.0.2.5", "web", "rejected")]
-#[case::the_younger_has_source_ranges(
+#[case::older_service_has_no_endpoints(json!([]), "0.0.0.0/0", "192.0.2.5", "web", "rejected")]
+#[case::younger_service_has_source_ranges(
     remote_endpoint(),
     "198.51.100.0/24",
     "192.0.2.5",
@@ -368,7 +370,7 @@ fn one_service_owns_an_address_and_port(
     #[case] expected_outcome: &str,
 ) {
     let mut fixture = fixture(&json!({"externalIPs": [ip]}), &endpoints);
-    fixture.add_younger(source_range);
+    fixture.add_younger_service(source_range);
     assert_eq!(fixture.all_outcomes(POD, &format!("{ip}:80")), [expected_outcome]);
     let frontend = Key::AddressAndPort(ip.parse().unwrap(), Protocol::Tcp, 80);
     assert!(Owners::of(&fixture.cluster, Family::V4).owns(&ServiceKey::new("demo", owner), frontend));
@@ -400,14 +402,16 @@ fn an_external_ip_takes_precedence_over_a_node_port_with_the_same_number(
     let service = json!({"externalIPs": [NODE], "ports": [{"name": "http", "port": 30081}],
         "externalTrafficPolicy": policy, "sessionAffinity": address_affinity});
     let mut fixture = fixture(&service, &remote_endpoint());
-    fixture
-        .add(&json!({"type": "NodePort", "clusterIPs": ["10.96.0.2"], "sessionAffinity": node_port_affinity,
-        "ports": [{"port": 80, "nodePort": 30081}]}));
+    fixture.add_service(
+        &json!({"type": "NodePort", "clusterIPs": ["10.96.0.2"], "sessionAffinity": node_port_affinity,
+        "ports": [{"port": 80, "nodePort": 30081}]}),
+    );
     assert_eq!(fixture.all_outcomes(OUTSIDE, "192.168.7.1:30081"), [expected_outcome]);
 }
 
 #[test]
-fn no_chain_that_kube_proxy_flushes_late_uses_nodeport_ips() {
+fn chains_with_a_slash_do_not_use_the_set_nodeport_ips() {
+    // When kube-proxy takes over, it can delete the set before it flushes these chains.
     let lookup =
         Statement::AddressInSet { side: Side::Destination, set: Container::NodePortIps.name().into() };
     let table =

@@ -20,12 +20,12 @@ use crate::{
     scheduler::Scheduler,
 };
 
-/// Chains of older kube-proxy versions that nothing needs after a takeover.
+/// Chains that older versions of kube-proxy created. They are not needed once this proxy has taken over.
 const OBSOLETE_CHAINS: [&str; 3] = ["filter-prerouting", "filter-output-post-dnat", "mark-for-masquerade"];
 
-/// Fails if neither this proxy nor kube-proxy created the table, or if a process has locked it.
+/// Fails if a process has locked the table, or if the table was created by a program other than this proxy or kube-proxy.
 pub(super) fn check_table_owner(snapshot: &Snapshot, family: Family) -> Result<(), RunError> {
-    let foreign = |why: String| Err(RunError::Foreign { family: family_word(family), why });
+    let foreign = |evidence: String| Err(RunError::Foreign { family: family_word(family), why: evidence });
     match &snapshot.table {
         Some((_, true)) => foreign("a running process owns it".to_owned()),
         Some((comment, false))
@@ -117,6 +117,8 @@ impl Comparison<'_> {
         phases.into_steps()
     }
 
+    /// Adds the steps for the chains that all Services share. When the table switches away from the shared layout, the NAT entry chains
+    /// must be rewritten last, so they are deferred. `deferred` selects whether this call handles those chains or all the other chains.
     fn add_base_chain_steps(self, deferred: bool, phases: &mut Phases) {
         let leaves_shared_layout =
             self.planned.capacity.is_none() && self.actual.chains.contains_key(ENTRY_CHAIN);
@@ -165,8 +167,8 @@ impl Comparison<'_> {
         phases.into_steps()
     }
 
-    /// The chains of a traffic policy that a Service no longer has. The rules in those chains would keep the Service's affinity sets from
-    /// being deleted.
+    /// Returns the chains that are left over from a Service's previous traffic policy. Their rules would keep the Service's affinity sets
+    /// from being deleted.
     fn unplanned_policy_chains(self, planned: &[Chain]) -> impl Iterator<Item = Name> {
         let other_policy_chains = planned.iter().filter_map(|chain| match chain.name.split_once('-')? {
             ("service", port) => Some(Name::from(format!("local-{port}"))),
@@ -182,7 +184,7 @@ impl Comparison<'_> {
     fn add_chain_steps(self, chain: &Chain, rules: Vec<Step>, rewrite: bool, phases: &mut Phases) {
         match self.actual.chains.get(&chain.name) {
             None => phases.declarations.push(add_chain(chain).into()),
-            // The hook and priority of a chain cannot be changed.
+            // The chain is recreated, because the hook and priority of a chain cannot be changed.
             Some(actual) if !same_hook(chain, actual) || actual.drops => {
                 phases
                     .removals
@@ -197,7 +199,7 @@ impl Comparison<'_> {
                         .rules
                         .iter()
                         .zip(encoded_rules)
-                        .all(|(actual, rule)| actual.is(&rule, self.actual))
+                        .all(|(actual, rule)| actual.equals_planned(&rule, self.actual))
                 {
                     return;
                 }

@@ -90,9 +90,9 @@ pub(super) struct FamilySync {
 impl FamilySync {
     pub(super) fn new(family: Family, layout: RuleLayout) -> Self {
         let mut table = empty_table(layout);
-        // Start at a random affinity ID, because the kernel may still record clients under IDs that an earlier process assigned and
-        // retired.
-        table.last_id = u32::try_from(RandomState::new().hash_one(family) >> 34).unwrap_or(0);
+        // Session affinity records each client under the ID of its endpoint. The IDs start at a random value, because the kernel may still
+        // hold clients under the IDs of an earlier process.
+        table.last_affinity_id = u32::try_from(RandomState::new().hash_one(family) >> 34).unwrap_or(0);
         Self {
             family,
             table,
@@ -205,11 +205,12 @@ impl FamilySync {
         })
     }
 
-    /// Whether other Services can be expected to succeed after this error.
+    /// Whether the error is caused by the rules of one Service, so that writing the other Services should still succeed.
     pub(super) fn is_fault_of_service(&mut self, error: &RunError, writer: &mut Writer<'_>) -> bool {
         match error {
             RunError::Refused { .. } => true,
-            // The kernel reports a missing feature and a chain that another process deleted with the same error.
+            // The kernel returns the same error for a missing feature as for a chain that another process deleted. The Service is at fault
+            // only if no other process changed the table.
             RunError::Differs { needs: Some(_), .. } => !self.check_interference(writer.kernel, writer.now),
             _ => error.is_too_large(),
         }
@@ -224,7 +225,8 @@ impl FamilySync {
     /// Records an error after which the contents of the kernel's table are unknown.
     pub(super) fn record_sync_failure(&mut self, error: RunError, writer: &mut Writer<'_>) {
         self.needs_full_sync = true;
-        self.table_retry = Some(if error.asks_for_a_look() && self.table_retry.is_none() {
+        let reread_may_help = error.asks_for_a_look();
+        self.table_retry = Some(if reread_may_help && self.table_retry.is_none() {
             Retry { at: writer.now, wait: FIRST_RETRY / 2 }
         } else {
             Retry::after(self.table_retry, writer.now, LONGEST_TABLE_RETRY)
@@ -232,7 +234,7 @@ impl FamilySync {
         writer.report.stopped.get_or_insert(error);
     }
 
-    /// Records which chains a committed change uses again, and which it no longer uses.
+    /// Updates `unused_chains` after a commit. Chains that are in use again are kept, and newly unused chains are scheduled for deletion.
     fn track_stale_chains(&mut self, writer: &mut Writer<'_>, steps: &[Step], change: &Change) {
         for step in steps {
             if let Step::Op(Op::AddChain(chain)) = step {
@@ -272,7 +274,7 @@ impl FamilySync {
                 self.unused_chains.insert(name.clone(), writer.now);
             }
             (Ok(()), _) | (_, [_]) => {}
-            // After interference, the full sync that follows finds the remaining chains.
+            // If another process may have changed the table, a full sync follows and finds the remaining chains.
             (Err(_), _) if self.check_interference(writer.kernel, writer.now) || self.repair_at.is_some() => {
             }
             (Err(_), _) => {

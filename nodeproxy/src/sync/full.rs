@@ -40,7 +40,8 @@ impl FamilySync {
             self.needs_full_sync = false;
         }
         if actual.table.is_some() || self.last_full_sync.is_some() {
-            writer.report.put_right += writer.report.steps - steps_before;
+            let repair_steps = writer.report.steps - steps_before;
+            writer.report.put_right += repair_steps;
         }
         self.last_full_sync = Some(writer.now);
         self.table_retry = None;
@@ -75,13 +76,13 @@ impl FamilySync {
         Ok(actual)
     }
 
-    /// Plans all Services, with the slots and affinity IDs that the kernel already has.
+    /// Plans all Services. In the shared layout, each endpoint keeps the map slot and the affinity ID that it already has in the kernel.
     ///
-    /// A rejected Service keeps its last accepted rules. Incremental updates retry it.
+    /// If the kernel has rejected a Service, that Service keeps its last accepted rules. Incremental updates try its new rules again.
     fn plan_all(&mut self, known: Known<'_>, actual: &Snapshot) {
         self.table.set_base(known.plan_base(&self.table, self.family), &mut Change::default());
         if let Some(capacity) = &mut self.table.capacity {
-            capacity.adopt(|name| actual.chains.contains_key(name));
+            capacity.include_existing(|name| actual.chains.contains_key(name));
         }
         self.rejected.retain(|key, _| known.cluster.service(key).is_some());
         self.pending_services.retain(|key| self.rejected.contains_key(key));
@@ -94,7 +95,7 @@ impl FamilySync {
             let mut part = known.plan_service(key, &self.table, self.family);
             if let Some(part) = &mut part {
                 let previous = actual.shared_part(&part.shared);
-                part.shared.inherit(&previous, &mut self.table.last_id);
+                part.shared.inherit(&previous, &mut self.table.last_affinity_id);
             }
             self.table.put(key, part);
         }

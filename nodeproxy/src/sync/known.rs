@@ -73,7 +73,8 @@ impl<'a> Known<'a> {
 
     pub(super) fn plan_service(self, key: &ServiceKey, table: &Table, family: Family) -> Option<Part> {
         let service = self.cluster.service(key).filter(|service| service.cluster_ip(family).is_some())?;
-        let (slices, addresses_without_node) = (self.cluster.slices(key), self.cluster.unplaced(key));
+        let (slices, addresses_without_node) =
+            (self.cluster.slices(key), self.cluster.addresses_without_node(key));
         let scheduler = match self.cluster.scheduler(key) {
             Scheduler::SourceHash if table.missing.contains(&Feature::Hash) => Scheduler::Random,
             scheduler => scheduler,

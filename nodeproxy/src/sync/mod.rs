@@ -58,7 +58,7 @@ impl<K: Kernel> Syncer<K> {
         self
     }
 
-    /// Call this after [`Self::with_layout`], which resets the tables.
+    /// Sets when the NAT rules run relative to iptables. Call this after [`Self::with_layout`], which resets the tables.
     pub(crate) fn with_nat_order(mut self, order: NatOrder) -> Self {
         for sync in &mut self.families {
             sync.table.nat_order = order;
@@ -77,7 +77,7 @@ impl<K: Kernel> Syncer<K> {
             if sync.is_skipped() && sync.is_needed(known) {
                 sync.support = Support::Unknown;
             }
-            // A full sync plans every Service except the rejected ones anyway.
+            // Nothing needs to be queued, because the pending full sync plans every Service that the kernel has not rejected.
             if sync.needs_full_sync && sync.rejected.is_empty() {
                 continue;
             }
@@ -95,12 +95,12 @@ impl<K: Kernel> Syncer<K> {
         self.families.iter().any(|sync| sync.may_sync(now) && !sync.is_settled())
     }
 
-    /// Whether the kernel has everything that was planned, except the Services that it rejects.
+    /// Whether all planned rules are in the kernel. Services whose rules the kernel rejects are ignored.
     pub fn is_settled(&self) -> bool {
         self.families.iter().all(FamilySync::is_settled)
     }
 
-    pub(crate) fn unsettled(&self) -> Vec<Family> {
+    pub(crate) fn lagging_families(&self) -> Vec<Family> {
         self.families.iter().filter(|sync| !sync.is_settled()).map(|sync| sync.family).collect()
     }
 
@@ -114,7 +114,8 @@ impl<K: Kernel> Syncer<K> {
         self.families.iter().flat_map(|sync| sync.rejected.keys())
     }
 
-    /// Returns and resets the UDP frontends that full syncs removed. There may be no watch event for their Services.
+    /// Returns and resets the UDP frontends that full syncs removed. These frontends may have stale conntrack entries, even if no
+    /// watch event ever arrives for their Services.
     pub(crate) fn take_removed_fronts(&mut self) -> Vec<Front> {
         self.families.iter_mut().flat_map(|sync| std::mem::take(&mut sync.removed_frontends)).collect()
     }
@@ -153,7 +154,8 @@ impl<K: Kernel> Syncer<K> {
             let (kernel, generation, family) = (&mut self.kernel, &mut self.generation, sync.family);
             work(sync, &mut Writer { kernel, generation, family, now, report: &mut report });
         }
-        // A write also reads the kernel's pending notifications. They then no longer wake the caller, so they must be handled here.
+        // A write also reads the kernel's pending notifications. Notifications that were read no longer wake the caller, so they must be
+        // handled here.
         self.notified(now);
         report
     }

@@ -15,8 +15,8 @@ use crate::nft::{
 };
 
 impl FamilySync {
-    /// Tests the kernel's features on every call until all required features are present, because an administrator can load a module at any
-    /// time.
+    /// Tests the kernel's features. Every call repeats the test until all required features are present, because an administrator can load
+    /// a module at any time.
     pub(super) fn check_support(
         &mut self,
         kernel: &mut dyn Kernel,
@@ -35,7 +35,7 @@ impl FamilySync {
         } else {
             Support::Unneeded(required)
         };
-        self.obstacle().map_or(Ok(()), Err)
+        self.missing_support().map_or(Ok(()), Err)
     }
 
     /// Whether this family needs a table. The IPv4 table is always needed, because it also guards 127.0.0.0/8.
@@ -47,7 +47,7 @@ impl FamilySync {
         matches!(self.support, Support::Unneeded(_))
     }
 
-    fn obstacle(&self) -> Option<RunError> {
+    fn missing_support(&self) -> Option<RunError> {
         let Support::Lacking(required) = &self.support else { return None };
         Some(unsupported(required, self.family))
     }
@@ -59,7 +59,7 @@ impl FamilySync {
                 self.table.missing.iter().map(|feature| feature.warning(self.family)).collect()
             }
             Support::Unneeded(required) => vec![format!(
-                "the kernel lacks {}, so {} Services would not work; the cluster has none",
+                "the kernel lacks {}, so {} Services would not work; the cluster has none of these Services",
                 features::options(required, self.family),
                 self.family
             )],
@@ -68,14 +68,14 @@ impl FamilySync {
 }
 
 impl<K: Kernel> Syncer<K> {
-    /// Fails if the kernel lacks a feature that a needed table requires. Writes nothing.
+    /// Fails if an IP family needs a table, but the kernel lacks a required feature for that family. Writes nothing.
     pub(crate) fn check_support(&mut self, known: Known<'_>) -> Result<(), RunError> {
         self.families.iter_mut().try_for_each(|sync| sync.check_support(&mut self.kernel, known))
     }
 
     /// The error from the last check of the kernel's features, if it failed. Every full sync repeats that check.
-    pub(crate) fn obstacle(&self) -> Option<RunError> {
-        self.families.iter().find_map(FamilySync::obstacle)
+    pub(crate) fn missing_support(&self) -> Option<RunError> {
+        self.families.iter().find_map(FamilySync::missing_support)
     }
 
     /// Returns warnings about features that do not work on this kernel, although the rest of the proxy works.

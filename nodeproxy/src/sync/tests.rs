@@ -16,7 +16,7 @@ use crate::{
 
 /// A fake kernel that can be configured to reject steps.
 #[derive(Debug, Default)]
-struct Fake {
+struct RejectingKernel {
     kernel: FakeKernel,
     generation: u32,
     /// Steps whose debug output contains this text are rejected.
@@ -28,7 +28,7 @@ struct Fake {
     transactions: Vec<usize>,
 }
 
-impl Kernel for Fake {
+impl Kernel for RejectingKernel {
     fn apply(&mut self, ops: &[Op], _: Family) -> Result<usize, RunError> {
         let source = || std::io::Error::from_raw_os_error(self.errno.unwrap_or(22));
         if std::mem::take(&mut self.simulates_interference) {
@@ -63,7 +63,7 @@ struct Fixture {
     cluster: Cluster,
     node: NodeView,
     settings: RuleSettings,
-    syncer: Syncer<Fake>,
+    syncer: Syncer<RejectingKernel>,
     now: Instant,
 }
 
@@ -73,11 +73,12 @@ impl Fixture {
             cluster: Cluster::new("one"),
             node: NodeView::default(),
             settings: RuleSettings::default(),
-            syncer: Syncer::new(Fake::default(), &[Family::V4]),
+            syncer: Syncer::new(RejectingKernel::default(), &[Family::V4]),
             now: Instant::now(),
         }
     }
 
+    /// Sets the Service with the number `n`. Its node port is `30000 + n % 2000`, and `endpoints` is the number of its endpoints.
     fn set_service(&mut self, n: usize, endpoints: usize) {
         let name = format!("s{n:05}");
         let service = json!({"metadata": {"namespace": "demo", "name": name}, "spec": {"type": "NodePort",
@@ -92,9 +93,9 @@ impl Fixture {
         self.touch(&touched);
     }
 
-    fn drop_service(&mut self, n: usize) {
-        let gone = json!({"metadata": {"namespace": "demo", "name": format!("s{n:05}")}});
-        let touched = self.cluster.on_service(Seen::Gone(serde_json::from_value(gone).unwrap()));
+    fn delete_service(&mut self, n: usize) {
+        let deleted = json!({"metadata": {"namespace": "demo", "name": format!("s{n:05}")}});
+        let touched = self.cluster.on_service(Seen::Gone(serde_json::from_value(deleted).unwrap()));
         self.touch(&touched);
     }
 
@@ -150,7 +151,10 @@ fn a_service_cidr_change_updates_the_base_without_a_service_change() {
     let cidr = json!({"metadata": {"name": "more"}, "spec": {"cidrs": ["10.200.0.0/24"]}});
     let touched = fixture.cluster.on_cidr(Seen::Object(serde_json::from_value(cidr).unwrap()));
     fixture.touch(&touched);
-    assert!(fixture.settle().steps > 0, "unallocated addresses of the new range are dropped");
+    assert!(
+        fixture.settle().steps > 0,
+        "the rule that drops unallocated addresses must be updated for the new range"
+    );
     let touched = fixture.cluster.on_cidr(Seen::ListEnds);
     fixture.touch(&touched);
     assert_eq!(fixture.settle().steps, 0);
@@ -164,7 +168,8 @@ fn the_chains_of_a_deleted_service_are_removed_after_a_delay() {
     fixture.set_service(2, 2);
     // Two chains with three rules, and elements for the cluster IP, the Service and the node port.
     assert_eq!(fixture.settle().steps, 2 + 3 + 3);
-    fixture.drop_service(2);
+    fixture.delete_service(2);
+    // The three elements are deleted, and the two chains are flushed.
     assert_eq!(fixture.settle().steps, 3 + 2);
     assert_eq!(fixture.service_chain_count(), 4);
     assert!(fixture.syncer.due().is_some());
@@ -177,7 +182,7 @@ fn a_chain_that_is_reused_before_its_deletion_is_kept() {
     let mut fixture = Fixture::new();
     fixture.set_service(1, 2);
     fixture.settle();
-    fixture.drop_service(1);
+    fixture.delete_service(1);
     fixture.settle();
     fixture.set_service(1, 2);
     fixture.settle();
@@ -223,7 +228,7 @@ fn a_rejected_service_does_not_stop_a_full_sync(
         assert!(report.refused[0].1.to_string().len() < 250, "{report:?}");
     }
     assert_eq!(fixture.service_chain_count(), 2 * (services - 1));
-    fixture.drop_service(0);
+    fixture.delete_service(0);
     fixture.settle();
     assert_eq!((fixture.syncer.refused().count(), fixture.syncer.due()), (0, None));
 }
@@ -263,7 +268,7 @@ fn deleting_one_of_two_services_with_the_same_node_port_gives_the_port_to_the_ot
     fixture.set_service(5, 1);
     fixture.set_service(2005, 1);
     fixture.settle();
-    fixture.drop_service(5);
+    fixture.delete_service(5);
     fixture.settle();
     let elements = &fixture.syncer.kernel.kernel.elements;
     let node_port =

@@ -72,7 +72,7 @@ impl Writer<'_> {
 
     /// Applies the steps atomically if they fit into the send buffer, and otherwise splits them into several transactions.
     ///
-    /// A split first builds the new chains and sets, which no packet can reach yet, so that the remaining steps are likely to fit into one
+    /// A split first builds the new chains and sets, which no packet can reach yet. The remaining steps are then likely to fit into one
     /// transaction. After an error, some of the steps may have been applied.
     pub(super) fn commit_or_split(&mut self, steps: &[Step]) -> Result<(), RunError> {
         match self.commit(steps) {

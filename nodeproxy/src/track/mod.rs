@@ -28,9 +28,9 @@ use crate::{
     scheduler::{SCHEDULER_ANNOTATION, Scheduler},
 };
 
-/// The label that assigns a Service to another proxy. It has no effect on a slice.
+/// The label that assigns a Service to another proxy. It has no effect if it is set on a slice.
 pub const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
-/// The label of a slice of a headless Service. It has no effect on a Service.
+/// The label that marks the slices of a headless Service. It has no effect if it is set on a Service.
 pub const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
 /// The label that ties a slice to its Service.
 pub const SERVICE_LABEL: &str = "kubernetes.io/service-name";
@@ -44,7 +44,7 @@ pub enum Seen<K> {
     Object(K),
     /// An object that was deleted.
     Gone(K),
-    /// The list is complete. Cached objects that it did not contain have been deleted.
+    /// The list is complete. A cached object that was not listed no longer exists in the cluster.
     ListEnds,
 }
 
@@ -91,7 +91,7 @@ pub struct Cluster {
     default_scheduler: Scheduler,
     /// The values of the scheduler annotation, which may be invalid.
     schedulers: HashMap<ServiceKey, Box<str>>,
-    /// The load balancer addresses that `load-balancer-controller` assigned and that a node announces.
+    /// The load balancer addresses that `load-balancer-controller` assigned and that a node announces on its network.
     load_balancer_ips: HashMap<ServiceKey, Vec<IpAddr>>,
     slices: HashMap<ServiceKey, Slices>,
     /// The Service of each slice, by the slice's `namespace/name`. This is needed because a deleted slice may have lost its label.
@@ -101,8 +101,10 @@ pub struct Cluster {
     /// A hash of the `resourceVersion` at which each slice last changed.
     versions: HashMap<Arc<str>, u64>,
     node: Option<NodeInfo>,
+    /// Whether the Node has been seen since its last list began.
     node_listed: bool,
     cidrs: BTreeMap<String, Vec<IpNet>>,
+    /// The Services that the list in progress has returned so far, or `None` between lists. The next two fields work the same way.
     services_listed: Option<HashSet<ServiceKey>>,
     slices_listed: Option<HashSet<Arc<str>>>,
     cidrs_listed: Option<BTreeSet<String>>,
@@ -167,8 +169,9 @@ impl Cluster {
         self.scheduler_annotation(key).and_then(Scheduler::parse).unwrap_or(self.default_scheduler)
     }
 
-    /// A number for [`Scheduler::rotate`]. It differs between nodes and after each change of the endpoints, but stays the same across a
-    /// restart.
+    /// A number from which [`Scheduler::rotate`] chooses the endpoint at which round robin starts.
+    ///
+    /// It differs between nodes and after each change of the endpoints, but stays the same across a restart.
     pub(crate) fn salt(&self, key: &ServiceKey) -> u64 {
         let mut hasher = DefaultHasher::new();
         (&self.node_name, key).hash(&mut hasher);
@@ -228,7 +231,7 @@ impl Cluster {
     }
 
     /// The addresses of a Service's endpoints whose node is unknown.
-    pub(crate) fn unplaced(&self, key: &ServiceKey) -> BTreeSet<IpAddr> {
+    pub(crate) fn addresses_without_node(&self, key: &ServiceKey) -> BTreeSet<IpAddr> {
         let slices = self.slices(key).into_iter().flat_map(Slices::keys);
         slices.filter_map(|slice_key| self.addresses_without_node.get(slice_key)).flatten().copied().collect()
     }

@@ -22,7 +22,7 @@ pub struct ServiceInfo {
     pub cluster_ips: SmallVec<[IpAddr; 1]>,
     /// The Service's `externalIPs`, which are routed to the nodes by something outside Kubernetes.
     pub external_ips: Vec<IpAddr>,
-    /// Addresses of load balancers that deliver packets with their own address as destination.
+    /// The load balancer addresses with `ipMode: VIP`. Packets for such an address reach the node with their destination unchanged.
     pub vips: Vec<IpAddr>,
     /// The client CIDRs that may reach `vips`. An empty list allows all clients.
     pub source_ranges: Vec<IpNet>,
@@ -115,7 +115,7 @@ fn addresses(texts: &[String]) -> impl Iterator<Item = IpAddr> + '_ {
     texts.iter().filter_map(|text| parse_lenient(text))
 }
 
-/// Returns the address of a load balancer, unless it terminates connections itself (`ipMode: Proxy`).
+/// Returns the address of a load balancer, unless the load balancer terminates connections itself (`ipMode: Proxy`).
 fn vip(ingress: &IngressWire) -> Option<IpAddr> {
     if ingress.ip_mode.as_deref() == Some("Proxy") {
         return None;

@@ -92,9 +92,9 @@ fn objects_missing_from_a_relist_are_removed() {
     assert!(cluster.on_slice(Seen::ListBegins).is_empty());
     assert!(cluster.on_slice(Seen::Object(slice("web-2", Some("web"), &["10.1.0.2"]))).services.len() == 1);
     assert_eq!(names(&cluster.on_slice(Seen::ListEnds)), ["demo/web"]);
-    let left: Vec<_> =
+    let remaining: Vec<_> =
         cluster.slices(&ServiceKey::new("demo", "web")).unwrap().keys().map(AsRef::as_ref).collect();
-    assert_eq!(left, ["demo/web-2"]);
+    assert_eq!(remaining, ["demo/web-2"]);
     cluster.on_service(Seen::ListBegins);
     assert_eq!(names(&cluster.on_service(Seen::ListEnds)), ["demo/web"]);
 }

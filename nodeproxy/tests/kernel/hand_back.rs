@@ -9,40 +9,41 @@ use crate::{
     layouts::assert_traffic_flows,
     namespace::repeat_during,
     network::{Network, request},
-    proxy::{delete_unused_chains, frontends, start},
+    proxy::{delete_unused_chains, frontends, start_syncer},
     rules::{list_table, sorted_blocks},
-    scene::{ready, sample_scene},
+    scene::{ready_endpoint, sample_fixture},
 };
 
-/// kube-proxy deletes the set `nodeport-ips` of a family in which the Node has no address.
+/// If the Node has no address in a family, kube-proxy deletes that family's set `nodeport-ips`. kube-proxy's sync would fail if one of this
+/// proxy's leftover chains still used the set.
 #[rstest]
 #[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
 fn kube_proxy_syncs_both_families_on_a_single_stack_node(
     #[values(KubeProxy, Shared)] layout: RuleLayout,
     #[values("192.168.7.1", "fd00:7::1")] address: &str,
 ) {
-    let (network, mut scene) = (Network::new(), sample_scene());
-    scene.set_node_addresses(&[address]);
-    start(&network.node, layout, &scene);
+    let (network, mut fixture) = (Network::new(), sample_fixture());
+    fixture.set_node_addresses(&[address]);
+    start_syncer(&network.node, layout, &fixture);
     for ip in ["10.7.0.9", "fd00:70::9"] {
-        scene.slice("plain", "TCP", &json!([ready(ip, "one")]));
+        fixture.set_slice("plain", "TCP", &json!([ready_endpoint(ip, "one")]));
     }
-    drop(kube_proxy::KubeProxy::start(&network, &scene));
-    assert_eq!(request(&network.pod, "10.96.0.1:80", false), "client from 10.7.0.2");
-    assert_eq!(request(&network.pod, "[fd00:96::1]:80", false), "client from fd00:70::2");
+    drop(kube_proxy::KubeProxy::start(&network, &fixture));
+    assert_eq!(request(&network.pod, "10.96.0.1:80"), "client from 10.7.0.2");
+    assert_eq!(request(&network.pod, "[fd00:96::1]:80"), "client from fd00:70::2");
 }
 
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn the_shared_layout_of_the_last_release_is_upgraded_in_place() {
-    let (network, scene) = (Network::new(), sample_scene());
-    start(&network.node, Shared, &scene);
+    let (network, fixture) = (Network::new(), sample_fixture());
+    start_syncer(&network.node, Shared, &fixture);
     let chains = || sorted_blocks(&network.node.run("nft", &["--terse", "list table ip kube-proxy"]));
     let wanted = chains();
     network.node.load(include_str!("released-shared-layout.nft"));
     repeat_during(
         || assert_traffic_flows(&network),
-        || delete_unused_chains(&mut start(&network.node, Shared, &scene)),
+        || delete_unused_chains(&mut start_syncer(&network.node, Shared, &fixture)),
     );
     assert_eq!(chains(), wanted);
     let table = sorted_blocks(&list_table(&network.node, "ip"));
@@ -55,22 +56,22 @@ fn the_shared_layout_of_the_last_release_is_upgraded_in_place() {
 fn a_pod_with_affinity_reaches_itself_after_kube_proxy_takes_over(
     #[values(KubeProxy, Shared)] layout: RuleLayout,
 ) {
-    let (network, mut scene) = (Network::new(), sample_scene());
-    scene.slice("sticky", "TCP", &json!([ready("10.7.0.2", "one")]));
-    scene.slice("sticky", "TCP", &json!([{"addresses": ["fd00:70::2"]}]));
-    start(&network.node, layout, &scene);
-    drop(kube_proxy::KubeProxy::start(&network, &scene));
-    assert_eq!(request(&network.pod, "10.96.0.6:80", false), "pod from 192.168.7.1");
-    assert_eq!(request(&network.pod, "[fd00:96::6]:80", false), "pod from fd00:7::1");
+    let (network, mut fixture) = (Network::new(), sample_fixture());
+    fixture.set_slice("sticky", "TCP", &json!([ready_endpoint("10.7.0.2", "one")]));
+    fixture.set_slice("sticky", "TCP", &json!([{"addresses": ["fd00:70::2"]}]));
+    start_syncer(&network.node, layout, &fixture);
+    drop(kube_proxy::KubeProxy::start(&network, &fixture));
+    assert_eq!(request(&network.pod, "10.96.0.6:80"), "pod from 192.168.7.1");
+    assert_eq!(request(&network.pod, "[fd00:96::6]:80"), "pod from fd00:7::1");
 }
 
 #[test]
 #[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
 fn inspection_ignores_the_shared_maps_after_kube_proxy_takes_over() {
-    let (network, mut scene) = (Network::new(), sample_scene());
-    start(&network.node, Shared, &scene);
-    scene.delete_service("plain");
-    drop(kube_proxy::KubeProxy::start(&network, &scene));
+    let (network, mut fixture) = (Network::new(), sample_fixture());
+    start_syncer(&network.node, Shared, &fixture);
+    fixture.delete_service("plain");
+    drop(kube_proxy::KubeProxy::start(&network, &fixture));
     assert_eq!(frontends(&network.node, "plain"), []);
     assert_eq!(frontends(&network.node, "np").len(), 4);
 }

@@ -1,7 +1,7 @@
 //! Runs an unmodified kube-proxy, if `KUBE_PROXY_BINARY` names its binary. The same packet tests run against its rules, which confirms that
 //! the expectations for our rules match kube-proxy's behaviour.
 //!
-//! kube-proxy connects to a minimal API server in the node's namespace, which serves only the scene's objects.
+//! kube-proxy connects to a minimal API server in the node's namespace, which serves only the objects of a test cluster (a `Fixture`).
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::{
     network::Network,
-    scene::{Objects, Scene},
+    scene::{Fixture, Objects},
 };
 
 const BINARY_VARIABLE: &str = "KUBE_PROXY_BINARY";
@@ -36,14 +36,14 @@ impl Drop for KubeProxy {
 }
 
 impl KubeProxy {
-    /// Starts kube-proxy for the scene and waits until it has written both tables.
-    pub(crate) fn start(network: &Network, scene: &Scene) -> Self {
+    /// Starts kube-proxy for the fixture and waits until it has written both tables.
+    pub(crate) fn start(network: &Network, fixture: &Fixture) -> Self {
         let program = std::env::var_os(BINARY_VARIABLE).expect("KUBE_PROXY_BINARY must name a kube-proxy");
         // The `counter` rule is a marker. It disappears when kube-proxy rewrites this chain, which shows that kube-proxy has synced.
         for family in ["ip", "ip6"] {
             network.node.load(&format!("table {family} kube-proxy {{ chain services {{ counter; }}; }}"));
         }
-        let port = serve(network, scene);
+        let port = serve(network, fixture);
         let dir = tempfile::tempdir().unwrap();
         let kubeconfig = dir.path().join("kubeconfig");
         let server = format!("http://127.0.0.1:{port}");
@@ -64,7 +64,7 @@ impl KubeProxy {
         let deadline = Instant::now() + SYNC_TIMEOUT;
         while ["ip", "ip6"].iter().any(|family| has_marker(network, family)) {
             let log = || std::fs::read_to_string(running.dir.path().join("log")).unwrap_or_default();
-            assert!(Instant::now() < deadline, "kube-proxy writes no rules:\n{}", log());
+            assert!(Instant::now() < deadline, "kube-proxy did not write its rules in time:\n{}", log());
             thread::sleep(Duration::from_millis(100));
         }
         running
@@ -76,10 +76,10 @@ fn has_marker(network: &Network, family: &str) -> bool {
 }
 
 /// Serves the objects in the node's namespace until the test process exits, and returns the port.
-pub(crate) fn serve(network: &Network, scene: &Scene) -> u16 {
+pub(crate) fn serve(network: &Network, fixture: &Fixture) -> u16 {
     let listener = network.node.enter(|| TcpListener::bind("127.0.0.1:0").unwrap());
     let port = listener.local_addr().unwrap().port();
-    let objects = scene.objects.clone();
+    let objects = fixture.objects.clone();
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let objects = objects.clone();

@@ -14,46 +14,49 @@ use crate::{
     kube_proxy,
     namespace::{Namespace, repeat_during},
     network::{Network, request},
-    proxy::{apply, delete_unused_chains, start},
+    proxy::{change_and_sync, delete_unused_chains, start_syncer},
     rules::{list_table, sorted_blocks},
-    scene::{Scene, ready, remote_endpoints, sample_scene},
+    scene::{Fixture, ready_endpoint, remote_endpoints, sample_fixture},
 };
 
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn adding_services_creates_no_maps_and_changing_endpoints_writes_only_elements() {
-    let (namespace, mut scene) = (Namespace::new(), Scene::new());
+    let (namespace, mut fixture) = (Namespace::new(), Fixture::new());
     let without_elements = |what| namespace.run("nft", &["--terse", "--handle", "list", what]);
-    start(&namespace, Shared, &scene);
+    start_syncer(&namespace, Shared, &fixture);
     let declared = (without_elements("sets"), without_elements("maps"));
-    scene = sample_scene();
-    let mut syncer = start(&namespace, Shared, &scene);
+    fixture = sample_fixture();
+    let mut syncer = start_syncer(&namespace, Shared, &fixture);
     assert_eq!((without_elements("sets"), without_elements("maps")), declared);
     let rules = without_elements("ruleset");
-    apply(&mut syncer, &mut scene, |scene| scene.add_services(50));
+    change_and_sync(&mut syncer, &mut fixture, |fixture| fixture.add_services(50));
     let mut scale = |range| {
-        apply(&mut syncer, &mut scene, |scene| scene.slice("plain", "TCP", &remote_endpoints(range))).steps
+        change_and_sync(&mut syncer, &mut fixture, |fixture| {
+            fixture.set_slice("plain", "TCP", &remote_endpoints(range))
+        })
+        .steps
     };
     scale(0..0);
     scale(0..30);
     assert_eq!(scale(0..31), 1);
-    assert_eq!(scale(1..31), 3, "the last endpoint moves into the gap");
+    assert_eq!(scale(1..31), 3, "the last endpoint must move into the slot of the removed endpoint");
     assert_eq!(without_elements("ruleset"), rules);
 }
 
-/// The number of endpoints is rounded up to a size class. Nine endpoints are the worst case, because they leave the largest share of slots
-/// empty.
+/// The shared layout picks a random map slot. The number of slots is the number of endpoints, rounded up to a power of two. Nine
+/// endpoints are a hard case, because they leave 7 of 16 slots empty.
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn connections_are_spread_evenly() {
-    let (network, mut scene) = (Network::new(), sample_scene());
+    let (network, mut fixture) = (Network::new(), sample_fixture());
     network.node.ip(&["route", "add", "10.8.0.0/16", "via", "10.7.1.2"]);
     network.remote.ip(&["route", "add", "local", "10.8.0.0/16", "dev", "lo"]);
     let listener = network.remote.enter(|| std::net::TcpListener::bind("0.0.0.0:9090").unwrap());
-    let mut syncer = start(&network.node, Shared, &scene);
+    let mut syncer = start_syncer(&network.node, Shared, &fixture);
     for count in [9, 40] {
-        apply(&mut syncer, &mut scene, |scene| {
-            scene.slice_with_port("plain", "TCP", 9090, &remote_endpoints(0..count))
+        change_and_sync(&mut syncer, &mut fixture, |fixture| {
+            fixture.set_slice_with_port("plain", "TCP", 9090, &remote_endpoints(0..count))
         });
         let mut hits = BTreeMap::new();
         network.client.enter(|| {
@@ -73,11 +76,11 @@ fn connections_are_spread_evenly() {
 #[rstest]
 #[ignore = "needs root, ip and nft"]
 fn affinity_survives_changes_and_restarts(#[values(KubeProxy, Shared)] layout: RuleLayout) {
-    let (network, mut scene) = (Network::new(), sample_scene());
-    let (pod, remote) = (ready("10.7.0.2", "one"), ready("10.7.1.2", "two"));
+    let (network, mut fixture) = (Network::new(), sample_fixture());
+    let (pod, remote) = (ready_endpoint("10.7.0.2", "one"), ready_endpoint("10.7.1.2", "two"));
     let assert_sticks_to = |name| {
         for _ in 0..20 {
-            assert_eq!(request(&network.client, "10.96.0.6:80", false), format!("{name} from 10.7.0.9"));
+            assert_eq!(request(&network.client, "10.96.0.6:80"), format!("{name} from 10.7.0.9"));
         }
     };
     // The client does not return to an endpoint that was removed and added again.
@@ -87,8 +90,8 @@ fn affinity_survives_changes_and_restarts(#[values(KubeProxy, Shared)] layout: R
         (json!([remote]), "remote"),
         (json!([pod, remote]), "remote"),
     ] {
-        let mut syncer = start(&network.node, layout, &scene);
-        apply(&mut syncer, &mut scene, |scene| scene.slice("sticky", "TCP", &endpoints));
+        let mut syncer = start_syncer(&network.node, layout, &fixture);
+        change_and_sync(&mut syncer, &mut fixture, |fixture| fixture.set_slice("sticky", "TCP", &endpoints));
         assert_sticks_to(name);
         assert!(
             list_table(&network.node, "ip").matches("chain endpoint-").count()
@@ -100,14 +103,14 @@ fn affinity_survives_changes_and_restarts(#[values(KubeProxy, Shared)] layout: R
 #[rstest]
 #[ignore = "needs root, ip and nft"]
 fn affinity_survives_a_change_of_the_port_number(#[values(KubeProxy, Shared)] layout: RuleLayout) {
-    let (network, mut scene) = (Network::new(), sample_scene());
-    let mut syncer = start(&network.node, layout, &scene);
-    let first = request(&network.client, "10.96.0.6:80", false);
+    let (network, mut fixture) = (Network::new(), sample_fixture());
+    let mut syncer = start_syncer(&network.node, layout, &fixture);
+    let first = request(&network.client, "10.96.0.6:80");
     for port in 81..100 {
         let spec = json!({"clusterIPs": ["10.96.0.6"], "ports": [{"name": "http", "port": port}],
             "sessionAffinity": "ClientIP", "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 7200}}});
-        apply(&mut syncer, &mut scene, |scene| scene.service("sticky", &spec));
-        assert_eq!(request(&network.client, &format!("10.96.0.6:{port}"), false), first);
+        change_and_sync(&mut syncer, &mut fixture, |fixture| fixture.set_service("sticky", &spec));
+        assert_eq!(request(&network.client, &format!("10.96.0.6:{port}")), first);
     }
 }
 
@@ -115,26 +118,26 @@ fn affinity_survives_a_change_of_the_port_number(#[values(KubeProxy, Shared)] la
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn a_client_that_matches_no_affinity_rule_falls_back_to_the_shared_maps() {
-    let (network, mut scene) = (Network::new(), Scene::new());
-    scene.service(
+    let (network, mut fixture) = (Network::new(), Fixture::new());
+    fixture.set_service(
         "sticky",
         &json!({"type": "NodePort", "clusterIPs": ["10.96.0.6"], "sessionAffinity": "ClientIP",
         "ports": [{"name": "http", "port": 80, "nodePort": 30080}]}),
     );
-    scene.slice("sticky", "TCP", &json!([ready("10.7.0.2", "one")]));
-    start(&network.node, Shared, &scene);
+    fixture.set_slice("sticky", "TCP", &json!([ready_endpoint("10.7.0.2", "one")]));
+    start_syncer(&network.node, Shared, &fixture);
     let port = port_base(&ServiceKey::new("demo", "sticky"), Protocol::Tcp, "http");
     network.node.load(&format!("flush chain ip kube-proxy service-{port}"));
-    assert_eq!(request(&network.client, "10.96.0.6:80", false), "pod from 10.7.0.9");
-    assert_eq!(request(&network.outside, "192.168.7.1:30080", false), "pod from 192.168.7.1");
+    assert_eq!(request(&network.client, "10.96.0.6:80"), "pod from 10.7.0.9");
+    assert_eq!(request(&network.outside, "192.168.7.1:30080"), "pod from 192.168.7.1");
 }
 
 #[rstest]
 #[ignore = "needs root, ip and nft"]
 fn affinity_has_the_timeout_of_the_service(#[values(KubeProxy, Shared)] layout: RuleLayout) {
     let network = Network::new();
-    start(&network.node, layout, &sample_scene());
-    request(&network.client, "10.96.0.6:80", false);
+    start_syncer(&network.node, layout, &sample_fixture());
+    request(&network.client, "10.96.0.6:80");
     let listing = list_table(&network.node, "ip");
     let clients: Vec<_> = listing.lines().filter(|line| line.contains("10.7.0.9")).collect();
     assert!(
@@ -152,24 +155,24 @@ pub(crate) fn assert_traffic_flows(network: &Network) {
         (&network.outside, "192.168.7.1:30080", "192.168.7.1"),
         (&network.outside, "192.168.7.1:30081", "203.0.113.9"),
     ] {
-        let answer = request(from, to, false);
-        assert!(answer.ends_with(source), "{to}: {answer}");
+        let response = request(from, to);
+        assert!(response.ends_with(source), "{to}: {response}");
     }
 }
 
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn switching_layouts_drops_no_connection_and_leaves_nothing_behind() {
-    let (network, mut scene) = (Network::new(), sample_scene());
-    scene.add_services(700);
-    start(&network.node, KubeProxy, &scene);
+    let (network, mut fixture) = (Network::new(), sample_fixture());
+    fixture.add_services(700);
+    start_syncer(&network.node, KubeProxy, &fixture);
     let before = sorted_blocks(&list_table(&network.node, "ip6"));
     repeat_during(
         || assert_traffic_flows(&network),
         || {
-            delete_unused_chains(&mut start(&network.node, Shared, &scene));
+            delete_unused_chains(&mut start_syncer(&network.node, Shared, &fixture));
             assert!(!network.node.run("nft", &["list", "chains"]).contains("demo/plain"));
-            delete_unused_chains(&mut start(&network.node, KubeProxy, &scene));
+            delete_unused_chains(&mut start_syncer(&network.node, KubeProxy, &fixture));
         },
     );
     assert_eq!(sorted_blocks(&list_table(&network.node, "ip6")), before);
@@ -180,17 +183,17 @@ fn switching_layouts_drops_no_connection_and_leaves_nothing_behind() {
 fn traffic_continues_during_a_takeover_from_kube_proxy_and_back(
     #[values(KubeProxy, Shared)] layout: RuleLayout,
 ) {
-    let (network, mut scene) = (Network::new(), sample_scene());
-    scene.add_services(300);
-    drop(kube_proxy::KubeProxy::start(&network, &scene));
+    let (network, mut fixture) = (Network::new(), sample_fixture());
+    fixture.add_services(300);
+    drop(kube_proxy::KubeProxy::start(&network, &fixture));
     repeat_during(
         || assert_traffic_flows(&network),
         || {
             // The unused chains are not deleted afterwards, as if the proxy were killed.
-            start(&network.node, layout, &scene);
+            start_syncer(&network.node, layout, &fixture);
             let chains = network.node.run("nft", &["list", "chains"]);
             assert!(!chains.contains("demo/plain/tcp/http__"), "{chains}");
-            drop(kube_proxy::KubeProxy::start(&network, &scene));
+            drop(kube_proxy::KubeProxy::start(&network, &fixture));
         },
     );
     assert!(!network.node.run("nft", &["list chain ip kube-proxy nat-prerouting"]).contains("shared/"));

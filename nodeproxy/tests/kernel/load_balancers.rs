@@ -1,4 +1,4 @@
-//! Traffic to load balancer addresses that matches no Service port, from a client on the node's own link.
+//! Tests traffic that goes to a load balancer address but matches no Service port. The client is on the same link as the node.
 
 use std::{
     io::ErrorKind,
@@ -18,19 +18,19 @@ use crate::{
     iptables::Iptables,
     kube_proxy,
     namespace::Namespace,
-    network::{Network, request},
-    proxy::{apply, assert_programmed, delete_unused_chains, start},
+    network::{Network, request, request_with_short_timeout},
+    proxy::{assert_programmed, change_and_sync, delete_unused_chains, start_syncer},
     rules::{list_table, sorted_blocks},
-    scene::{Scene, ready},
+    scene::{Fixture, ready_endpoint},
 };
 
 const ADDRESSES: [&str; 2] = ["203.0.113.50", "2001:db8:9::50"];
 
 /// Sets a Service with a local endpoint for IPv4 and a remote endpoint for IPv6. `assigned` is the status of the Service's
 /// `AddressAssigned` condition.
-pub(crate) fn set_service(scene: &mut Scene, assigned: &str) -> Touched {
+pub(crate) fn set_service(fixture: &mut Fixture, assigned: &str) -> Touched {
     set_service_with_conditions(
-        scene,
+        fixture,
         &[condition("AddressAssigned", assigned, "Assigned"), condition("Announced", "True", "Announced")],
     )
 }
@@ -40,17 +40,17 @@ fn condition(kind: &str, status: &str, reason: &str) -> Value {
         "lastTransitionTime": "2026-01-01T00:00:00Z"})
 }
 
-fn set_service_with_conditions(scene: &mut Scene, conditions: &[Value]) -> Touched {
+fn set_service_with_conditions(fixture: &mut Fixture, conditions: &[Value]) -> Touched {
     let ingress = [ADDRESSES[0], ADDRESSES[1], "203.0.113.51", "203.0.113.60", "192.168.7.1"]
         .map(|ip| json!({"ip": ip}));
-    let mut touched = scene.service(
+    let mut touched = fixture.set_service(
         "pooled",
         &json!({"type": "LoadBalancer", "clusterIPs": ["10.96.0.50", "fd00:96::50"], "externalTrafficPolicy": "Local",
             "ports": [{"name": "http", "port": 80}], "annotations": {"service-control-plane.io/ip-allocated-from-pool": "lan"},
             "status": {"loadBalancer": {"ingress": ingress}, "conditions": conditions}}),
     );
-    touched.merge(scene.slice("pooled", "TCP", &json!([ready("10.7.0.2", "one")])));
-    touched.merge(scene.slice("pooled", "TCP", &json!([ready("fd00:70::1:2", "two")])));
+    touched.merge(fixture.set_slice("pooled", "TCP", &json!([ready_endpoint("10.7.0.2", "one")])));
+    touched.merge(fixture.set_slice("pooled", "TCP", &json!([ready_endpoint("fd00:70::1:2", "two")])));
     touched
 }
 
@@ -75,23 +75,23 @@ fn ping(from: &Namespace, ip: IpAddr, wait: Duration) -> bool {
 fn an_assigned_address_answers_ping_and_rejects_unused_ports(
     #[values(Some(KubeProxy), Some(Shared), None)] layout: Option<RuleLayout>,
 ) {
-    let (network, mut scene) = (Network::new(), Scene::new());
+    let (network, mut fixture) = (Network::new(), Fixture::new());
     let wait = Duration::from_secs(20);
     // Neither the node's own services nor the address of the Node may be affected.
     let _node_listener = network.node.enter(|| std::net::TcpListener::bind("[::]:22").unwrap());
-    set_service(&mut scene, "True");
+    set_service(&mut fixture, "True");
     match layout {
         Some(layout) => {
-            start(&network.node, layout, &scene);
-            assert_programmed(&network.node, layout, &scene);
+            start_syncer(&network.node, layout, &fixture);
+            assert_programmed(&network.node, layout, &fixture);
         }
-        None => assert_eq!(Iptables::start(&network.node, &scene).resync(&scene).steps, 0),
+        None => assert_eq!(Iptables::start(&network.node, &fixture).resync(&fixture).steps, 0),
     }
     for ip in ADDRESSES.map(|ip| ip.parse::<IpAddr>().unwrap()) {
         for from in [&network.outside, &network.client, &network.node] {
             assert!(ping(from, ip, wait), "{ip} from {}", from.name());
             assert_eq!(
-                request(from, &SocketAddr::new(ip, 22).to_string(), false),
+                request(from, &SocketAddr::new(ip, 22).to_string()),
                 "refused",
                 "{ip} from {}",
                 from.name()
@@ -102,8 +102,12 @@ fn an_assigned_address_answers_ping_and_rejects_unused_ports(
         udp.connect((ip, 53)).and_then(|()| udp.send(b"?")).unwrap();
         assert_eq!(udp.recv(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionRefused, "{ip}");
     }
-    assert_eq!(request(&network.outside, "203.0.113.50:80", false), "pod from 203.0.113.9");
-    assert_eq!(request(&network.outside, "[2001:db8:9::50]:80", true), "nothing", "no local endpoint");
+    assert_eq!(request(&network.outside, "203.0.113.50:80"), "pod from 203.0.113.9");
+    assert_eq!(
+        request_with_short_timeout(&network.outside, "[2001:db8:9::50]:80"),
+        "nothing",
+        "the traffic must be dropped, because the node has no IPv6 endpoint"
+    );
     network.outside.enter(|| std::net::TcpStream::connect("192.168.7.1:22").unwrap());
 }
 
@@ -112,7 +116,7 @@ fn an_assigned_address_answers_ping_and_rejects_unused_ports(
 #[case::of_another_node("AddressExcluded", Some(("True", "Announced")))]
 #[case::not_probed_yet("Assigned", None)]
 #[ignore = "needs root, ip, nft and iptables"]
-fn another_host_stays_reachable_when_a_service_gets_its_address(
+fn a_host_stays_reachable_when_a_service_is_assigned_the_same_address(
     #[case] assigned: &str,
     #[case] announced: Option<(&str, &str)>,
     #[values(Some(Shared), None)] layout: Option<RuleLayout>,
@@ -122,32 +126,32 @@ fn another_host_stays_reachable_when_a_service_gets_its_address(
     let _server = network.outside.enter(|| std::net::TcpListener::bind("[::]:22").unwrap());
     let mut conditions = vec![condition("AddressAssigned", "True", assigned)];
     conditions.extend(announced.map(|(status, reason)| condition("Announced", status, reason)));
-    let mut scene = Scene::new();
-    set_service_with_conditions(&mut scene, &conditions);
+    let mut fixture = Fixture::new();
+    set_service_with_conditions(&mut fixture, &conditions);
     match layout {
-        Some(layout) => drop(start(&network.node, layout, &scene)),
-        None => drop(Iptables::start(&network.node, &scene)),
+        Some(layout) => drop(start_syncer(&network.node, layout, &fixture)),
+        None => drop(Iptables::start(&network.node, &fixture)),
     }
     network.node.enter(|| std::net::TcpStream::connect((ADDRESSES[0], 22)).unwrap());
 }
 
 #[rstest]
 #[ignore = "needs root, ip and nft"]
-fn the_load_balancer_rules_exist_only_while_address_assigned_is_true(
+fn the_load_balancer_rules_exist_only_while_the_address_is_assigned(
     #[values(KubeProxy, Shared)] layout: RuleLayout,
 ) {
-    let (network, mut scene) = (Network::new(), Scene::new());
+    let (network, mut fixture) = (Network::new(), Fixture::new());
     let ip = ADDRESSES[0].parse().unwrap();
-    set_service(&mut scene, "False");
-    let mut syncer = start(&network.node, layout, &scene);
+    set_service(&mut fixture, "False");
+    let mut syncer = start_syncer(&network.node, layout, &fixture);
     let before = list_table(&network.node, "ip");
     assert!(!before.contains("load-balancer/") && !ping(&network.outside, ip, Duration::from_millis(300)));
     for assigned in ["True", "False", "True"] {
-        apply(&mut syncer, &mut scene, |scene| set_service(scene, assigned));
+        change_and_sync(&mut syncer, &mut fixture, |fixture| set_service(fixture, assigned));
     }
     delete_unused_chains(&mut syncer);
     assert!(ping(&network.outside, ip, Duration::from_secs(20)));
-    apply(&mut syncer, &mut scene, |scene| set_service(scene, "False"));
+    change_and_sync(&mut syncer, &mut fixture, |fixture| set_service(fixture, "False"));
     delete_unused_chains(&mut syncer);
     assert_eq!(sorted_blocks(&list_table(&network.node, "ip")), sorted_blocks(&before));
 }
@@ -155,10 +159,10 @@ fn the_load_balancer_rules_exist_only_while_address_assigned_is_true(
 #[test]
 #[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
 fn kube_proxy_disables_the_rules_when_it_takes_over() {
-    let (network, mut scene) = (Network::new(), Scene::new());
-    set_service(&mut scene, "True");
-    start(&network.node, KubeProxy, &scene);
-    drop(kube_proxy::KubeProxy::start(&network, &scene));
+    let (network, mut fixture) = (Network::new(), Fixture::new());
+    set_service(&mut fixture, "True");
+    start_syncer(&network.node, KubeProxy, &fixture);
+    drop(kube_proxy::KubeProxy::start(&network, &fixture));
     let listing = list_table(&network.node, "ip");
     assert!(!listing.contains("goto load-balancer/") && !listing.contains("redirect"), "{listing}");
 }

@@ -1,4 +1,4 @@
-//! The rules in a real kernel, in network namespaces that the tests create, with the `nft` tool as an independent reader.
+//! Tests the rules in a real kernel. The tests create their own network namespaces, and use the `nft` tool as an independent reader.
 //!
 //! Most tests are ignored by default. They need root, `ip`, `nft` and `iptables`, and some need `KUBE_PROXY_BINARY`.
 

@@ -1,5 +1,5 @@
-//! The test network: a node, a server pod and a client pod on it, a pod of another node, and a machine outside the cluster. Each has its
-//! own network namespace, and veth pairs connect them.
+//! The test network. It has a node with two pods (a server and a client), a pod of another node, and a machine outside the cluster. Each
+//! has its own network namespace, and veth pairs connect them.
 
 use std::{
     io::{ErrorKind, Read as _, Write as _},
@@ -10,7 +10,7 @@ use std::{
 
 use crate::namespace::Namespace;
 
-/// How long to wait for a response that is expected not to come.
+/// How long to wait before concluding that a packet was dropped.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long an expected response may take on a busy machine.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -91,15 +91,23 @@ fn canonical(peer: SocketAddr) -> IpAddr {
 }
 
 /// Connects from a namespace, and returns the server's response, or `refused`, or `nothing` after a timeout.
-pub(crate) fn request(from: &Namespace, to: &str, expect_nothing: bool) -> String {
+pub(crate) fn request(from: &Namespace, to: &str) -> String {
+    request_within(from, to, RESPONSE_TIMEOUT)
+}
+
+/// Like [`request`], with a short timeout. Use it if the packets are expected to be dropped.
+pub(crate) fn request_with_short_timeout(from: &Namespace, to: &str) -> String {
+    request_within(from, to, SILENCE_TIMEOUT)
+}
+
+fn request_within(from: &Namespace, to: &str, timeout: Duration) -> String {
     let to: SocketAddr = to.parse().unwrap();
-    let wait = if expect_nothing { SILENCE_TIMEOUT } else { RESPONSE_TIMEOUT };
-    from.enter(|| match TcpStream::connect_timeout(&to, wait) {
+    from.enter(|| match TcpStream::connect_timeout(&to, timeout) {
         Ok(mut stream) => {
-            let mut answer = String::new();
+            let mut response = String::new();
             stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).unwrap();
-            stream.read_to_string(&mut answer).unwrap();
-            answer
+            stream.read_to_string(&mut response).unwrap();
+            response
         }
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => "refused".to_owned(),
         Err(error) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock) => {

@@ -16,8 +16,11 @@ use service_nodeproxy::{
 
 use crate::{
     namespace::{Namespace, repeat_during},
-    proxy::{BOTH_FAMILIES, apply, assert_programmed, frontends, open, run_due_work, settle, start},
-    scene::{Scene, remote_endpoints, sample_scene},
+    proxy::{
+        BOTH_FAMILIES, assert_programmed, change_and_sync, frontends, open_syncer, run_due_work,
+        start_syncer, sync_until_idle,
+    },
+    scene::{Fixture, remote_endpoints, sample_fixture},
 };
 
 /// The default of `net.core.wmem_max` on most kernels, halved because the kernel doubles a requested size.
@@ -28,9 +31,9 @@ fn with_small_buffers(namespace: &Namespace, layout: RuleLayout) -> Syncer<Netli
         .with_layout(layout)
 }
 
-fn large_affinity_service(scene: &mut Scene, timeout: u32) -> Touched {
-    scene.slice("large", "TCP", &remote_endpoints(0..300));
-    scene.service(
+fn large_affinity_service(fixture: &mut Fixture, timeout: u32) -> Touched {
+    fixture.set_slice("large", "TCP", &remote_endpoints(0..300));
+    fixture.set_service(
         "large",
         &json!({"clusterIPs": ["10.96.0.99"], "ports": [{"name": "http", "port": 80}],
         "sessionAffinity": "ClientIP", "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": timeout}}}),
@@ -41,12 +44,12 @@ fn large_affinity_service(scene: &mut Scene, timeout: u32) -> Touched {
 #[tokio::test]
 #[ignore = "needs root, ip and nft"]
 async fn a_notification_triggers_the_repair(#[values(KubeProxy, Shared)] layout: RuleLayout) {
-    let (namespace, scene) = (Namespace::new(), sample_scene());
+    let (namespace, fixture) = (Namespace::new(), sample_fixture());
     let kernel = namespace.enter(|| Netlink::open().unwrap());
     let notifications = kernel.notifications().unwrap();
     let mut syncer = Syncer::new(kernel, &BOTH_FAMILIES).with_layout(layout);
     let mut now = Instant::now();
-    settle(&mut syncer, &scene, now);
+    sync_until_idle(&mut syncer, &fixture, now);
     for edit in [
         "flush ruleset",
         "delete table ip6 kube-proxy",
@@ -65,9 +68,9 @@ async fn a_notification_triggers_the_repair(#[values(KubeProxy, Shared)] layout:
         now += Duration::from_millis(500);
         assert!(syncer.has_work(now) || syncer.due().is_some_and(|due| due <= now), "{edit}");
         syncer.overdue(now);
-        assert!(settle(&mut syncer, &scene, now).put_right > 0, "{edit}");
-        assert_programmed(&namespace, layout, &scene);
-        assert_eq!(syncer.due(), None, "the repair itself does not count as interference");
+        assert!(sync_until_idle(&mut syncer, &fixture, now).put_right > 0, "{edit}");
+        assert_programmed(&namespace, layout, &fixture);
+        assert_eq!(syncer.due(), None, "the proxy's own repair must not trigger another repair");
     }
 }
 
@@ -76,8 +79,8 @@ async fn a_notification_triggers_the_repair(#[values(KubeProxy, Shared)] layout:
 fn a_full_sync_restores_a_drop_verdict_that_was_replaced(
     #[values("accept", "return", "continue")] verdict: &str,
 ) {
-    let (namespace, scene) = (Namespace::new(), sample_scene());
-    start(&namespace, KubeProxy, &scene);
+    let (namespace, fixture) = (Namespace::new(), sample_fixture());
+    start_syncer(&namespace, KubeProxy, &fixture);
     let (map, key) = ("ip kube-proxy no-endpoint-services", "10.96.0.8 . udp . 80");
     let chain = "ip kube-proxy cluster-ips-check";
     for edit in [
@@ -91,27 +94,34 @@ fn a_full_sync_restores_a_drop_verdict_that_was_replaced(
         ),
     ] {
         namespace.run("nft", &[&edit]);
-        assert!(settle(&mut open(&namespace, KubeProxy), &scene, Instant::now()).steps > 0, "{edit}");
-        assert_programmed(&namespace, KubeProxy, &scene);
+        assert!(
+            sync_until_idle(&mut open_syncer(&namespace, KubeProxy), &fixture, Instant::now()).steps > 0,
+            "{edit}"
+        );
+        assert_programmed(&namespace, KubeProxy, &fixture);
     }
 }
 
 #[rstest]
 #[ignore = "needs root, ip and nft"]
-fn changes_to_other_tables_delay_nothing(#[values(KubeProxy, Shared)] layout: RuleLayout) {
-    let (namespace, mut scene) = (Namespace::new(), sample_scene());
-    scene.add_services(1000);
-    start(&namespace, layout, &scene);
-    let churn = || {
+fn changes_to_other_tables_neither_block_a_sync_nor_trigger_a_repair(
+    #[values(KubeProxy, Shared)] layout: RuleLayout,
+) {
+    let (namespace, mut fixture) = (Namespace::new(), sample_fixture());
+    fixture.add_services(1000);
+    start_syncer(&namespace, layout, &fixture);
+    let change_another_table = || {
         drop(
             namespace.run("nft", &["add table inet other; add chain inet other c; delete table inet other"]),
         );
     };
-    repeat_during(churn, || {
-        let mut syncer = start(&namespace, layout, &scene);
-        churn();
+    repeat_during(change_another_table, || {
+        let mut syncer = start_syncer(&namespace, layout, &fixture);
+        change_another_table();
         assert!(!syncer.suspect().unwrap());
-        apply(&mut syncer, &mut scene, |scene| scene.slice("plain", "TCP", &remote_endpoints(0..5)));
+        change_and_sync(&mut syncer, &mut fixture, |fixture| {
+            fixture.set_slice("plain", "TCP", &remote_endpoints(0..5))
+        });
         assert_eq!(frontends(&namespace, "plain")[0].endpoints.len(), 5);
     });
 }
@@ -121,76 +131,80 @@ fn changes_to_other_tables_delay_nothing(#[values(KubeProxy, Shared)] layout: Ru
 fn with_small_buffers_transactions_are_split_and_an_overflow_is_harmless(
     #[values(KubeProxy, Shared)] layout: RuleLayout,
 ) {
-    let (namespace, mut scene) = (Namespace::new(), sample_scene());
-    scene.add_services(400);
+    let (namespace, mut fixture) = (Namespace::new(), sample_fixture());
+    fixture.add_services(400);
     let mut syncer = with_small_buffers(&namespace, layout);
-    settle(&mut syncer, &scene, Instant::now());
+    sync_until_idle(&mut syncer, &fixture, Instant::now());
     for timeout in [60, 61] {
         assert!(
-            apply(&mut syncer, &mut scene, |scene| large_affinity_service(scene, timeout)).transactions > 1
+            change_and_sync(&mut syncer, &mut fixture, |fixture| large_affinity_service(fixture, timeout))
+                .transactions
+                > 1
         );
-        assert_programmed(&namespace, layout, &scene);
+        assert_programmed(&namespace, layout, &fixture);
     }
     // Every step of the next change fails, and the errors overflow the receive buffer.
     namespace.run("nft", &["flush ruleset"]);
-    syncer.touch(&large_affinity_service(&mut scene, 62), scene.known());
-    let report = run_due_work(&mut syncer, &scene, Instant::now() + Duration::from_secs(1));
+    syncer.touch(&large_affinity_service(&mut fixture, 62), fixture.known());
+    let report = run_due_work(&mut syncer, &fixture, Instant::now() + Duration::from_secs(1));
     assert!(report.stopped.is_some() && report.refused.is_empty() && syncer.is_settled(), "{report:?}");
-    assert_programmed(&namespace, layout, &scene);
+    assert_programmed(&namespace, layout, &fixture);
 }
 
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn a_service_that_cannot_be_programmed_affects_only_itself() {
-    let (namespace, mut scene) = (Namespace::new(), sample_scene());
-    scene.add_services(400);
+    let (namespace, mut fixture) = (Namespace::new(), sample_fixture());
+    fixture.add_services(400);
     // This Service's single rule is larger than the send buffer.
-    scene.slice("n200", "TCP", &remote_endpoints(0..8000));
+    fixture.set_slice("n200", "TCP", &remote_endpoints(0..8000));
     let mut syncer = with_small_buffers(&namespace, KubeProxy);
-    let report = run_due_work(&mut syncer, &scene, Instant::now());
+    let report = run_due_work(&mut syncer, &fixture, Instant::now());
     let [(service, error)] = &report.refused[..] else { panic!("{report:?}") };
     assert!(service.name() == "n200" && report.stopped.is_none() && syncer.is_settled(), "{report:?}");
     assert!(error.to_string().contains("net.core.wmem_max") && error.to_string().len() < 200, "{error}");
     assert_eq!(["n199", "n200", "n201"].map(|name| frontends(&namespace, name).len()), [1, 0, 1]);
-    apply(&mut syncer, &mut scene, |scene| scene.slice("n200", "TCP", &remote_endpoints(0..2)));
+    change_and_sync(&mut syncer, &mut fixture, |fixture| {
+        fixture.set_slice("n200", "TCP", &remote_endpoints(0..2))
+    });
     assert_eq!(syncer.refused().count(), 0);
-    assert_programmed(&namespace, KubeProxy, &scene);
+    assert_programmed(&namespace, KubeProxy, &fixture);
 }
 
 #[test]
 #[ignore = "needs root, ip and nft"]
-fn an_element_that_the_proxy_could_not_have_written_is_harmless() {
-    let (namespace, scene) = (Namespace::new(), sample_scene());
-    start(&namespace, KubeProxy, &scene);
+fn a_full_sync_ignores_a_hairpin_element_with_two_different_addresses() {
+    let (namespace, fixture) = (Namespace::new(), sample_fixture());
+    start_syncer(&namespace, KubeProxy, &fixture);
     namespace
         .run("nft", &["add element ip kube-proxy hairpin-connections { 10.1.1.1 . 10.2.2.2 . tcp . 1 }"]);
-    assert_eq!(settle(&mut open(&namespace, KubeProxy), &scene, Instant::now()).steps, 0);
+    assert_eq!(sync_until_idle(&mut open_syncer(&namespace, KubeProxy), &fixture, Instant::now()).steps, 0);
 }
 
 /// A process with threads cannot enter a user namespace, so the test runs itself again in a new process inside a user namespace.
 #[test]
 #[ignore = "needs unshare and user namespaces"]
-fn a_user_namespace_is_enough() {
+fn syncing_works_in_a_user_namespace() {
     const INSIDE: &str = "SCM_TEST_IN_USER_NAMESPACE";
     if std::env::var_os(INSIDE).is_none() {
         let output = Command::new("unshare")
             .args(["--user", "--map-root-user", "--net"])
             .arg(std::env::current_exe().unwrap())
-            .args(["--ignored", "a_user_namespace_is_enough"])
+            .args(["--ignored", "syncing_works_in_a_user_namespace"])
             .env(INSIDE, "1")
             .output()
             .unwrap();
         assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
         return;
     }
-    let mut scene = sample_scene();
-    scene.add_services(600);
-    large_affinity_service(&mut scene, 60);
+    let mut fixture = sample_fixture();
+    fixture.add_services(600);
+    large_affinity_service(&mut fixture, 60);
     for layout in [KubeProxy, Shared] {
         let steps = || {
-            settle(
+            sync_until_idle(
                 &mut Syncer::new(Netlink::open().unwrap(), &BOTH_FAMILIES).with_layout(layout),
-                &scene,
+                &fixture,
                 Instant::now(),
             )
             .steps

@@ -1,4 +1,4 @@
-//! Tests the encoder against the kernel, up to the API's limits: the table that is read back must equal the plan.
+//! Tests the netlink encoder against the kernel, with Services as large as the API allows. The table that is read back must equal the plan.
 
 use std::{collections::BTreeSet, net::IpAddr, ops::Range, time::Instant};
 
@@ -15,15 +15,18 @@ use service_nodeproxy::{
 
 use crate::{
     namespace::Namespace,
-    proxy::{BOTH_FAMILIES, apply, assert_programmed, delete_unused_chains, open, settle, start},
-    scene::Scene,
+    proxy::{
+        BOTH_FAMILIES, assert_programmed, change_and_sync, delete_unused_chains, open_syncer, start_syncer,
+        sync_until_idle,
+    },
+    scene::Fixture,
 };
 
 /// A dual-stack Service in which every third endpoint is local.
 #[derive(Debug, Clone)]
 struct TestService {
     number: u16,
-    /// The length of the namespace, the name and the port names.
+    /// The length of each name: the namespace, the Service name and the port names.
     name_length: usize,
     ports: u16,
     endpoints: Range<u16>,
@@ -44,6 +47,7 @@ fn address(family: Family, network: u8, host: u16) -> IpAddr {
 
 impl TestService {
     fn random(number: u16, rng: &mut StdRng) -> Self {
+        // Each pair is a number of ports and a number of endpoints.
         let (ports, count) = *[(1, 0), (1, 1), (3, 2), (3, 3), (2, 17), (1, 33), (30, 0), (30, 1), (1, 70)]
             .choose(rng)
             .unwrap();
@@ -69,7 +73,7 @@ impl TestService {
         format!("{number:x>width$}", width = self.name_length)
     }
 
-    fn set_service(&self, scene: &mut Scene) -> Touched {
+    fn set_service(&self, fixture: &mut Fixture) -> Touched {
         let name = self.name(self.number);
         let protocols = ["TCP", "UDP", "SCTP"].into_iter().cycle();
         let ports: Vec<Value> = (0..self.ports).zip(protocols).map(|(port, protocol)| {
@@ -80,20 +84,20 @@ impl TestService {
         spec["clusterIPs"] = json!(BOTH_FAMILIES.map(|family| address(family, 96, self.number)));
         let service = json!({"metadata": {"namespace": name, "name": name}, "spec": spec,
             "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}, {"ip": "2001:db8::1"}]}}});
-        let mut touched = scene.cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()));
+        let mut touched = fixture.cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()));
         for (family, kind) in BOTH_FAMILIES.into_iter().zip(["IPv4", "IPv6"]) {
             let endpoint = |n| json!({"addresses": [address(family, 244, n)], "nodeName": if n % 3 == 0 { "one" } else { "two" }});
             let slice = json!({"metadata": {"namespace": name, "name": kind, "labels": {"kubernetes.io/service-name": name}},
                 "addressType": kind, "ports": ports, "endpoints": self.endpoints.clone().map(endpoint).collect::<Vec<_>>()});
-            touched.merge(scene.cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap())));
+            touched.merge(fixture.cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap())));
         }
         touched
     }
 
-    fn delete(&self, scene: &mut Scene) -> Touched {
+    fn delete(&self, fixture: &mut Fixture) -> Touched {
         let service =
             json!({"metadata": {"namespace": self.name(self.number), "name": self.name(self.number)}});
-        scene.cluster.on_service(Seen::Gone(serde_json::from_value(service).unwrap()))
+        fixture.cluster.on_service(Seen::Gone(serde_json::from_value(service).unwrap()))
     }
 
     /// Checks the cluster IPs and node ports element by element, without using the planner or the rules' digests.
@@ -138,7 +142,7 @@ fn services_at_the_limits_of_the_api_are_programmed(
     #[case] affinity: &str,
     #[values(KubeProxy, Shared)] layout: RuleLayout,
 ) {
-    let (namespace, mut scene) = (Namespace::new(), Scene::new());
+    let (namespace, mut fixture) = (Namespace::new(), Fixture::new());
     let test_service = |number| TestService {
         number,
         name_length,
@@ -147,11 +151,12 @@ fn services_at_the_limits_of_the_api_are_programmed(
         spec: json!({"sessionAffinity": affinity}),
     };
     for number in 0..services {
-        test_service(number).set_service(&mut scene);
+        test_service(number).set_service(&mut fixture);
     }
-    start(&namespace, layout, &scene);
-    assert_programmed(&namespace, layout, &scene);
+    start_syncer(&namespace, layout, &fixture);
+    assert_programmed(&namespace, layout, &fixture);
     test_service(services - 1).assert_in_kernel(&namespace);
+    // Services without endpoints have the longest element comments, so check that `nft` can load the listing again.
     if endpoints == 0 {
         Namespace::new().load(&namespace.run("nft", &["list", "ruleset"]));
     }
@@ -165,27 +170,27 @@ fn the_kernel_matches_the_plan_after_random_changes_and_restarts(
 ) {
     for seed in 0..std::env::var("ROUND_TRIP_SEEDS").map_or(1, |text| text.parse().unwrap()) {
         let mut rng = StdRng::seed_from_u64(seed);
-        let (namespace, mut scene) = (Namespace::new(), Scene::new());
-        let mut syncer = start(&namespace, layout, &scene);
+        let (namespace, mut fixture) = (Namespace::new(), Fixture::new());
+        let mut syncer = start_syncer(&namespace, layout, &fixture);
         for round in 0..30 {
             let [test_service, other] =
                 [(); 2].map(|()| TestService::random(rng.random_range(0..4), &mut rng));
             println!("seed {seed}, round {round}");
             match rng.random_range(0..8) {
-                0 => drop(apply(&mut syncer, &mut scene, |scene| other.delete(scene))),
+                0 => drop(change_and_sync(&mut syncer, &mut fixture, |fixture| other.delete(fixture))),
                 1 => delete_unused_chains(&mut syncer),
                 // The next change happens while no proxy runs.
-                2 | 3 => syncer = open(&namespace, layout),
+                2 | 3 => syncer = open_syncer(&namespace, layout),
                 4 => {
-                    start(&namespace, if layout == Shared { KubeProxy } else { Shared }, &scene);
-                    syncer = open(&namespace, layout);
+                    start_syncer(&namespace, if layout == Shared { KubeProxy } else { Shared }, &fixture);
+                    syncer = open_syncer(&namespace, layout);
                 }
-                _ => syncer.touch(&other.set_service(&mut scene), scene.known()),
+                _ => syncer.touch(&other.set_service(&mut fixture), fixture.known()),
             }
-            syncer.touch(&test_service.set_service(&mut scene), scene.known());
-            settle(&mut syncer, &scene, Instant::now());
+            syncer.touch(&test_service.set_service(&mut fixture), fixture.known());
+            sync_until_idle(&mut syncer, &fixture, Instant::now());
             test_service.assert_in_kernel(&namespace);
-            assert_programmed(&namespace, layout, &scene);
+            assert_programmed(&namespace, layout, &fixture);
         }
     }
 }

@@ -15,8 +15,8 @@ use service_nodeproxy::{
 use crate::{
     load_balancers,
     namespace::Namespace,
-    proxy::{BOTH_FAMILIES, settle, start},
-    scene::{ready, sample_scene},
+    proxy::{BOTH_FAMILIES, start_syncer, sync_until_idle},
+    scene::{ready_endpoint, sample_fixture},
     schedulers,
 };
 
@@ -25,6 +25,7 @@ pub(crate) fn list_table(namespace: &Namespace, nft_family: &str) -> String {
     namespace.run("nft", &["list", "table", nft_family, "kube-proxy"])
 }
 
+/// Splits a listing into its chains, sets and maps, and sorts them so that listings can be compared.
 pub(crate) fn sorted_blocks(text: &str) -> Vec<String> {
     let text = text.replace("\n\t\t\t     ", " ");
     let mut blocks: Vec<String> =
@@ -39,10 +40,10 @@ fn nft_builds_the_same_table_from_the_rendering_and_from_a_listing(
     #[values(RuleLayout::KubeProxy, RuleLayout::Shared)] layout: RuleLayout,
 ) {
     let [ours, rendered, restored] = std::array::from_fn(|_| Namespace::new());
-    let mut scene = sample_scene();
-    schedulers::add_scheduler_services(&mut scene);
-    load_balancers::set_service(&mut scene, "True");
-    let syncer = start(&ours, layout, &scene);
+    let mut fixture = sample_fixture();
+    schedulers::add_scheduler_services(&mut fixture);
+    load_balancers::set_service(&mut fixture, "True");
+    let syncer = start_syncer(&ours, layout, &fixture);
     for (family, nft_family) in [(Family::V4, "ip"), (Family::V6, "ip6")] {
         let listing = list_table(&ours, nft_family);
         rendered.load(&render::table(syncer.table(family).unwrap(), family));
@@ -61,15 +62,15 @@ fn nft_builds_the_same_table_from_the_rendering_and_from_a_listing(
 #[ignore = "needs root, ip and nft"]
 fn a_restart_writes_nothing_and_foreign_edits_are_repaired() {
     let namespace = Namespace::new();
-    let scene = sample_scene();
+    let fixture = sample_fixture();
     namespace.enter(|| {
         let now = Instant::now();
         let mut syncer = Syncer::new(Netlink::open().unwrap(), &BOTH_FAMILIES);
-        settle(&mut syncer, &scene, now);
+        sync_until_idle(&mut syncer, &fixture, now);
         assert!(!syncer.suspect().unwrap());
         // A new syncer knows nothing about the kernel's table, as after a restart.
         let mut restarted = Syncer::new(Netlink::open().unwrap(), &BOTH_FAMILIES);
-        let report = settle(&mut restarted, &scene, now);
+        let report = sync_until_idle(&mut restarted, &fixture, now);
         assert_eq!((report.steps, report.put_right), (0, 0), "{report:?}");
         let before = list_table(&namespace, "ip");
         for edit in [
@@ -81,9 +82,12 @@ fn a_restart_writes_nothing_and_foreign_edits_are_repaired() {
         ] {
             namespace.run("nft", &[edit]);
             assert!(syncer.suspect().unwrap(), "{edit}");
-            let report = settle(&mut syncer, &scene, now);
+            let report = sync_until_idle(&mut syncer, &fixture, now);
             if edit.starts_with("flush") {
-                assert_eq!(report.steps, 3, "only the rules of one chain: {report:?}");
+                assert_eq!(
+                    report.steps, 3,
+                    "only the rules of the flushed chain must be rewritten: {report:?}"
+                );
             }
             syncer.overdue(now + Duration::from_secs(2));
             assert_eq!(sorted_blocks(&list_table(&namespace, "ip")), sorted_blocks(&before), "{edit}");
@@ -95,21 +99,21 @@ fn a_restart_writes_nothing_and_foreign_edits_are_repaired() {
 #[ignore = "needs root, ip and nft"]
 fn a_readiness_change_is_one_transaction_of_two_steps() {
     let namespace = Namespace::new();
-    let mut scene = sample_scene();
+    let mut fixture = sample_fixture();
     namespace.enter(|| {
         let now = Instant::now();
         let mut syncer = Syncer::new(Netlink::open().unwrap(), &BOTH_FAMILIES);
-        settle(&mut syncer, &scene, now);
-        let one_unready = json!([ready("10.7.0.2", "one"),
+        sync_until_idle(&mut syncer, &fixture, now);
+        let one_unready = json!([ready_endpoint("10.7.0.2", "one"),
             {"addresses": ["10.7.1.2"], "nodeName": "two", "conditions": {"ready": false}}]);
-        let touched: Touched = scene.slice("plain", "TCP", &one_unready);
-        syncer.touch(&touched, scene.known());
-        let report = settle(&mut syncer, &scene, now);
+        let touched: Touched = fixture.set_slice("plain", "TCP", &one_unready);
+        syncer.touch(&touched, fixture.known());
+        let report = sync_until_idle(&mut syncer, &fixture, now);
         assert_eq!((report.transactions, report.steps), (1, 2), "{report:?}");
         let chain = namespace.run("nft", &["list", "table", "ip", "kube-proxy"]);
         assert!(chain.contains("numgen random mod 1 map { 0 : 10.7.0.2 . 8080 }"), "{chain}");
-        syncer.touch(&scene.delete_service("plain"), scene.known());
-        settle(&mut syncer, &scene, now);
+        syncer.touch(&fixture.delete_service("plain"), fixture.known());
+        sync_until_idle(&mut syncer, &fixture, now);
         syncer.overdue(now + Duration::from_secs(2));
         assert!(!list_table(&namespace, "ip").contains("demo/plain"));
         syncer.clean_up().unwrap();

@@ -15,7 +15,7 @@ use crate::kube_proxy::with_api_defaults;
 pub(crate) type Objects = BTreeMap<(&'static str, String), Value>;
 
 /// A cluster as the node `one` sees it.
-pub(crate) struct Scene {
+pub(crate) struct Fixture {
     pub(crate) cluster: Cluster,
     pub(crate) node: NodeView,
     pub(crate) settings: RuleSettings,
@@ -23,7 +23,7 @@ pub(crate) struct Scene {
     pub(crate) objects: Objects,
 }
 
-impl Scene {
+impl Fixture {
     /// Creates a cluster without Services. The node is at 192.168.7.1 and fd00:7::1, with pods in 10.7.0.0/16 and fd00:70::/64.
     pub(crate) fn new() -> Self {
         let mut cluster = Cluster::new("one");
@@ -36,9 +36,9 @@ impl Scene {
             local_traffic: LocalTraffic::ClusterCidrs(pods.to_vec()),
             ..RuleSettings::default()
         };
-        let mut scene = Self { cluster, node: NodeView::default(), settings, objects };
-        scene.set_node_addresses(&["192.168.7.1", "fd00:7::1"]);
-        scene
+        let mut fixture = Self { cluster, node: NodeView::default(), settings, objects };
+        fixture.set_node_addresses(&["192.168.7.1", "fd00:7::1"]);
+        fixture
     }
 
     /// Sets the addresses of the Node.
@@ -59,7 +59,7 @@ impl Scene {
     }
 
     /// Sets the Service `demo/NAME`. `spec` may also hold the Service's `status` and `annotations`.
-    pub(crate) fn service(&mut self, name: &str, spec: &Value) -> Touched {
+    pub(crate) fn set_service(&mut self, name: &str, spec: &Value) -> Touched {
         let status = spec.get("status").cloned().unwrap_or_else(|| json!({}));
         let service = json!({"metadata": {"namespace": "demo", "name": name, "annotations": spec["annotations"]}, "spec": spec, "status": status});
         self.store("Service", with_api_defaults(&service));
@@ -67,11 +67,11 @@ impl Scene {
     }
 
     /// Sets the slice of the Service `demo/NAME`, with the port `http` at 8080 and this protocol.
-    pub(crate) fn slice(&mut self, name: &str, protocol: &str, endpoints: &Value) -> Touched {
-        self.slice_with_port(name, protocol, 8080, endpoints)
+    pub(crate) fn set_slice(&mut self, name: &str, protocol: &str, endpoints: &Value) -> Touched {
+        self.set_slice_with_port(name, protocol, 8080, endpoints)
     }
 
-    pub(crate) fn slice_with_port(
+    pub(crate) fn set_slice_with_port(
         &mut self,
         name: &str,
         protocol: &str,
@@ -92,11 +92,11 @@ impl Scene {
         let mut touched = Touched::default();
         for n in 0..count {
             let (name, ip) = (format!("n{n}"), format!("10.97.{}.{}", n / 250, n % 250 + 1));
-            self.service(&name, &json!({"clusterIPs": [ip], "ports": [{"name": "http", "port": 80}]}));
-            touched.merge(self.slice(
+            self.set_service(&name, &json!({"clusterIPs": [ip], "ports": [{"name": "http", "port": 80}]}));
+            touched.merge(self.set_slice(
                 &name,
                 "TCP",
-                &json!([ready("10.7.0.2", "one"), ready("10.7.1.2", "two")]),
+                &json!([ready_endpoint("10.7.0.2", "one"), ready_endpoint("10.7.1.2", "two")]),
             ));
         }
         touched
@@ -110,24 +110,32 @@ impl Scene {
 }
 
 /// A ready endpoint on a node.
-pub(crate) fn ready(ip: &str, node: &str) -> Value {
+pub(crate) fn ready_endpoint(ip: &str, node: &str) -> Value {
     json!({"addresses": [ip], "nodeName": node})
 }
 
 /// Ready endpoints of another node, in 10.8.0.0/16.
 pub(crate) fn remote_endpoints(numbers: std::ops::Range<u16>) -> Value {
-    numbers.map(|n| ready(&format!("10.8.{}.{}", n / 250, n % 250 + 1), "two")).collect()
+    numbers.map(|n| ready_endpoint(&format!("10.8.{}.{}", n / 250, n % 250 + 1), "two")).collect()
 }
 
-/// A scene with one Service of each kind.
-pub(crate) fn sample_scene() -> Scene {
-    let mut scene = Scene::new();
+/// A fixture with one Service of each kind.
+pub(crate) fn sample_fixture() -> Fixture {
+    let mut fixture = Fixture::new();
     let port = |node_port: u16| json!([{"name": "http", "port": 80, "nodePort": node_port}]);
     let dual = |n: u8| json!([format!("10.96.0.{n}"), format!("fd00:96::{n}")]);
     let mut with_endpoints = |name: &str, spec: Value| {
-        scene.service(name, &spec);
-        scene.slice(name, "TCP", &json!([ready("10.7.0.2", "one"), ready("10.7.1.2", "two")]));
-        scene.slice(name, "TCP", &json!([ready("fd00:70::2", "one"), ready("fd00:70::1:2", "two")]));
+        fixture.set_service(name, &spec);
+        fixture.set_slice(
+            name,
+            "TCP",
+            &json!([ready_endpoint("10.7.0.2", "one"), ready_endpoint("10.7.1.2", "two")]),
+        );
+        fixture.set_slice(
+            name,
+            "TCP",
+            &json!([ready_endpoint("fd00:70::2", "one"), ready_endpoint("fd00:70::1:2", "two")]),
+        );
     };
     with_endpoints("plain", json!({"clusterIPs": dual(1), "ports": [{"name": "http", "port": 80}]}));
     with_endpoints("np", json!({"type": "NodePort", "clusterIPs": dual(2), "ports": port(30080)}));
@@ -151,12 +159,12 @@ pub(crate) fn sample_scene() -> Scene {
         json!({"clusterIPs": dual(6), "ports": [{"name": "http", "port": 80}],
         "sessionAffinity": "ClientIP", "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 7200}}}),
     );
-    scene.service("empty", &json!({"type": "NodePort", "clusterIPs": dual(7), "ports": port(30083)}));
-    scene.service(
+    fixture.set_service("empty", &json!({"type": "NodePort", "clusterIPs": dual(7), "ports": port(30083)}));
+    fixture.set_service(
         "away",
         &json!({"clusterIPs": dual(8), "ports": [{"name": "http", "port": 80, "protocol": "UDP"}],
         "internalTrafficPolicy": "Local"}),
     );
-    scene.slice("away", "UDP", &json!([ready("10.7.1.2", "two")]));
-    scene
+    fixture.set_slice("away", "UDP", &json!([ready_endpoint("10.7.1.2", "two")]));
+    fixture
 }

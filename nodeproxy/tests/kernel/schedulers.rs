@@ -22,9 +22,11 @@ use crate::{
     kube_proxy,
     namespace::Namespace,
     network::Network,
-    proxy::{BOTH_FAMILIES, apply, assert_programmed, delete_unused_chains, frontends, start},
+    proxy::{
+        BOTH_FAMILIES, assert_programmed, change_and_sync, delete_unused_chains, frontends, start_syncer,
+    },
     rules::{list_table, sorted_blocks},
-    scene::{Scene, ready},
+    scene::{Fixture, ready_endpoint},
 };
 
 const ENDPOINT_NETWORK: u8 = 8;
@@ -40,18 +42,25 @@ fn address(family: Family, network: u8, host: u16) -> IpAddr {
 }
 
 /// Sets the dual-stack Service `sN`, which has the node port 30000 + N.
-fn set_service(scene: &mut Scene, n: u16, scheduler: &str, affinity: &str, endpoints: Range<u16>) -> Touched {
+fn set_service(
+    fixture: &mut Fixture,
+    n: u16,
+    scheduler: &str,
+    affinity: &str,
+    endpoints: Range<u16>,
+) -> Touched {
     let name = format!("s{n}");
-    let mut touched = scene.service(
+    let mut touched = fixture.set_service(
         &name,
         &json!({"type": "NodePort", "clusterIPs": BOTH_FAMILIES.map(|family| address(family, CLUSTER_IP_NETWORK, n)),
             "ports": [{"name": "http", "port": 80, "nodePort": 30_000 + n}], "sessionAffinity": affinity,
             "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 600}}, "annotations": {SCHEDULER_ANNOTATION: scheduler}}),
     );
     for family in BOTH_FAMILIES {
-        let endpoints =
-            endpoints.clone().map(|host| ready(&address(family, ENDPOINT_NETWORK, host).to_string(), "two"));
-        touched.merge(scene.slice_with_port(&name, "TCP", 9090, &endpoints.collect()));
+        let endpoints = endpoints
+            .clone()
+            .map(|host| ready_endpoint(&address(family, ENDPOINT_NETWORK, host).to_string(), "two"));
+        touched.merge(fixture.set_slice_with_port(&name, "TCP", 9090, &endpoints.collect()));
     }
     touched
 }
@@ -106,15 +115,15 @@ fn node_port(family: Family, n: u16) -> SocketAddr {
 /// A layout of `None` selects the iptables back end.
 #[rstest]
 #[ignore = "needs root, ip, nft and iptables"]
-fn round_robin_is_exact_while_two_services_alternate(
+fn round_robin_keeps_a_separate_order_for_each_service(
     #[values(Some(KubeProxy), Some(Shared), None)] layout: Option<RuleLayout>,
 ) {
-    let (node, mut scene) = (Node::new(), Scene::new());
-    set_service(&mut scene, 1, "round-robin", "None", 1..5);
-    set_service(&mut scene, 2, "round-robin", "None", 11..15);
+    let (node, mut fixture) = (Node::new(), Fixture::new());
+    set_service(&mut fixture, 1, "round-robin", "None", 1..5);
+    set_service(&mut fixture, 2, "round-robin", "None", 11..15);
     match layout {
-        Some(layout) => drop(start(&node.network.node, layout, &scene)),
-        None => assert_eq!(Iptables::start(&node.network.node, &scene).resync(&scene).steps, 0),
+        Some(layout) => drop(start_syncer(&node.network.node, layout, &fixture)),
+        None => assert_eq!(Iptables::start(&node.network.node, &fixture).resync(&fixture).steps, 0),
     }
     for family in BOTH_FAMILIES {
         let frontends =
@@ -136,13 +145,13 @@ fn round_robin_does_not_return_to_the_lowest_address_after_each_change(
     #[values(Some(Shared), None)] layout: Option<RuleLayout>,
 ) {
     let node = Node::new();
-    let mut scene = Scene::new();
+    let mut fixture = Fixture::new();
     let mut first = BTreeSet::new();
     for last in 10..20 {
-        set_service(&mut scene, 1, "round-robin", "None", 1..last);
+        set_service(&mut fixture, 1, "round-robin", "None", 1..last);
         match layout {
-            Some(layout) => drop(start(&node.network.node, layout, &scene)),
-            None => drop(Iptables::start(&node.network.node, &scene)),
+            Some(layout) => drop(start_syncer(&node.network.node, layout, &fixture)),
+            None => drop(Iptables::start(&node.network.node, &fixture)),
         }
         first.extend(node.connect_all(std::iter::once((1, cluster_ip(V4, 1)))));
     }
@@ -151,20 +160,22 @@ fn round_robin_does_not_return_to_the_lowest_address_after_each_change(
 
 #[rstest]
 #[ignore = "needs root, ip and nft"]
-fn two_nodes_choose_the_same_endpoint_and_a_removal_moves_no_other_client(
+fn source_hash_agrees_between_nodes_and_moves_only_the_clients_of_a_removed_endpoint(
     #[values("None", "ClientIP")] affinity: &str,
 ) {
-    let (nodes, mut scene) = ([Node::new(), Node::new()], Scene::new());
-    set_service(&mut scene, 1, "source-hash", affinity, 1..11);
-    start(&nodes[0].network.node, KubeProxy, &scene);
-    let mut syncer = start(&nodes[1].network.node, Shared, &scene);
+    let (nodes, mut fixture) = ([Node::new(), Node::new()], Fixture::new());
+    set_service(&mut fixture, 1, "source-hash", affinity, 1..11);
+    start_syncer(&nodes[0].network.node, KubeProxy, &fixture);
+    let mut syncer = start_syncer(&nodes[1].network.node, Shared, &fixture);
     let reached = |node: &Node, to| node.connect_all((1..=500).map(|client| (client, to)));
     let before = BOTH_FAMILIES.map(|family| reached(&nodes[0], cluster_ip(family, 1)));
     for (family, before) in BOTH_FAMILIES.into_iter().zip(&before) {
         assert_eq!(before.iter().collect::<BTreeSet<_>>().len(), 10);
         assert_eq!(reached(&nodes[1], node_port(family, 1)), *before);
     }
-    apply(&mut syncer, &mut scene, |scene| set_service(scene, 1, "source-hash", affinity, 2..11));
+    change_and_sync(&mut syncer, &mut fixture, |fixture| {
+        set_service(fixture, 1, "source-hash", affinity, 2..11)
+    });
     for (family, before) in BOTH_FAMILIES.into_iter().zip(before) {
         for (old, new) in before.into_iter().zip(reached(&nodes[1], cluster_ip(family, 1))) {
             assert_eq!(old != new, old == address(family, ENDPOINT_NETWORK, 1), "from {old} to {new}");
@@ -177,14 +188,15 @@ fn two_nodes_choose_the_same_endpoint_and_a_removal_moves_no_other_client(
 fn round_robin_assigns_only_the_new_clients_of_a_service_with_affinity(
     #[values(KubeProxy, Shared)] layout: RuleLayout,
 ) {
-    let (node, mut scene) = (Node::new(), Scene::new());
-    set_service(&mut scene, 1, "round-robin", "ClientIP", 1..5);
-    start(&node.network.node, layout, &scene);
+    let (node, mut fixture) = (Node::new(), Fixture::new());
+    set_service(&mut fixture, 1, "round-robin", "ClientIP", 1..5);
+    start_syncer(&node.network.node, layout, &fixture);
     let reached =
         node.connect_all([1, 1, 2, 1, 3, 2, 4, 5].into_iter().map(|client| (client, cluster_ip(V4, 1))));
-    let turns = [0, 2, 4, 6].map(|connection| reached[connection]);
-    assert_eq!(BTreeSet::from(turns).len(), 4);
-    assert_eq!(reached, [0, 0, 1, 0, 2, 1, 3, 0].map(|turn| turns[turn]));
+    // Connections 0, 2, 4 and 6 are the first connections of the clients 1 to 4. Client 5 starts the next cycle of round robin.
+    let first_endpoints = [0, 2, 4, 6].map(|connection| reached[connection]);
+    assert_eq!(BTreeSet::from(first_endpoints).len(), 4);
+    assert_eq!(reached, [0, 0, 1, 0, 2, 1, 3, 0].map(|index| first_endpoints[index]));
 }
 
 #[rstest]
@@ -192,23 +204,27 @@ fn round_robin_assigns_only_the_new_clients_of_a_service_with_affinity(
 fn the_kernel_matches_the_plan_after_every_change_of_scheduler(
     #[values(KubeProxy, Shared)] layout: RuleLayout,
 ) {
-    let (namespace, mut scene) = (Namespace::new(), Scene::new());
-    set_service(&mut scene, 1, "random", "None", 1..4);
-    let mut syncer = start(&namespace, layout, &scene);
+    let (namespace, mut fixture) = (Namespace::new(), Fixture::new());
+    set_service(&mut fixture, 1, "random", "None", 1..4);
+    let mut syncer = start_syncer(&namespace, layout, &fixture);
     let initial_table = sorted_blocks(&list_table(&namespace, "ip"));
     let states =
         ["random", "round-robin", "source-hash"].map(|name| [(name, "None"), (name, "ClientIP")]).concat();
     for pair in states.iter().flat_map(|from| states.iter().map(move |to| [from, to])) {
         // The first change happens while no proxy runs.
-        set_service(&mut scene, 1, pair[0].0, pair[0].1, 1..4);
-        syncer = start(&namespace, layout, &scene);
-        apply(&mut syncer, &mut scene, |scene| set_service(scene, 1, pair[1].0, pair[1].1, 1..4));
-        assert_programmed(&namespace, layout, &scene);
+        set_service(&mut fixture, 1, pair[0].0, pair[0].1, 1..4);
+        syncer = start_syncer(&namespace, layout, &fixture);
+        change_and_sync(&mut syncer, &mut fixture, |fixture| {
+            set_service(fixture, 1, pair[1].0, pair[1].1, 1..4)
+        });
+        assert_programmed(&namespace, layout, &fixture);
         let counts: Vec<_> =
             frontends(&namespace, "s1").iter().map(|frontend| frontend.endpoints.len()).collect();
         assert_eq!(counts, [3; 4], "{pair:?}");
     }
-    apply(&mut syncer, &mut scene, |scene| set_service(scene, 1, "no-such-scheduler", "None", 1..4));
+    change_and_sync(&mut syncer, &mut fixture, |fixture| {
+        set_service(fixture, 1, "no-such-scheduler", "None", 1..4)
+    });
     delete_unused_chains(&mut syncer);
     assert_eq!(sorted_blocks(&list_table(&namespace, "ip")), initial_table);
 }
@@ -218,11 +234,11 @@ fn the_kernel_matches_the_plan_after_every_change_of_scheduler(
 fn kube_proxy_takes_over_services_that_use_round_robin_or_source_hash(
     #[values(KubeProxy, Shared)] layout: RuleLayout,
 ) {
-    let (node, mut scene) = (Node::new(), Scene::new());
-    set_service(&mut scene, 1, "round-robin", "None", 1..3);
-    set_service(&mut scene, 2, "source-hash", "ClientIP", 1..3);
-    start(&node.network.node, layout, &scene);
-    drop(kube_proxy::KubeProxy::start(&node.network, &scene));
+    let (node, mut fixture) = (Node::new(), Fixture::new());
+    set_service(&mut fixture, 1, "round-robin", "None", 1..3);
+    set_service(&mut fixture, 2, "source-hash", "ClientIP", 1..3);
+    start_syncer(&node.network.node, layout, &fixture);
+    drop(kube_proxy::KubeProxy::start(&node.network, &fixture));
     let listing = list_table(&node.network.node, "ip");
     assert!(!listing.contains("numgen inc") && !listing.contains("jhash"), "{listing}");
     let endpoints = [1, 2].map(|host| address(V4, ENDPOINT_NETWORK, host));
@@ -234,9 +250,9 @@ fn kube_proxy_takes_over_services_that_use_round_robin_or_source_hash(
 }
 
 /// Adds Services for the round-robin and source-hash schedulers, with and without affinity.
-pub(crate) fn add_scheduler_services(scene: &mut Scene) {
+pub(crate) fn add_scheduler_services(fixture: &mut Fixture) {
     for (n, scheduler) in [(200, "round-robin"), (202, "source-hash")] {
-        set_service(scene, n, scheduler, "None", 1..4);
-        set_service(scene, n + 1, scheduler, "ClientIP", 1..4);
+        set_service(fixture, n, scheduler, "None", 1..4);
+        set_service(fixture, n + 1, scheduler, "ClientIP", 1..4);
     }
 }

@@ -22,20 +22,24 @@ use service_nodeproxy::{
 use crate::{
     namespace::Namespace,
     network::Network,
-    proxy::settle,
+    proxy::sync_until_idle,
     rules::{list_table, sorted_blocks},
-    scene::{Scene, ready, sample_scene},
+    scene::{Fixture, ready_endpoint, sample_fixture},
 };
 
 /// A table that kube-proxy left. It has two Services with outdated endpoints, one deleted Service, and one Service without endpoints.
 const KUBE_PROXY_TABLE: &str = include_str!("left-by-kube-proxy.nft");
 
-fn web_scene() -> Scene {
-    let mut scene = Scene::new();
+fn web_fixture() -> Fixture {
+    let mut fixture = Fixture::new();
     let ports = json!([{"name": "http", "port": 80, "nodePort": 30080}]);
-    scene.service("web", &json!({"type": "NodePort", "clusterIPs": ["10.96.0.30"], "ports": ports}));
-    scene.slice("web", "TCP", &json!([ready("10.7.0.2", "one"), ready("10.7.1.2", "two")]));
-    scene
+    fixture.set_service("web", &json!({"type": "NodePort", "clusterIPs": ["10.96.0.30"], "ports": ports}));
+    fixture.set_slice(
+        "web",
+        "TCP",
+        &json!([ready_endpoint("10.7.0.2", "one"), ready_endpoint("10.7.1.2", "two")]),
+    );
+    fixture
 }
 
 /// Accepts one connection and echoes what it receives.
@@ -61,7 +65,7 @@ fn round_trip(stream: &mut TcpStream, payload: [u8; 4]) -> [u8; 4] {
 #[ignore = "needs root, ip and nft"]
 fn kube_proxys_table_is_taken_over_without_breaking_connections() {
     let (network, fresh) = (Network::new(), Namespace::new());
-    let scene = web_scene();
+    let fixture = web_fixture();
     network.node.load(KUBE_PROXY_TABLE);
     // The old table sends connections to a port that the new table does not use.
     echo(&network.pod, 9090);
@@ -70,20 +74,22 @@ fn kube_proxys_table_is_taken_over_without_breaking_connections() {
     assert_eq!(round_trip(&mut stream, *b"old?"), *b"old?");
     let (report, mut syncer) = network.node.enter(|| {
         let mut syncer = Syncer::new(Netlink::open().unwrap(), &[Family::V4]);
-        (settle(&mut syncer, &scene, Instant::now()), syncer)
+        (sync_until_idle(&mut syncer, &fixture, Instant::now()), syncer)
     });
     assert!(report.put_right > 0);
     assert_eq!(round_trip(&mut stream, *b"new!"), *b"new!");
-    assert!(crate::network::request(&network.client, "10.96.0.30:80", false).ends_with("from 10.7.0.9"));
+    assert!(crate::network::request(&network.client, "10.96.0.30:80").ends_with("from 10.7.0.9"));
     // Unused chains are deleted a moment later. The table then equals a table that was written from scratch.
     syncer.overdue(Instant::now() + std::time::Duration::from_secs(2));
-    fresh.enter(|| settle(&mut Syncer::new(Netlink::open().unwrap(), &[Family::V4]), &scene, Instant::now()));
+    fresh.enter(|| {
+        sync_until_idle(&mut Syncer::new(Netlink::open().unwrap(), &[Family::V4]), &fixture, Instant::now())
+    });
     assert_eq!(sorted_blocks(&list_table(&network.node, "ip")), sorted_blocks(&list_table(&fresh, "ip")));
 }
 
 #[test]
 #[ignore = "needs root, ip and nft"]
-fn a_table_that_is_neither_ours_nor_kube_proxys_is_left_alone() {
+fn a_table_of_an_unknown_program_is_left_unchanged() {
     let namespace = Namespace::new();
     namespace.load(
         "table ip kube-proxy { comment \"mine\"; chain input { type filter hook input priority 0; drop; }; }",
@@ -91,9 +97,9 @@ fn a_table_that_is_neither_ours_nor_kube_proxys_is_left_alone() {
     let before = list_table(&namespace, "ip");
     namespace.enter(|| {
         let mut syncer = Syncer::new(Netlink::open().unwrap(), &[Family::V4]);
-        let scene = web_scene();
-        let report = syncer.step(scene.known(), Instant::now());
-        let error = report.stopped.expect("the table belongs to another program");
+        let fixture = web_fixture();
+        let report = syncer.step(fixture.known(), Instant::now());
+        let error = report.stopped.expect("the sync must fail, because the table belongs to another program");
         assert!(matches!(error, RunError::Foreign { .. }), "{error}");
         assert!(error.to_string().contains("\"mine\""), "{error}");
         assert!(syncer.clean_up().is_err(), "the cleanup must not remove the table");
@@ -125,13 +131,13 @@ impl Kernel for FailingKernel {
 
 #[test]
 #[ignore = "needs root, ip and nft"]
-fn the_next_proxy_completes_the_table_that_a_killed_one_left() {
-    let mut scene = sample_scene();
-    scene.add_services(700);
+fn a_restart_completes_a_partly_written_table() {
+    let mut fixture = sample_fixture();
+    fixture.add_services(700);
     let uninterrupted = Namespace::new();
     let transactions = uninterrupted.enter(|| {
         let mut syncer = Syncer::new(Netlink::open().unwrap(), &[Family::V4]);
-        settle(&mut syncer, &scene, Instant::now()).transactions
+        sync_until_idle(&mut syncer, &fixture, Instant::now()).transactions
     });
     assert!(transactions >= 3, "{transactions}");
     let wanted = sorted_blocks(&list_table(&uninterrupted, "ip"));
@@ -140,13 +146,13 @@ fn the_next_proxy_completes_the_table_that_a_killed_one_left() {
         namespace.enter(|| {
             let now = Instant::now();
             let kernel = FailingKernel { kernel: Netlink::open().unwrap(), transactions_left };
-            let report: Report = Syncer::new(kernel, &[Family::V4]).step(scene.known(), now);
+            let report: Report = Syncer::new(kernel, &[Family::V4]).step(fixture.known(), now);
             assert!(report.stopped.is_some(), "{transactions_left}");
             let mut next = Syncer::new(Netlink::open().unwrap(), &[Family::V4]);
-            let report = settle(&mut next, &scene, now);
+            let report = sync_until_idle(&mut next, &fixture, now);
             assert!(
                 report.transactions <= transactions - transactions_left,
-                "committed rules are not written again: {report:?}"
+                "committed rules must not be written again: {report:?}"
             );
         });
         assert_eq!(

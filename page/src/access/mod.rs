@@ -1,7 +1,7 @@
-//! Authentication for browsers. A single-use link is exchanged for a session, which maps to the token that created the link.
+//! Authentication for browsers. A single-use link is exchanged for a session, which maps to the bearer token of the link's creator.
 //!
-//! The module is pure: the time is an argument. It stores only links and sessions. The token itself is authorized elsewhere, on every
-//! request.
+//! The module does no I/O and takes the current time as an argument. It stores only links and sessions. The token itself is authorized
+//! elsewhere, on every request.
 
 pub(crate) mod request;
 
@@ -28,7 +28,7 @@ pub(crate) struct Sessions {
     sessions: HashMap<String, Secret>,
 }
 
-/// The token behind a link or session, and when the link or session was created or last used.
+/// What is stored for a link or session: its bearer token, and the time of its creation or last use.
 struct Secret {
     token: Arc<str>,
     last_used: Instant,
@@ -43,7 +43,7 @@ impl fmt::Debug for Sessions {
 
 impl Sessions {
     /// Creates a link for a token and returns its key.
-    pub(crate) fn link(&mut self, token: &str, now: Instant) -> String {
+    pub(crate) fn create_link(&mut self, token: &str, now: Instant) -> String {
         insert_secret(&mut self.links, LINK_LIFETIME, token.into(), now)
     }
 
@@ -55,7 +55,7 @@ impl Sessions {
     }
 
     /// Creates a session for a token.
-    pub(crate) fn begin(&mut self, token: &str, now: Instant) -> String {
+    pub(crate) fn begin_session(&mut self, token: &str, now: Instant) -> String {
         insert_secret(&mut self.sessions, SESSION_IDLE_TIMEOUT, token.into(), now)
     }
 
@@ -68,7 +68,7 @@ impl Sessions {
     }
 
     /// Ends a session.
-    pub(crate) fn end(&mut self, session: &str) {
+    pub(crate) fn end_session(&mut self, session: &str) {
         self.sessions.remove(session);
     }
 }
@@ -107,26 +107,26 @@ mod tests {
     #[test]
     fn a_link_works_once_and_its_session_maps_to_the_token() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
-        let key = sessions.link("token", now);
+        let key = sessions.create_link("token", now);
         assert_eq!(sessions.redeem("another", now), None);
         let session = sessions.redeem(&key, now).unwrap();
         assert_eq!(sessions.redeem(&key, now), None, "the link was used");
         assert_eq!(sessions.token(&session, now).as_deref(), Some("token"));
         assert_eq!(sessions.token(&key, now), None, "a link is not a session");
-        sessions.end(&session);
+        sessions.end_session(&session);
         assert_eq!(sessions.token(&session, now), None);
     }
 
     #[test]
     fn links_and_sessions_expire() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
-        let key = sessions.link("token", now);
-        let session = sessions.begin("token", now);
+        let key = sessions.create_link("token", now);
+        let session = sessions.begin_session("token", now);
         let used = now + SESSION_IDLE_TIMEOUT / 2;
         assert!(sessions.token(&session, used).is_some());
         assert!(
             sessions.token(&session, used + SESSION_IDLE_TIMEOUT / 2 + SESSION_IDLE_TIMEOUT / 4).is_some(),
-            "it was used in between"
+            "using the session should reset its idle time"
         );
         assert_eq!(sessions.token(&session, used + SESSION_IDLE_TIMEOUT * 3), None);
         assert_eq!(sessions.redeem(&key, now + LINK_LIFETIME), None);
@@ -135,9 +135,9 @@ mod tests {
     #[test]
     fn the_oldest_link_is_evicted_at_the_limit() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
-        let first = sessions.link("token", now);
+        let first = sessions.create_link("token", now);
         let last = (1..=MAX_SECRETS as u64)
-            .map(|n| sessions.link("token", now + Duration::from_secs(n)))
+            .map(|n| sessions.create_link("token", now + Duration::from_secs(n)))
             .last()
             .unwrap();
         assert_eq!(sessions.redeem(&first, now), None);

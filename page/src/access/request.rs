@@ -2,7 +2,7 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 
-/// The header that carries the key of a link. A page of another origin cannot send it.
+/// The header that carries the key from a single-use login link. A page of another origin cannot send it.
 pub(crate) const KEY_HEADER: HeaderName = HeaderName::from_static("page-key");
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const COOKIE_PREFIX: &str = "__Secure-page-";
@@ -33,17 +33,17 @@ impl InvalidRequest {
 }
 
 /// Checks a request's method and host. The host check prevents DNS rebinding, in which a foreign page reaches a server on loopback through
-/// a name that the attacker controls. It accepts IP addresses, which cannot be rebound, `localhost`, and the trusted `names`.
+/// a name that the attacker controls. It accepts IP addresses, which cannot be rebound, `localhost`, and `trusted_hosts`.
 pub(crate) fn check_target(
     method: &Method,
     uri: &Uri,
     headers: &HeaderMap,
-    names: &[String],
+    trusted_hosts: &[String],
 ) -> Result<(), InvalidRequest> {
     if !matches!(*method, Method::GET | Method::HEAD) {
         return Err(InvalidRequest::Method);
     }
-    if !host(uri, headers).is_some_and(|host| is_allowed_host(host, names)) {
+    if !host(uri, headers).is_some_and(|host| is_allowed_host(host, trusted_hosts)) {
         return Err(InvalidRequest::Host);
     }
     Ok(())
@@ -64,11 +64,11 @@ pub(crate) fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Option<&'a str> 
     authority.or_else(|| headers.get(header::HOST)?.to_str().ok())
 }
 
-fn is_allowed_host(host: &str, names: &[String]) -> bool {
+fn is_allowed_host(host: &str, trusted_hosts: &[String]) -> bool {
     let Ok(authority) = host.parse::<http::uri::Authority>() else { return false };
     let name = authority.host();
     let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
-    let known = names.iter().map(String::as_str).chain(["localhost"]);
+    let known = trusted_hosts.iter().map(String::as_str).chain(["localhost"]);
     address.parse::<std::net::IpAddr>().is_ok()
         || known.into_iter().any(|allowed| name.eq_ignore_ascii_case(allowed))
 }
@@ -131,8 +131,9 @@ mod tests {
         #[case] expected: Result<(), InvalidRequest>,
     ) {
         let (uri, headers) = (Uri::from_static("/page/data"), headers(sent));
-        let names = ["services.example".to_owned()];
-        let checked = check_target(&method, &uri, &headers, &names).and_then(|()| check_origin(&headers));
+        let trusted_hosts = ["services.example".to_owned()];
+        let checked =
+            check_target(&method, &uri, &headers, &trusted_hosts).and_then(|()| check_origin(&headers));
         assert_eq!(checked, expected);
     }
 

@@ -17,7 +17,9 @@ struct Row<'a> {
     ranges: Vec<RangeRow>,
     reservations: &'a [AddressReservation],
     cool_down_seconds: i64,
+    /// The released addresses that cannot be reused until their cool-down has passed.
     cooling_down: &'a [CoolingValue],
+    /// The message of the `Ready` condition, if the pool is not ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     not_ready: Option<&'a str>,
 }
@@ -30,7 +32,7 @@ struct RangeRow {
 }
 
 impl<'a> Row<'a> {
-    /// Creates a row that has only the ranges that the allocator accepts.
+    /// Creates a row from the allocator's parsed `pools`, so invalid ranges are omitted.
     fn new(metadata: &'a ObjectMeta, pools: &[Pool]) -> Self {
         let ranges = pools.iter().flat_map(|pool| &pool.ranges).map(|range| RangeRow {
             text: range.to_string(),

@@ -1,4 +1,6 @@
-//! The rows for IP address and node port ranges, their allocations, and the nodes' zones.
+//! The web UI's table rows for ranges of IP addresses and of node ports, for the allocations in those ranges, and for the nodes' zones.
+//!
+//! The `band` of a range is the size of its static band: the lower part, which dynamic allocation uses last.
 
 use k8s_openapi::{
     api::networking::v1::{IPAddressSpec, ServiceCIDRSpec},
@@ -12,7 +14,7 @@ use service_allocators::{
 use service_api::crds::servicepool::CoolingValue;
 use service_api::crds::{NodePortRangeSpec, NodePortSpec, Role, ServicePoolSpec, nodeport::Purpose};
 
-use super::{Kind, TableObject, created, json_text, list, slim};
+use super::{Kind, TableObject, creation_millis, json_text, null_as_empty, trimmed_metadata};
 
 /// The label with a node's zone.
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -20,7 +22,7 @@ const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The fields that are read from an IPAddress.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Address {
-    #[serde(deserialize_with = "slim")]
+    #[serde(deserialize_with = "trimmed_metadata")]
     pub(crate) metadata: ObjectMeta,
     #[serde(default)]
     spec: IPAddressSpec,
@@ -31,7 +33,8 @@ pub(crate) struct Address {
 struct HolderRow<'a> {
     /// The resource, unless it is `services`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    of: Option<&'a str>,
+    #[serde(rename = "of")]
+    resource: Option<&'a str>,
     #[serde(skip_serializing_if = "str::is_empty")]
     ns: &'a str,
     name: &'a str,
@@ -39,7 +42,7 @@ struct HolderRow<'a> {
 
 impl<'a> HolderRow<'a> {
     fn new(resource: &'a str, ns: &'a str, name: &'a str) -> Self {
-        Self { of: (resource != "services").then_some(resource), ns, name }
+        Self { resource: (resource != "services").then_some(resource), ns, name }
     }
 }
 
@@ -62,14 +65,14 @@ impl TableObject for Address {
         let holder =
             HolderRow::new(&parent.resource, parent.namespace.as_deref().unwrap_or_default(), &parent.name);
         let ip = self.metadata.name.as_deref().unwrap_or_default();
-        json_text(&Row { ip, holder, created: created(&self.metadata) })
+        json_text(&Row { ip, holder, created: creation_millis(&self.metadata) })
     }
 }
 
 /// The fields that are read from a ServiceCIDR.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Cidr {
-    #[serde(deserialize_with = "slim")]
+    #[serde(deserialize_with = "trimmed_metadata")]
     pub(crate) metadata: ObjectMeta,
     #[serde(default)]
     spec: ServiceCIDRSpec,
@@ -80,10 +83,10 @@ pub(crate) struct Cidr {
 /// The fields that are read from a status. Conditions are parsed leniently.
 #[derive(Debug, Clone, Default, Deserialize)]
 struct Status {
-    #[serde(default, deserialize_with = "list")]
+    #[serde(default, deserialize_with = "null_as_empty")]
     conditions: Vec<Condition>,
-    /// Only a ServicePool has this.
-    #[serde(default, rename = "coolingDown", deserialize_with = "list")]
+    /// The released addresses and ports that cannot be reused yet. Only a ServicePool has this field.
+    #[serde(default, rename = "coolingDown", deserialize_with = "null_as_empty")]
     cooling_down: Vec<CoolingValue>,
 }
 
@@ -163,7 +166,7 @@ impl TableObject for Cidr {
 /// The fields that are read from a NodePort.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct NodePort {
-    #[serde(deserialize_with = "slim")]
+    #[serde(deserialize_with = "trimmed_metadata")]
     pub(crate) metadata: ObjectMeta,
     spec: NodePortSpec,
 }
@@ -182,7 +185,8 @@ impl TableObject for NodePort {
             holder: HolderRow<'a>,
             protocols: &'a [String],
             #[serde(skip_serializing_if = "std::ops::Not::not")]
-            health: bool,
+            #[serde(rename = "health")]
+            is_health_check: bool,
             #[serde(skip_serializing_if = "Option::is_none")]
             created: Option<i64>,
         }
@@ -191,8 +195,8 @@ impl TableObject for NodePort {
             name: self.metadata.name.as_deref().unwrap_or_default(),
             holder: HolderRow::new(&parent.resource, &parent.namespace, &parent.name),
             protocols: &self.spec.protocols,
-            health: self.spec.purpose == Purpose::HealthCheck,
-            created: created(&self.metadata),
+            is_health_check: self.spec.purpose == Purpose::HealthCheck,
+            created: creation_millis(&self.metadata),
         })
     }
 }
@@ -200,7 +204,7 @@ impl TableObject for NodePort {
 /// The fields that are read from a NodePortRange.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct PortRange {
-    #[serde(deserialize_with = "slim")]
+    #[serde(deserialize_with = "trimmed_metadata")]
     pub(crate) metadata: ObjectMeta,
     spec: NodePortRangeSpec,
     #[serde(default)]
@@ -251,7 +255,7 @@ impl TableObject for PortRange {
 /// The fields that are read from a ServicePool.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Pool {
-    #[serde(deserialize_with = "slim")]
+    #[serde(deserialize_with = "trimmed_metadata")]
     pub(crate) metadata: ObjectMeta,
     spec: ServicePoolSpec,
     #[serde(default)]
@@ -270,21 +274,23 @@ impl TableObject for Pool {
         #[serde(rename_all = "camelCase")]
         struct Row<'a> {
             name: &'a str,
-            parts: Vec<RangeRow>,
+            #[serde(rename = "parts")]
+            ranges: Vec<RangeRow>,
             spec: &'a ServicePoolSpec,
             cooling_down: &'a [CoolingValue],
             #[serde(skip_serializing_if = "Option::is_none")]
             not_ready: Option<&'a str>,
             #[serde(skip_serializing_if = "Option::is_none")]
+            /// The `reason` of the `Filling` condition, such as `Over80`. That condition warns that the pool is almost full.
             filling: Option<&'a str>,
         }
         let conditions = conditions(self.status.as_ref());
         let filling =
             conditions.iter().find(|condition| condition.r#type == "Filling" && condition.status == "True");
-        let parts = self.spec.addresses.iter().filter_map(|part| part.parse().ok());
+        let ranges = self.spec.addresses.iter().filter_map(|range| range.parse().ok());
         json_text(&Row {
             name: self.metadata.name.as_deref().unwrap_or_default(),
-            parts: parts.map(RangeRow::of).collect(),
+            ranges: ranges.map(RangeRow::of).collect(),
             spec: &self.spec,
             cooling_down: self.status.as_ref().map_or(&[], |status| &status.cooling_down),
             not_ready: not_ready(conditions).map(|condition| &*condition.message),
@@ -296,7 +302,7 @@ impl TableObject for Pool {
 /// The fields that are read from a Node: only its metadata, for the labels.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Node {
-    #[serde(deserialize_with = "slim")]
+    #[serde(deserialize_with = "trimmed_metadata")]
     pub(crate) metadata: ObjectMeta,
 }
 

@@ -1,6 +1,6 @@
 //! The kinds that the web UI shows, and the conversion of each object to the row that the browser receives.
 //!
-//! The module is pure. A row has only the fields that the UI shows, so changes to other fields of an object cause no update.
+//! The module does no I/O. A row has only the fields that the UI shows, so changes to other fields of an object cause no update.
 
 mod balancer;
 mod ledger;
@@ -116,13 +116,13 @@ pub(crate) fn key_of(meta: &ObjectMeta) -> String {
     }
 }
 
-/// Serializes a row. This cannot fail for the types in rows, but the fallback is an empty row.
+/// Serializes a row. The types that rows use always serialize, so the fallback to an empty row is only a precaution.
 fn json_text(row: &impl Serialize) -> String {
     serde_json::to_string(row).unwrap_or_else(|_| "{}".to_owned())
 }
 
 /// When an object was created, in milliseconds.
-fn created(meta: &ObjectMeta) -> Option<i64> {
+fn creation_millis(meta: &ObjectMeta) -> Option<i64> {
     meta.creation_timestamp.as_ref().map(|time| time.0.as_millisecond())
 }
 
@@ -130,7 +130,7 @@ fn created(meta: &ObjectMeta) -> Option<i64> {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[derive(Default)]
-struct SlimMeta {
+struct TrimmedMetadata {
     name: Option<String>,
     namespace: Option<String>,
     resource_version: Option<String>,
@@ -140,21 +140,23 @@ struct SlimMeta {
 }
 
 /// Deserializes metadata without `managedFields` and annotations, which make up most of the metadata.
-fn slim<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Error> {
-    let slim = SlimMeta::deserialize(deserializer)?;
+fn trimmed_metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Error> {
+    let trimmed = TrimmedMetadata::deserialize(deserializer)?;
     Ok(ObjectMeta {
-        name: slim.name,
-        namespace: slim.namespace,
-        resource_version: slim.resource_version,
-        labels: slim.labels,
-        creation_timestamp: slim.creation_timestamp.map(Time),
-        deletion_timestamp: slim.deletion_timestamp.map(Time),
+        name: trimmed.name,
+        namespace: trimmed.namespace,
+        resource_version: trimmed.resource_version,
+        labels: trimmed.labels,
+        creation_timestamp: trimmed.creation_timestamp.map(Time),
+        deletion_timestamp: trimmed.deletion_timestamp.map(Time),
         ..ObjectMeta::default()
     })
 }
 
 /// Deserializes a list that the API may send as `null`.
-fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
+fn null_as_empty<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Vec<T>, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 

@@ -1,4 +1,4 @@
-//! The rows for Services: the fields in the Service list, and the addresses and ports that each Service claims.
+//! The web UI's table rows for Services. A row has the fields that the Service list shows, including the IP addresses and ports.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use k8s_openapi::apimachinery::pkg::{apis::meta::v1::ObjectMeta, util::intstr::I
 use serde::{Deserialize, Serialize};
 use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION};
 
-use super::{Kind, TableObject, created, json_text, list, slim};
+use super::{Kind, TableObject, creation_millis, json_text, null_as_empty, trimmed_metadata};
 
 /// The fields that are read from a Service.
 #[derive(Debug, Clone, Default, Deserialize)]
 pub(crate) struct Service {
-    #[serde(deserialize_with = "slim")]
+    #[serde(deserialize_with = "trimmed_metadata")]
     pub(crate) metadata: ObjectMeta,
     #[serde(default)]
     spec: Spec,
@@ -25,11 +25,11 @@ struct Spec {
     r#type: Option<String>,
     #[serde(rename = "clusterIP")]
     cluster_ip: Option<String>,
-    #[serde(rename = "clusterIPs", deserialize_with = "list")]
+    #[serde(rename = "clusterIPs", deserialize_with = "null_as_empty")]
     cluster_ips: Vec<String>,
-    #[serde(rename = "externalIPs", deserialize_with = "list")]
+    #[serde(rename = "externalIPs", deserialize_with = "null_as_empty")]
     external_ips: Vec<String>,
-    #[serde(deserialize_with = "list")]
+    #[serde(deserialize_with = "null_as_empty")]
     ports: Vec<ServicePort>,
     selector: Option<BTreeMap<String, String>>,
     external_name: Option<String>,
@@ -55,7 +55,7 @@ struct ServicePort {
 #[serde(rename_all = "camelCase", default)]
 struct Status {
     load_balancer: LoadBalancer,
-    #[serde(deserialize_with = "list")]
+    #[serde(deserialize_with = "null_as_empty")]
     conditions: Vec<Condition>,
 }
 
@@ -70,7 +70,7 @@ struct Condition {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 struct LoadBalancer {
-    #[serde(deserialize_with = "list")]
+    #[serde(deserialize_with = "null_as_empty")]
     ingress: Vec<Ingress>,
 }
 
@@ -101,21 +101,27 @@ struct Row<'a> {
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     external_ips: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
+    /// The message of the condition that reports whether a load balancer address was assigned.
     assignment: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    /// The message of the condition that reports whether a node announces the load balancer address.
     announcement: Option<&'a str>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     announced: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    health: Option<i32>,
+    #[serde(rename = "health")]
+    health_check_node_port: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    internal: Option<&'a str>,
+    #[serde(rename = "internal")]
+    internal_traffic_policy: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    external: Option<&'a str>,
+    #[serde(rename = "external")]
+    external_traffic_policy: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     distribution: Option<&'a str>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    not_ready_too: bool,
+    #[serde(rename = "notReadyToo")]
+    publish_not_ready_addresses: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     affinity: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -133,7 +139,8 @@ struct PortRow<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     target: Option<&'a IntOrString>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    node: Option<i32>,
+    #[serde(rename = "node")]
+    node_port: Option<i32>,
 }
 
 impl TableObject for Service {
@@ -160,18 +167,18 @@ impl TableObject for Service {
             ports: spec.ports.iter().map(port).collect(),
             selector: spec.selector.as_ref().filter(|selector| !selector.is_empty()),
             external_name: spec.external_name.as_deref().filter(|name| !name.is_empty()),
-            ingress: ingress.filter_map(|at| at.ip.as_deref().or(at.hostname.as_deref())).collect(),
+            ingress: ingress.filter_map(|entry| entry.ip.as_deref().or(entry.hostname.as_deref())).collect(),
             external_ips: &spec.external_ips,
             assignment: message(ASSIGNED_CONDITION),
             announcement: message(ANNOUNCED_CONDITION),
             announced: condition(ANNOUNCED_CONDITION).is_some_and(|candidate| candidate.status == "True"),
-            health: spec.health_check_node_port.filter(|port| *port > 0),
-            internal: non_default(spec.internal_traffic_policy.as_deref(), "Cluster"),
-            external: non_default(spec.external_traffic_policy.as_deref(), "Cluster"),
+            health_check_node_port: spec.health_check_node_port.filter(|port| *port > 0),
+            internal_traffic_policy: non_default(spec.internal_traffic_policy.as_deref(), "Cluster"),
+            external_traffic_policy: non_default(spec.external_traffic_policy.as_deref(), "Cluster"),
             distribution: spec.traffic_distribution.as_deref(),
-            not_ready_too: spec.publish_not_ready_addresses.unwrap_or_default(),
+            publish_not_ready_addresses: spec.publish_not_ready_addresses.unwrap_or_default(),
             affinity: non_default(spec.session_affinity.as_deref(), "None"),
-            created: created(&self.metadata),
+            created: creation_millis(&self.metadata),
             deleting: self.metadata.deletion_timestamp.is_some(),
         })
     }
@@ -183,7 +190,7 @@ fn port(port: &ServicePort) -> PortRow<'_> {
         protocol: port.protocol.as_deref().unwrap_or("TCP"),
         port: port.port,
         target: port.target_port.as_ref(),
-        node: port.node_port.filter(|port| *port > 0),
+        node_port: port.node_port.filter(|port| *port > 0),
     }
 }
 

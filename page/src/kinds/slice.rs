@@ -3,7 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
-use super::{Kind, TableObject, json_text, list, slim};
+use super::{Kind, TableObject, json_text, null_as_empty, trimmed_metadata};
 
 /// The label that names a slice's Service.
 pub(crate) const SERVICE_LABEL: &str = "kubernetes.io/service-name";
@@ -14,13 +14,13 @@ const MANAGER_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Slice {
-    #[serde(deserialize_with = "slim")]
+    #[serde(deserialize_with = "trimmed_metadata")]
     pub(crate) metadata: ObjectMeta,
     #[serde(default)]
     pub(crate) address_type: String,
-    #[serde(default, deserialize_with = "list")]
+    #[serde(default, deserialize_with = "null_as_empty")]
     pub(crate) ports: Vec<SlicePort>,
-    #[serde(default, deserialize_with = "list")]
+    #[serde(default, deserialize_with = "null_as_empty")]
     pub(crate) endpoints: Vec<Endpoint>,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct SlicePort {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Endpoint {
-    #[serde(deserialize_with = "list")]
+    #[serde(deserialize_with = "null_as_empty")]
     pub(crate) addresses: Vec<String>,
     pub(crate) conditions: Conditions,
     pub(crate) hostname: Option<String>,
@@ -72,9 +72,9 @@ pub(crate) struct Target {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Hints {
-    #[serde(deserialize_with = "list")]
+    #[serde(deserialize_with = "null_as_empty")]
     for_zones: Vec<Named>,
-    #[serde(deserialize_with = "list")]
+    #[serde(deserialize_with = "null_as_empty")]
     for_nodes: Vec<Named>,
 }
 
@@ -136,13 +136,14 @@ struct Row<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     service: Option<&'a str>,
     family: &'a str,
-    /// The numbers of endpoints that are ready, terminating but serving, terminating, and not ready.
+    /// The number of endpoints in each [`Condition`], in the order of its variants.
     counts: [usize; 4],
     /// The addresses of the slice's endpoints, for the search.
     addresses: Vec<&'a String>,
     #[serde(skip_serializing_if = "is_zero")]
+    /// The number of endpoints that have topology hints.
     hinted: usize,
-    /// The resource version. It changes with each write, so a view of the slice knows when to reload it.
+    /// The resource version. It changes with each write, which tells the browser to reload the slice's details.
     version: &'a str,
 }
 

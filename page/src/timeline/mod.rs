@@ -1,10 +1,13 @@
 //! The history of one Service, computed from log lines, without I/O.
 //!
 //! ```text
-//! LogLine --> terms (which time the log covers) --+
-//!         \-> record (what a line reports) -------+-> replay -> Timeline -> between, grouped
-//!                                                      \-> outages
+//! LogLine --> terms  --+
+//!         \-> record --+-> replay -> Timeline -> views (zooming and grouping)
+//!                            \-> outages
 //! ```
+//!
+//! A term is a period in which one process ran the endpoint controllers, so the terms are the periods that the log covers. A record is one
+//! change of the Service, parsed from the log. `replay` applies the records in order.
 //!
 //! The command `logs` and the web UI both draw the result. The strings in the result come from the log, and are not escaped.
 
@@ -47,7 +50,8 @@ impl Builder {
         Self { namespace, service, terms: Terms::default(), records: Vec::new() }
     }
 
-    /// Creates a builder for a Service that the lines so far have not named. The new builder inherits the periods that those lines cover.
+    /// Creates a builder for another Service, which has not appeared in the log yet. The new builder inherits the terms (the
+    /// periods in which the controllers ran) that this builder has found so far.
     #[must_use]
     pub fn for_service(&self, namespace: &str, service: &str) -> Self {
         Self { terms: self.terms.clone(), ..Self::new(namespace, service) }
@@ -65,7 +69,7 @@ impl Builder {
         if line.message != MORE_ENDPOINTS {
             self.records.extend(Record::read(line, time));
         } else if let Some(record) =
-            self.records.iter_mut().rev().take(8).find(|record| record.continues_in(line))
+            self.records.iter_mut().rev().take(8).find(|record| record.is_continued_by(line))
         {
             // Other controllers can log a few lines about the Service between a line and its continuation, so the last few records are
             // searched.
@@ -73,7 +77,7 @@ impl Builder {
         }
     }
 
-    /// Whether no line has reported a change of the Service.
+    /// Returns true until a line reports a change of the Service.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.records.is_empty()

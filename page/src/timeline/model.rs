@@ -1,4 +1,4 @@
-//! The input and the result of a timeline.
+//! The data types of a Service's timeline: the log lines that are its input, and the [`Timeline`] that is computed from them.
 
 use serde::Serialize;
 
@@ -38,11 +38,11 @@ pub struct Timeline {
     pub end: Millis,
     /// The numbers of endpoints over time, for each IP family.
     pub ready: Vec<ReadyCount>,
-    /// The endpoints that the log names, in the order of their first lines.
+    /// The endpoints that appear in the log, in the order of their first appearance.
     pub rows: Vec<Row>,
     /// The changes, in order.
     pub changes: Vec<Change>,
-    /// The periods that the log does not cover. The spans of `ready` and `rows` already show these periods as unknown.
+    /// The periods that the log does not cover. The spans in `ready` and `rows` also mark these periods as unknown.
     pub unknown: Vec<Period>,
     /// The periods without a ready endpoint, in order.
     pub outages: Vec<Outage>,
@@ -66,7 +66,7 @@ impl Period {
     }
 }
 
-/// A value during a period, whose length can be 0. The spans of a list are in order and do not overlap.
+/// A value and the period during which it applied. The period can have length 0. In a list, spans are sorted by time and do not overlap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Span<T> {
@@ -82,10 +82,10 @@ pub struct Span<T> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ReadyCount {
-    /// `IPv4` or `IPv6`, if the Service had both at some time.
+    /// `IPv4` or `IPv6`, or `None` if the Service was never dual-stack.
     pub family: Option<String>,
-    /// The counts over time. A value of `None` means that the count is unknown. There is no span while the Service does not exist or has no
-    /// slices that our controllers manage.
+    /// The counts over time. A value of `None` means that the count is unknown. Spans exist only while the Service has slices that our
+    /// controllers manage.
     pub spans: Vec<Span<Option<Count>>>,
 }
 
@@ -105,7 +105,7 @@ pub struct Count {
 pub struct Row {
     /// The name of the pod, the address of an endpoint without a pod, or the size of a group, as in `37 pods`.
     pub name: String,
-    /// The pod's last Node.
+    /// The Node that was last logged for the pod.
     pub node: Option<String>,
     /// The number of pods in the row: 1, or the size of a group.
     pub endpoints: usize,
@@ -113,7 +113,7 @@ pub struct Row {
     pub unusual: bool,
     /// The reason why the pod failed, as in `not ready: OOMKilled`.
     pub reason: Option<String>,
-    /// The states over time. There is no span while the pod is not an endpoint. A group has the best state of its members.
+    /// The states over time. Spans exist only while the pod is an endpoint. A group has the best [`State`] of its members.
     pub spans: Vec<Span<State>>,
 }
 
@@ -145,7 +145,7 @@ impl State {
     }
 }
 
-/// One reconcile, or one other line about the Service.
+/// An entry on the timeline. It comes from a reconcile or from a single log line about the Service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Change {
@@ -190,7 +190,7 @@ impl ChangeKind {
     }
 }
 
-/// A period without a ready endpoint, or in which every ready endpoint lacked a named `targetPort`.
+/// A period in which the Service had no ready endpoint, or in which every ready endpoint lacked a named `targetPort`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -207,7 +207,7 @@ pub struct Outage {
     pub ending: Ending,
     /// The cause of the outage, as in `the last one left: web-1 (not ready: OOMKilled)`.
     pub cause: String,
-    /// The reasons why the outage continued, as in `web-2 (no address: Unschedulable)`.
+    /// The reasons why the outage continued, such as a pod that could not start: `web-2 (no address: Unschedulable)`.
     pub waiting: Vec<String>,
     /// The outage's length, `cause` and `waiting` in one sentence.
     pub description: String,

@@ -1,7 +1,8 @@
-//! Derives the transitions of endpoints from a line that release 0.5.0 logged, which has no field `transitions`.
+//! Derives the state transitions of endpoints from a log line of release 0.5.0. That release did not log the field `transitions`.
 //!
-//! In such a line, the field `left` does not show whether an endpoint was removed from its slice, but `decision` has the number of
-//! removals. The strings in this file match the output of that release, so they must not change.
+//! In such a line, the field `left` lists the endpoints that stopped getting traffic. It does not show whether an endpoint was also removed
+//! from its slice, but the field `decision` has the number of removals. The strings in this file match the output of release 0.5.0, so they
+//! must not change.
 
 use service_controllers_runtime::report::format::Entry;
 
@@ -9,13 +10,15 @@ use super::model::State;
 use super::report::{SliceReport, Transition};
 
 pub(super) fn transitions(report: &SliceReport) -> Vec<Transition<'_>> {
+    // The field `joined` lists the endpoints that began to get traffic. They are new unless `decision` reports a change of state.
     let is_added = !report.decision.contains("now ready") && !report.decision.contains("serving while");
     let joined = report.joined.iter().map(|entry| {
-        let to = if why(entry) == "serving while terminating" { State::Terminating } else { State::Ready };
+        let to =
+            if reason_of(entry) == "serving while terminating" { State::Terminating } else { State::Ready };
         Transition { entry, from: (!is_added).then_some(State::Unknown), to: Some(to) }
     });
 
-    // An endpoint can also be added while its pod terminates.
+    // An endpoint that is added as unready is either starting or terminating, and only the trigger of the reconcile shows which.
     let is_starting = report.trigger.starts_with("pod ") && !report.trigger.contains(" terminating");
     let to = Some(if is_starting { State::NotReady } else { State::Unknown });
     let unready = report.unready.iter().map(|entry| Transition { entry, from: None, to });
@@ -30,7 +33,7 @@ pub(super) fn transitions(report: &SliceReport) -> Vec<Transition<'_>> {
             (false, true) => state_if_kept(entry),
             (false, false) => Some(State::Unknown),
         };
-        let was_ready = reasons_match_removals && to.is_some() && why(entry) != "no longer serving";
+        let was_ready = reasons_match_removals && to.is_some() && reason_of(entry) != "no longer serving";
         Transition { entry, from: Some(if was_ready { State::Ready } else { State::Unknown }), to }
     });
     joined.chain(unready).chain(left).collect()
@@ -41,14 +44,13 @@ pub(super) fn hides_termination(report: &SliceReport) -> bool {
     report.decision.contains(" modified")
 }
 
-fn why(entry: &Entry) -> &str {
+fn reason_of(entry: &Entry) -> &str {
     entry.why.as_deref().unwrap_or_default()
 }
 
-/// The state of an endpoint that is listed in `left` but stayed in its slice, or `None` if the entry's reason means that the endpoint was
-/// removed.
+/// Infers the new state of an endpoint in `left` from the logged reason. Returns `None` if the reason implies removal from the slice.
 fn state_if_kept(entry: &Entry) -> Option<State> {
-    match why(entry).split(':').next()? {
+    match reason_of(entry).split(':').next()? {
         "not ready" | "its Node is not ready" => Some(State::NotReady),
         "terminating" | "no longer serving" => Some(State::Terminating),
         _ => None,

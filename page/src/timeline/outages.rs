@@ -1,4 +1,6 @@
 //! Finds the periods without a ready endpoint, and describes their causes.
+//!
+//! An endpoint "leaves" when it stops getting traffic. A waiting pod is a pod of the Service that is not ready yet during an outage.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,19 +8,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use service_controllers_runtime::report::format::{Entry, Readiness};
 
 use super::model::{Ending, Millis, Outage, State};
-use super::report::{SliceReport, Transition, blames_node, family_of, is_routine};
+use super::report::{SliceReport, Transition, family_of, is_node_failure, is_routine};
 
-/// How many waiting pods an outage names.
+/// The maximum number of waiting pods that the description of an outage names.
 const MAX_NAMED_PODS: usize = 3;
-/// A replacement pod is expected to appear within this time.
+/// A replacement pod is expected to appear within this time, so a shorter period without pods is not reported.
 const REPLACEMENT_DELAY: Millis = 2000;
 
 /// An IP family, or `None` for a Service that only ever had one family.
 pub(super) type Family<'a> = Option<&'a str>;
 
+/// Why the Service cannot serve traffic.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shortage {
     NoneReady,
+    /// Every ready endpoint lacks a named `targetPort`.
     MissingPort,
 }
 
@@ -29,7 +33,7 @@ struct OpenOutage<'a> {
     cause: String,
     /// Whether the Service has another IP family.
     is_dual_stack: bool,
-    /// The time since which the Service has had no endpoint at all. It is set only if the log had named no waiting pod by then.
+    /// When the Service was first seen with neither an endpoint nor a waiting pod.
     empty_since: Option<Millis>,
     waiting: Vec<(Millis, &'a Entry)>,
 }
@@ -37,13 +41,17 @@ struct OpenOutage<'a> {
 #[derive(Default)]
 pub(super) struct Outages<'a> {
     open: BTreeMap<Family<'a>, OpenOutage<'a>>,
+    /// The outages that have ended, each with its end time.
     ended: Vec<(Family<'a>, OpenOutage<'a>, Millis, Ending)>,
+    /// The pods that were the last ready endpoint before an outage.
     last_to_leave: BTreeSet<&'a str>,
+    /// The times at which the host's clock stepped back.
     clock_steps: BTreeSet<Millis>,
 }
 
 impl<'a> Outages<'a> {
-    /// Applies the count of one family. `was_known` is whether the previous counts were known.
+    /// Starts or ends the outage of an IP family, based on the family's new number of ready endpoints. `was_known` is true if the log also
+    /// shows the numbers of endpoints just before this report.
     pub(super) fn update(
         &mut self,
         family: Family<'a>,
@@ -82,7 +90,7 @@ impl<'a> Outages<'a> {
         }
     }
 
-    /// Adds the time between the deletion of the Service and its next creation.
+    /// Records an outage for the time between the deletion of the Service and its next creation.
     pub(super) fn add_absence(&mut self, start: Millis, end: Millis) {
         let absence = OpenOutage {
             shortage: Shortage::NoneReady,
@@ -101,7 +109,7 @@ impl<'a> Outages<'a> {
     }
 
     pub(super) fn note_waiting(&mut self, at: Millis, report: &'a SliceReport) {
-        let starting = report.unready.iter().filter(|entry| !why(entry).starts_with("terminating"));
+        let starting = report.unready.iter().filter(|entry| !reason_of(entry).starts_with("terminating"));
         for open in self.open.values_mut().filter(|open| open.shortage == Shortage::NoneReady) {
             open.waiting.extend(starting.clone().chain(&report.waiting).map(|entry| (at, entry)));
         }
@@ -165,7 +173,10 @@ impl OpenOutage<'_> {
         }
     }
 
-    /// Names the unusual reasons of the waiting pods in order, or else the reason that lasted longest.
+    /// Describes why the outage continued. It lists the waiting pods that had an unusual reason, in order of time.
+    ///
+    /// If all reasons were routine, such as `ContainerCreating`, the description names a single pod. If the Service recovered, this is the
+    /// pod whose reason stayed the same for the longest time. Otherwise it is the pod that was logged last.
     fn describe_waiting(&self, end: Millis, ending: Ending) -> Vec<String> {
         let mut next_change = BTreeMap::new();
         let mut ranked = Vec::new();
@@ -178,9 +189,10 @@ impl OpenOutage<'_> {
         let latest = self.waiting.iter().enumerate().next_back().filter(|_| ending != Ending::Recovered);
         let latest = latest.map(|(position, &(_, entry))| (position, entry));
         let ranked = ranked.iter().map(|&(_, position, entry)| (position, entry));
-        let unusual = ranked.clone().filter(|(_, entry)| !is_routine(why(entry)));
+        let unusual = ranked.clone().filter(|(_, entry)| !is_routine(reason_of(entry)));
         let mut reasons = BTreeSet::new();
-        let distinct = latest.into_iter().chain(unusual).filter(|&(_, entry)| reasons.insert(why(entry)));
+        let distinct =
+            latest.into_iter().chain(unusual).filter(|&(_, entry)| reasons.insert(reason_of(entry)));
         let mut named_pods: BTreeMap<usize, &Entry> = distinct.take(MAX_NAMED_PODS).collect();
         if named_pods.is_empty() {
             named_pods.extend(ranked.take(1));
@@ -188,9 +200,9 @@ impl OpenOutage<'_> {
         let first_pod = self.waiting.first().map(|(at, _)| *at);
         let empty = self.empty_since.and_then(|since| match (first_pod.unwrap_or(end) - since, first_pod) {
             (length, _) if length >= REPLACEMENT_DELAY => {
-                Some(format!("it had no pods for {}", describe_length(length)))
+                Some(format!("the Service had no pods for {}", describe_length(length)))
             }
-            (_, None) if ending == Ending::Ongoing => Some("it had no pods".to_owned()),
+            (_, None) if ending == Ending::Ongoing => Some("the Service had no pods".to_owned()),
             _ => None,
         });
         empty
@@ -213,7 +225,7 @@ fn last_to_leave<'a>(
     let left = report.left.iter().filter(|entry| ready.contains(entry.name.as_str()));
     let mut left: Vec<&Entry> =
         left.filter(|entry| family.is_none_or(|family| family == family_of(entry))).collect();
-    left.sort_by_key(|entry| is_routine(why(entry)));
+    left.sort_by_key(|entry| is_routine(reason_of(entry)));
     left
 }
 
@@ -232,28 +244,34 @@ fn cause(shortage: Shortage, report: &SliceReport, left: &[&Entry]) -> String {
         }
     });
     clauses.extend(late_publication_reason(report, left).map(str::to_owned));
-    if clauses.is_empty() { "its start is not in the log".to_owned() } else { clauses.join("; ") }
+    if clauses.is_empty() {
+        "the start of the outage is not in the log".to_owned()
+    } else {
+        clauses.join("; ")
+    }
 }
 
-/// Returns the reason, if any, why the pods in `left` may have become unreachable before the slices showed the change.
+/// The pods in `left` may have become unreachable some time before the slices were updated. Returns the reason to suspect such a delay, if
+/// there is any.
 fn late_publication_reason(report: &SliceReport, left: &[&Entry]) -> Option<&'static str> {
     let first = left.first()?;
     let reasons = [
-        (report.is_controller_start(), "the controller found that when it started"),
+        (report.is_controller_start(), "the controller only saw the change when it started"),
         (report.is_delayed, "failed writes delayed that change"),
-        (blames_node(why(first)), "the Node may have failed earlier"),
+        (is_node_failure(reason_of(first)), "the Node may have failed earlier"),
     ];
     reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
 }
 
-fn why(entry: &Entry) -> &str {
+fn reason_of(entry: &Entry) -> &str {
     entry.why.as_deref().unwrap_or_default()
 }
 
-/// Describes a pod, as in `web-1 (not ready: OOMKilled)`. The description names the Node if the reason blames the Node.
+/// Describes a pod, as in `web-1 (not ready: OOMKilled)`. The description names the Node if the Node is the cause.
 fn describe_pod(entry: &Entry, default_reason: &str) -> String {
-    let why = entry.why.as_deref().unwrap_or(default_reason);
-    Entry::new(&entry.name, Some(why), None, entry.node.as_deref().filter(|_| blames_node(why))).to_string()
+    let reason = entry.why.as_deref().unwrap_or(default_reason);
+    Entry::new(&entry.name, Some(reason), None, entry.node.as_deref().filter(|_| is_node_failure(reason)))
+        .to_string()
 }
 
 /// Describes a length of time, as in `340 ms`, `2.5 s`, `21 s`, `4 min 5 s` or `2 h 3 min`.

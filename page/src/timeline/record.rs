@@ -1,4 +1,4 @@
-//! Classifies a line about the Service.
+//! Converts a log line about a Service into a [`Record`], which is one change on the Service's timeline.
 
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::report::format::{
@@ -10,12 +10,13 @@ use super::model::{ChangeKind, LogLine};
 use super::report::SliceReport;
 use super::terms::TermTime;
 
-/// The controllers whose warnings mean that a Service gets no address or port.
+/// The controllers that allocate addresses and ports. Their warnings mean that an allocation for a Service failed.
 const ALLOCATORS: [&str; 2] = ["service-allocation-controller", "load-balancer-controller"];
 
-/// One reconcile, or one other line about the Service.
+/// A change of the Service. It comes from a reconcile or from a single log line.
 #[derive(Clone, Debug)]
 pub(super) struct Record {
+    /// When the line was logged, and in which term. A term is a period in which one process ran the controllers.
     pub(super) time: TermTime,
     pub(super) kind: ChangeKind,
     pub(super) summary: String,
@@ -32,7 +33,8 @@ pub(super) enum Effect {
 }
 
 impl Record {
-    /// Returns `None` for a line that reports no change, or that repeats what another line reports.
+    /// Returns `None` for debug lines and dry runs. It also skips the Endpoints controller's info lines, because they repeat what the
+    /// EndpointSlice controller logs.
     pub(super) fn read(line: &LogLine<'_>, time: TermTime) -> Option<Self> {
         let effect = match line.message {
             WROTE_SLICES | FOUND_CHANGES | NO_READY_ENDPOINT => {
@@ -60,11 +62,11 @@ impl Record {
         Some(Self { time, kind, summary, lines: vec![line.number], effect })
     }
 
-    pub(super) fn continues_in(&self, line: &LogLine<'_>) -> bool {
+    pub(super) fn is_continued_by(&self, line: &LogLine<'_>) -> bool {
         matches!(&self.effect, Effect::Slices(report) if report.id.as_deref() == line.field("id"))
     }
 
-    /// Adds a line that names more endpoints.
+    /// Adds a continuation line, which lists the endpoints that did not fit into the record's first line.
     pub(super) fn extend(&mut self, line: &LogLine<'_>) {
         if let Effect::Slices(report) = &mut self.effect {
             report.read_lists(line);

@@ -1,14 +1,15 @@
-//! Applies the records of a Service in order, and decides which states are known.
+//! Builds the timeline of a Service by applying its records (the changes that were parsed from the log) in order.
 //!
-//! A line reports changes, so a state is known only while no write can be missing from the log. Resource versions show whether a write is
-//! missing:
+//! A log line reports only changes, so the state of an endpoint is known only as long as the log is certain to contain every slice write.
+//! Resource versions show whether a write is missing:
 //!
-//! * The line of each write has the version that the write replaced. If the previous logged write did not result in that version, a
-//!   write is missing.
+//! * Each write is logged with the versions before and after it. A write is missing if one line's "before" differs from the previous
+//!   line's "after".
 //! * A controller logs the newest version of all slices when it starts. If an earlier line has that version, nothing was written
 //!   in between. Otherwise the states are in doubt until the Service's next write.
 //!
-//! After a missing write, a count is unknown until the next line, and the state of an endpoint is unknown until a line names that endpoint.
+//! After a missing write, the number of endpoints is unknown until the next line, and the state of an endpoint is unknown until a line
+//! names that endpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,26 +36,26 @@ struct Pod<'a> {
 #[derive(Default)]
 struct Replay<'a> {
     pods: BTreeMap<&'a str, Pod<'a>>,
-    /// The pods that may have an endpoint whose state is known.
+    /// The pods that `mark_endpoints_unknown` visits. Every pod with an endpoint in a known state is in this set.
     known_pods: BTreeSet<&'a str>,
     counts: BTreeMap<Family<'a>, Track<Option<Count>>>,
     /// The controller whose slices are counted.
     counted_source: Option<SliceSource>,
-    /// The IP family to assume for a count that was logged without a family, if other counts have a family.
+    /// Counts are logged without an IP family while a Service is single-stack. If the Service was dual-stack at another time, such counts
+    /// are assigned to this family.
     primary_family: Family<'a>,
     /// The resource version that resulted from each controller's last write.
     versions: BTreeMap<SliceSource, u64>,
     /// The start of the timeline, or the last deletion of the Service.
     history_start: Millis,
-    /// When the Service was deleted, if no line has reported a count since then.
+    /// The time at which the Service was deleted. It is cleared by the next line that reports a count.
     deleted_at: Option<Millis>,
     last_write: Option<Millis>,
-    /// The time since which no write is missing from the log. After a missing write, this is `None` until the next logged write.
+    /// The log has every write since this time. After a missing write, this is `None` until the next logged write.
     complete_since: Option<Millis>,
-    /// The time since which a write may be missing from the log.
+    /// Writes after this time may be missing from the log.
     uncertain_since: Option<Millis>,
-    /// The end of the terms (the periods in which the controllers ran) that were replayed so far, and the highest resource version in those
-    /// terms.
+    /// The latest end time and the highest resource version of the terms replayed so far. A term is a period in which the controllers ran.
     covered: (Millis, u64),
     unknown: Vec<Period>,
     outages: Outages<'a>,
@@ -135,11 +136,11 @@ impl<'a> Replay<'a> {
     }
 
     fn apply(&mut self, at: Millis, report: &'a SliceReport) {
-        // A line without changes can be logged before the line of a concurrent write, so its count is used only if the current count is
-        // unknown.
+        // A line that reports no changes can be logged out of order with the line of a concurrent write. Its number of endpoints is
+        // therefore used only if the current number is unknown.
         if report.has_changes || self.uncertain_since.is_some() || self.complete_since.is_none() {
             let transitions = if report.is_complete() { transitions(report) } else { Vec::new() };
-            if let Some(since) = self.missing_since(at, report, &transitions) {
+            if let Some(since) = self.unknown_since(at, report, &transitions) {
                 self.mark_unknown(since, at);
             }
             if !report.is_complete() {
@@ -160,22 +161,22 @@ impl<'a> Replay<'a> {
         self.note_reasons(report);
     }
 
-    /// The time since which the states are unknown, if `report` shows that they changed without a log line.
-    fn missing_since(
+    /// If `report` reveals a write that was not logged, returns the time from which the endpoints' states are unknown.
+    fn unknown_since(
         &mut self,
         at: Millis,
         report: &SliceReport,
         transitions: &[Transition<'_>],
     ) -> Option<Millis> {
         let last_write = self.last_write?;
-        if let Some(unconfirmed) = report.unconfirmed {
-            // The line names all changes, but not when they were stored.
-            self.unknown.push(Period { start: last_write.max(at - unconfirmed), end: at });
+        if let Some(unconfirmed_ms) = report.unconfirmed_ms {
+            // The response to a write was lost. The line names all changes, but does not show when the API server stored them.
+            self.unknown.push(Period { start: last_write.max(at - unconfirmed_ms), end: at });
             return self.uncertain_since;
         }
         let follows_last_write =
             self.versions.get(&report.source).map(|version| *version == report.versions.0);
-        let contradicts = !report.lacks_transitions()
+        let contradicts_known_state = !report.lacks_transitions()
             && transitions.iter().any(|transition| {
                 let track = self.track(report.source, transition.entry);
                 track
@@ -184,9 +185,10 @@ impl<'a> Replay<'a> {
             });
         match self.uncertain_since {
             Some(uncertain_since) => {
-                (follows_last_write != Some(true) || contradicts).then_some(uncertain_since)
+                (follows_last_write != Some(true) || contradicts_known_state).then_some(uncertain_since)
             }
-            None => ((report.covers_all_slices && follows_last_write == Some(false)) || contradicts)
+            None => ((report.covers_all_slices && follows_last_write == Some(false))
+                || contradicts_known_state)
                 .then_some(last_write),
         }
     }
@@ -230,10 +232,11 @@ impl<'a> Replay<'a> {
         let position = self.pods.len();
         let pod = self.pods.entry(entry.name.as_str()).or_insert_with(|| Pod { position, ..Pod::default() });
         let track = pod.endpoints.entry((source, entry.address.as_deref())).or_default();
-        if track.is_new() && from.is_some() {
+        if track.is_empty() && from.is_some() {
             track.set(self.history_start, Some(State::Unknown));
         }
-        // An earlier line would have named the endpoint if it had changed.
+        // The log has no gap since `complete_since`, and no line in that time named the endpoint. The endpoint has therefore been in state
+        // `from` since then.
         if track.current() == Some(State::Unknown) {
             track.set(complete_since, from);
         }
@@ -255,8 +258,9 @@ impl<'a> Replay<'a> {
         let families: BTreeMap<Family<'a>, &Readiness> =
             report.readiness.iter().flatten().map(|readiness| (family(readiness), readiness)).collect();
         for (family, track) in self.counts.iter_mut().filter(|(family, _)| !families.contains_key(*family)) {
-            let is_lost = report.readiness.is_none() && !report.is_complete() && track.current().is_some();
-            track.set(at, is_lost.then_some(None));
+            let is_count_unknown =
+                report.readiness.is_none() && !report.is_complete() && track.current().is_some();
+            track.set(at, is_count_unknown.then_some(None));
             self.outages.end(*family, at, Ending::Unknown);
         }
         for (family, readiness) in families {
@@ -282,7 +286,7 @@ impl<'a> Replay<'a> {
             pod.node = entry.node.as_deref().or(pod.node);
             if pod.reason.is_none_or(is_routine) {
                 pod.reason =
-                    entry.why.as_deref().filter(|why| failed_probe || !is_routine(why)).or(pod.reason);
+                    entry.why.as_deref().filter(|reason| failed_probe || !is_routine(reason)).or(pod.reason);
             }
         }
     }
@@ -320,8 +324,8 @@ impl<'a> Replay<'a> {
         let rows = pods.into_iter().map(|(name, pod)| {
             let tracks = pod.endpoints.values().map(|track| track.spans(end, &unknown, State::Unknown));
             let spans = spans::best_of(tracks.collect());
-            let was = |state| spans.iter().any(|span| span.value == state);
-            let never_ready = was(State::NotReady) && !was(State::Ready);
+            let had_state = |state| spans.iter().any(|span| span.value == state);
+            let never_ready = had_state(State::NotReady) && !had_state(State::Ready);
             Row {
                 name: (*name).to_owned(),
                 node: pod.node.map(str::to_owned),

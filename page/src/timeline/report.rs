@@ -1,4 +1,4 @@
-//! Reads what a reconcile reports about the Service's slices.
+//! Parses the log line in which a reconcile reports its changes to a Service's slices.
 
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::report::format::{
@@ -7,12 +7,12 @@ use service_controllers_runtime::report::format::{
 
 use super::model::{LogLine, Millis, State};
 
-/// The fields of a line about slices, and of the lines that continue it.
+/// The parsed fields of a log line about slices, including the fields of its continuation lines.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SliceReport {
     pub(super) id: Option<String>,
     pub(super) source: SliceSource,
-    /// False if the line only names waiting pods.
+    /// False if the line only names the pods that are not ready yet.
     pub(super) has_changes: bool,
     pub(super) trigger: String,
     pub(super) decision: String,
@@ -21,13 +21,17 @@ pub(super) struct SliceReport {
     pub(super) versions: (u64, u64),
     /// Whether `versions` covers all of the Service's slices, and not only the slices that were written.
     pub(super) covers_all_slices: bool,
-    /// How long before this line the changes may already have been stored, if the response to their write was lost.
-    pub(super) unconfirmed: Option<Millis>,
+    /// Set if the response to a write was lost. The API server may have stored the changes up to this long before the line was logged.
+    pub(super) unconfirmed_ms: Option<Millis>,
     /// Whether earlier attempts to write the changes have failed.
     pub(super) is_delayed: bool,
+    /// The endpoints that began to get traffic.
     pub(super) joined: Vec<Entry>,
+    /// The endpoints that were added but are not ready.
     pub(super) unready: Vec<Entry>,
+    /// The endpoints that stopped getting traffic or were removed.
     pub(super) left: Vec<Entry>,
+    /// The pods that are not ready yet, while the Service has no ready endpoint.
     pub(super) waiting: Vec<Entry>,
     pub(super) transitions: Vec<Entry>,
     list_status: ListStatus,
@@ -37,7 +41,9 @@ pub(super) struct SliceReport {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SliceSource {
     #[default]
+    /// The EndpointSlice controller, which builds slices from pods.
     Pods,
+    /// The mirroring controller, which copies an Endpoints object into slices.
     Mirror,
 }
 
@@ -47,7 +53,7 @@ enum ListStatus {
     Complete,
     /// The lists continue in a line that has not been read yet.
     Continued,
-    Damaged,
+    Unreadable,
 }
 
 /// A change of one endpoint. A state of `None` means that the endpoint is in no slice.
@@ -71,7 +77,7 @@ impl SliceReport {
             readiness: line.field("endpoints").and_then(parse_readiness),
             versions: line.field("newest").or_else(|| line.field("versions")).map_or((0, 0), parse_versions),
             covers_all_slices: line.field("newest").is_some(),
-            unconfirmed: line
+            unconfirmed_ms: line
                 .field("unconfirmed_ms")
                 .and_then(|text| text.parse::<u32>().ok())
                 .map(Millis::from),
@@ -85,7 +91,7 @@ impl SliceReport {
     pub(super) fn read_lists(&mut self, line: &LogLine<'_>) {
         // `id` is the last field in the line about a write, so a line without it was truncated.
         let mut state =
-            if self.has_changes && self.id.is_none() { ListStatus::Damaged } else { ListStatus::Complete };
+            if self.has_changes && self.id.is_none() { ListStatus::Unreadable } else { ListStatus::Complete };
         for (name, list) in [
             ("joined", &mut self.joined),
             ("unready", &mut self.unready),
@@ -98,11 +104,11 @@ impl SliceReport {
                     list.extend(entries);
                     state = state.max(if more > 0 { ListStatus::Continued } else { ListStatus::Complete });
                 }
-                Some(None) => state = ListStatus::Damaged,
+                Some(None) => state = ListStatus::Unreadable,
                 None => {}
             }
         }
-        if self.list_status != ListStatus::Damaged {
+        if self.list_status != ListStatus::Unreadable {
             self.list_status = state;
         }
     }
@@ -112,7 +118,7 @@ impl SliceReport {
         self.list_status == ListStatus::Complete
     }
 
-    /// Whether the line is from release 0.5.0, or reports no change of an endpoint's state.
+    /// Whether the line may come from release 0.5.0, which logged neither `newest` nor `transitions`.
     pub(super) const fn lacks_transitions(&self) -> bool {
         !self.covers_all_slices && self.transitions.is_empty()
     }
@@ -140,14 +146,14 @@ pub(super) fn family_of(entry: &Entry) -> &'static str {
     if entry.address.as_ref().unwrap_or(&entry.name).contains(':') { "IPv6" } else { "IPv4" }
 }
 
-/// Whether a pod's reason is that its Node has failed or is gone.
-pub(super) fn blames_node(why: &str) -> bool {
-    why.starts_with("its Node")
+/// Whether the reason that was logged for a pod says that the pod's Node has failed or is gone.
+pub(super) fn is_node_failure(reason: &str) -> bool {
+    reason.starts_with("its Node")
 }
 
 /// Whether this reason is normal for pods during a rollout, and so indicates no failure.
-pub(super) fn is_routine(why: &str) -> bool {
-    let (state, cause) = why.split_once(": ").unwrap_or((why, ""));
-    let has_failed = matches!(state, "failed" | "completed") || blames_node(state);
+pub(super) fn is_routine(reason: &str) -> bool {
+    let (state, cause) = reason.split_once(": ").unwrap_or((reason, ""));
+    let has_failed = matches!(state, "failed" | "completed") || is_node_failure(state);
     !has_failed && matches!(cause, "" | "ContainerCreating" | "PodInitializing")
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::model::{Millis, Period, Span, State};
 
-/// The values of an endpoint or a count, each with the time from which it holds. `None` means that the endpoint or count does not exist at
-/// that time.
+/// The history of one value, such as an endpoint's state or a Service's number of endpoints. Each item has a time and the new value.
+/// `None` means that there is no value, for example because the endpoint was removed.
 #[derive(Clone, Debug)]
 pub(super) struct Track<T>(Vec<(Millis, Option<T>)>);
 
@@ -16,7 +16,7 @@ impl<T> Default for Track<T> {
 }
 
 impl<T: Copy + PartialEq> Track<T> {
-    pub(super) const fn is_new(&self) -> bool {
+    pub(super) const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -26,13 +26,13 @@ impl<T: Copy + PartialEq> Track<T> {
 
     /// Sets the value from `at` on. If `at` is before the previous change, the value starts at the time of that change instead.
     pub(super) fn set(&mut self, at: Millis, value: Option<T>) {
-        if self.is_new() || self.current() != value {
+        if self.is_empty() || self.current() != value {
             let at = self.0.last().map_or(at, |(previous, _)| at.max(*previous));
             self.0.push((at, value));
         }
     }
 
-    /// The spans until `end`. The value is `unknown` during `gaps`, which are in order and do not overlap.
+    /// Converts the history up to `end` into spans. During `gaps`, the value is `unknown`. The gaps must be sorted and must not overlap.
     pub(super) fn spans(&self, end: Millis, gaps: &[Period], unknown: T) -> Vec<Span<T>> {
         let mut spans = Vec::new();
         let mut add = |start, end, value| {
@@ -44,16 +44,16 @@ impl<T: Copy + PartialEq> Track<T> {
         for (&(mut start, value), end) in self.0.iter().zip(ends) {
             let Some(value) = value else { continue };
             let first = gaps.partition_point(|gap| gap.end <= start);
-            let mut is_covered = false;
+            let mut ends_in_gap = false;
             for gap in gaps[first..].iter().take_while(|gap| gap.start < end) {
-                // A value that a process logged in its last line is kept as a span of length 0.
+                // A gap can begin right after the line that set the value. The value is then kept as a span of length 0.
                 if start <= gap.start {
                     add(start, gap.start, value);
                 }
                 add(start.max(gap.start), gap.end.min(end), unknown);
-                (start, is_covered) = (gap.end, gap.end >= end);
+                (start, ends_in_gap) = (gap.end, gap.end >= end);
             }
-            if !is_covered {
+            if !ends_in_gap {
                 add(start, end, value);
             }
         }
@@ -68,7 +68,7 @@ fn append<T: PartialEq>(spans: &mut Vec<Span<T>>, span: Span<T>) {
     }
 }
 
-/// The best state of several endpoints at each time.
+/// Merges the spans of several endpoints. At each time, the result has the best of their states, in the order that [`State`] defines.
 pub(super) fn best_of(mut lists: Vec<Vec<Span<State>>>) -> Vec<Span<State>> {
     lists.dedup();
     if lists.len() <= 1 {

@@ -1,8 +1,8 @@
 //! Finds the periods that a log covers, and corrects a clock that steps back.
 //!
 //! A term is the period in which one process runs the endpoint controllers, from the start of the controllers to the process's last line. A
-//! source (a file or stream) can have the lines of several processes, one after the other or mixed. A standby, a webhook or a lab without
-//! controllers has no term.
+//! source (a file or stream) can have the lines of several processes, one after the other or mixed. A process that does not run the
+//! controllers, such as a standby replica or a webhook server, has no term.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +13,12 @@ use super::model::{LogLine, Millis};
 
 /// The controllers that publish endpoints.
 const CONTROLLERS: [Controller; 3] = [Controller::Slices, Controller::Mirrors, Controller::Endpoints];
-/// The messages that are logged when a process starts, when the lab starts, and when a replica takes the Lease.
+/// The messages that are logged when a process starts, when the lab (the local API server) starts, and when a replica takes the Lease.
 const STARTUP_MESSAGES: [&str; 3] = ["metrics and readiness", "serving", "leading"];
 /// The threads of a process can log this far out of order.
 const MAX_LOG_REORDERING: Millis = 1000;
 
-/// The time of a line on the clock of its term, which never steps back.
+/// The time of a line, measured on the clock of the line's term. Unlike the host's clock, a term's clock never steps back.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TermTime {
     term: Option<usize>,
@@ -35,26 +35,26 @@ pub(super) struct Term {
     pub(super) newest_version: u64,
     /// The times at which the host's clock stepped back. How much time really passed at each step is unknown.
     pub(super) clock_steps: Vec<Millis>,
-    /// The previous term in the same source, if resource versions show that it really ran before this term.
+    /// The previous term in the same source. It is set only if resource versions confirm the order of the two terms.
     predecessor: Option<usize>,
     /// The time of the controllers' latest line.
     clock: Millis,
     /// How far the host's clock has stepped back in total.
     stepped_back: Millis,
-    /// The time of the previous line, if it was behind the clock.
-    early_line_time: Option<Millis>,
+    /// The time of the previous line, if that time was behind `clock`.
+    lagging_line_time: Option<Millis>,
 }
 
 impl Term {
     /// Advances the term's clock to the time of a line that the controllers logged. A step of the host's clock is assumed only after two
     /// consecutive lines are behind, because a single line may just have a wrong time.
     fn advance(&mut self, logged: Millis) -> Millis {
-        let previous_early_time = self.early_line_time.take();
+        let previous_lagging_time = self.lagging_line_time.take();
         if self.is_behind(logged) {
-            if let Some(first) = previous_early_time {
+            if let Some(first) = previous_lagging_time {
                 self.stepped_back += self.clock - first;
             } else {
-                self.early_line_time = Some(logged + self.stepped_back);
+                self.lagging_line_time = Some(logged + self.stepped_back);
                 self.clock_steps.push(self.clock);
             }
         }
@@ -72,7 +72,8 @@ impl Term {
 struct Source {
     /// The index of the source's latest term.
     term: Option<usize>,
-    /// When another process appeared, if the controllers have logged nothing since. Later lines may come from that other process.
+    /// When a new process may have started to write to this source: at the source's first line, or at its latest startup message.
+    /// The field is cleared when the controllers log a line.
     other_process_start: Option<Millis>,
     last_line: Millis,
     /// The highest resource version of the slice writes that this source logged, or 0.
@@ -115,17 +116,18 @@ impl Terms {
         let versions = line.field("versions").filter(|_| line.message == WROTE_SLICES);
         let written_version = versions.map_or(0, |versions| parse_versions(versions).1);
         let other_process_start = source.other_process_start.take();
-        let continued = source.term.filter(|index| {
+        let continued_term = source.term.filter(|index| {
             let term = &self.terms[*index];
-            // A controller that logged its start would log a restart too, so a startup message without such a line came from another
-            // process.
+            // A term without `version_at_start` comes from release 0.5.0, and any startup message after it counts as a restart. Later
+            // releases log `STARTED` at every restart, so a startup message without `STARTED` must come from another process.
             let is_restart = is_start || (other_process_start.is_some() && term.version_at_start.is_none());
-            // `kubectl logs` prints the logs of several pods in any order. Unlike a clock, resource versions do not step back.
+            // `kubectl logs` prints the logs of several pods in any order. Resource versions never decrease, so a line with both an
+            // earlier time and a lower version belongs to the log of an earlier pod.
             let is_earlier_log =
                 term.is_behind(line.at) && (1..term.newest_version).contains(&written_version);
             !is_restart && !is_earlier_log
         });
-        let index = continued.unwrap_or_else(|| {
+        let index = continued_term.unwrap_or_else(|| {
             let start = other_process_start
                 .filter(|_| !is_start)
                 .map_or(line.at, |other_process_start| other_process_start.min(line.at));
@@ -165,8 +167,8 @@ impl Terms {
         self
     }
 
-    /// Converts a time to the host's clock as it was after its last step. Lines that were logged before a step move back by the size of
-    /// that step.
+    /// Converts a time from its term's clock to the host's clock. If the host's clock stepped back, the lines from before the step are
+    /// moved back by the same amount.
     pub(super) fn resolve(&self, time: TermTime) -> Millis {
         time.at - time.term.map_or(0, |index| self.terms[index].stepped_back)
     }

@@ -7,8 +7,9 @@ use service_controllers_runtime::report::trigger::{Event, Trigger};
 
 use super::*;
 
-/// Reads lines of the form `SECOND message | key=value | ...`. A line with `endpoints` is about the Service, and a `+` starts a source.
-fn build(log: &str) -> Timeline {
+/// Builds the timeline of `shop/web` from lines of the form `SECOND message | key=value | ...`. The fields that name the Service and the
+/// controller are added according to the message. A line with only `+` starts another log file.
+fn timeline_of(log: &str) -> Timeline {
     let mut builder = Builder::new("shop", "web");
     let mut source = 0;
     for (number, text) in (0..).zip(log.lines().map(str::trim).filter(|text| !text.is_empty())) {
@@ -40,7 +41,10 @@ fn build(log: &str) -> Timeline {
     builder.build(None)
 }
 
-/// Draws one character for each second: a count, or `#` for ready, `.` for not ready, `t` for terminating and `?` for unknown.
+/// Draws the timeline with one character per second. The result has one string per IP family with the number of ready endpoints, and then
+/// one string per pod: `#` for ready, `.` for not ready and `t` for terminating. In all strings, `?` means unknown.
+///
+/// A space means that the Service or endpoint does not exist.
 fn draw(timeline: &Timeline) -> Vec<String> {
     fn cells<T: Copy>(timeline: &Timeline, spans: &[Span<T>], cell: impl Fn(T) -> char) -> String {
         let value_at = |at| spans.iter().find(|span| (span.start..span.end).contains(&at));
@@ -65,18 +69,18 @@ fn outages(timeline: &Timeline) -> Vec<&str> {
     timeline.outages.iter().map(|outage| outage.description.as_str()).collect()
 }
 
-const CREATED: &str = "
+const SERVICE_CREATED: &str = "
     100 started to publish pods | newest=0
     100 wrote slices | trigger=service added | endpoints=1 of 1 ready | newest=0->10 | transitions=a (absent -> ready) at 10.0.0.1";
-const FAILS: &str = "endpoints=0 of 1 ready | left=a (not ready: OOMKilled) at 10.0.0.1 on n \
+const POD_FAILS: &str = "endpoints=0 of 1 ready | left=a (not ready: OOMKilled) at 10.0.0.1 on n \
     | transitions=a (ready -> not ready) at 10.0.0.1";
-const RECOVERS: &str = "endpoints=1 of 1 ready | transitions=a (not ready -> ready) at 10.0.0.1";
+const POD_RECOVERS: &str = "endpoints=1 of 1 ready | transitions=a (not ready -> ready) at 10.0.0.1";
 
 #[test]
 fn build_names_the_cause_of_an_outage_and_what_prolonged_it() {
-    let timeline = build(&format!(
-        "{CREATED}
-        102 wrote slices | newest=10->11 | {FAILS}
+    let timeline = timeline_of(&format!(
+        "{SERVICE_CREATED}
+        102 wrote slices | newest=10->11 | {POD_FAILS}
         103 wrote slices | endpoints=0 of 1 ready | newest=11->12 | transitions=a (not ready -> terminating) at 10.0.0.1
         104 wrote slices | endpoints=0 of 0 ready | newest=12->13 | transitions=a (terminating -> absent) at 10.0.0.1
         104 no ready endpoint | endpoints=0 of 0 ready | newest=13->13 | waiting=b (no address: Unschedulable)
@@ -98,7 +102,7 @@ fn build_names_the_cause_of_an_outage_and_what_prolonged_it() {
 #[rstest]
 #[case::scale_to_zero(
     "trigger=pod a deleted | endpoints=0 of 0 ready | left=a (deleted) at 10.0.0.1 | transitions=a (ready -> absent) at 10.0.0.1",
-    "no ready endpoint for 3 s so far; the last one left: a (deleted); then it had no pods for 3 s"
+    "no ready endpoint for 3 s so far; the last one left: a (deleted); then the Service had no pods for 3 s"
 )]
 #[case::replacement_fails_its_probe(
     "endpoints=0 of 0 ready | left=a (deleted) at 10.0.0.1 | transitions=a (ready -> absent) at 10.0.0.1
@@ -120,26 +124,32 @@ fn build_names_the_cause_of_an_outage_and_what_prolonged_it() {
     "no ready endpoint for 3 s so far; the Service changed"
 )]
 fn build_describes_an_outage(#[case] fields: &str, #[case] expected: &str) {
-    let log = format!("{CREATED}\n102 wrote slices | newest=10->11 | {fields}\n105 stopping");
-    assert_eq!(outages(&build(&log)), [expected]);
+    let log = format!("{SERVICE_CREATED}\n102 wrote slices | newest=10->11 | {fields}\n105 stopping");
+    assert_eq!(outages(&timeline_of(&log)), [expected]);
 }
 
 #[rstest]
-#[case::controller_start(format!("trigger={} | {FAILS}", Trigger::of(Event::Start)), "when it started")]
-#[case::failed_writes(format!("delayed=9s | {FAILS}"), "delayed that change")]
-#[case::failed_node(FAILS.replace("not ready: OOMKilled", "its Node is not ready"), "failed earlier")]
-fn build_gives_a_minimum_length_if_an_outage_was_published_late(#[case] fields: String, #[case] why: &str) {
-    let timeline = build(&format!(
-        "{CREATED}\n102 wrote slices | newest=10->11 | {fields}\n105 wrote slices | newest=11->12 | {RECOVERS}"
+#[case::controller_start(format!("trigger={} | {POD_FAILS}", Trigger::of(Event::Start)), "when it started")]
+#[case::failed_writes(format!("delayed=9s | {POD_FAILS}"), "delayed that change")]
+#[case::failed_node(POD_FAILS.replace("not ready: OOMKilled", "its Node is not ready"), "failed earlier")]
+fn build_gives_a_minimum_length_if_an_outage_was_published_late(
+    #[case] fields: String,
+    #[case] suffix: &str,
+) {
+    let timeline = timeline_of(&format!(
+        "{SERVICE_CREATED}\n102 wrote slices | newest=10->11 | {fields}\n105 wrote slices | newest=11->12 | {POD_RECOVERS}"
     ));
     let outage = outages(&timeline)[0];
-    assert!(outage.starts_with("no ready endpoint for at least 3 s;") && outage.ends_with(why), "{outage}");
+    assert!(
+        outage.starts_with("no ready endpoint for at least 3 s;") && outage.ends_with(suffix),
+        "{outage}"
+    );
 }
 
 #[test]
 fn build_lists_the_time_until_a_deleted_service_is_created_again() {
-    let timeline = build(&format!(
-        "{CREATED}
+    let timeline = timeline_of(&format!(
+        "{SERVICE_CREATED}
         102 the Service was deleted
         106 wrote slices | trigger={} | endpoints=1 of 1 ready | newest=0->20",
         Trigger::of(Event::ServiceAdded)
@@ -158,20 +168,20 @@ fn build_keeps_states_after_a_restart_only_if_no_write_is_missing(
     #[case] expected: &str,
 ) {
     let write =
-        if write.is_empty() { String::new() } else { format!("106 wrote slices | {write} | {FAILS}") };
-    let first = format!("{CREATED}\n102 stopping");
+        if write.is_empty() { String::new() } else { format!("106 wrote slices | {write} | {POD_FAILS}") };
+    let first = format!("{SERVICE_CREATED}\n102 stopping");
     let second = format!(
         "103 metrics and readiness\n104 leading\n104 started to publish pods | {start}\n{write}\n108 stopping"
     );
     for log in [format!("{first}\n{second}"), format!("{second}\n+\n{first}"), format!("{second}\n{first}")] {
-        assert_eq!(draw(&build(&log))[0], expected, "{log}");
+        assert_eq!(draw(&timeline_of(&log))[0], expected, "{log}");
     }
 }
 
 #[test]
 fn build_ignores_the_start_of_another_process() {
-    let timeline = build(&format!(
-        "{CREATED}\n101 metrics and readiness\n102 leading\n103 wrote slices | newest=10->11 | {FAILS}\n104 stopping
+    let timeline = timeline_of(&format!(
+        "{SERVICE_CREATED}\n101 metrics and readiness\n102 leading\n103 wrote slices | newest=10->11 | {POD_FAILS}\n104 stopping
         +\n99 serving\n99 allocated clusterIP 10.96.0.5 | objects=ipaddresses/10.96.0.5\n106 rejected a Service"
     ));
     assert_eq!(draw(&timeline)[0], " 1110??");
@@ -183,14 +193,14 @@ fn build_ignores_the_start_of_another_process() {
 }
 
 #[rstest]
-#[case::missing_line("104 wrote slices | newest=11->12 | RECOVERS", "????11")]
+#[case::missing_line("104 wrote slices | newest=11->12 | POD_RECOVERS", "????11")]
 #[case::lost_response(
-    "104 the slices changed during a failed write | unconfirmed_ms=1000 | newest=10->11 | FAILS",
+    "104 the slices changed during a failed write | unconfirmed_ms=1000 | newest=10->11 | POD_FAILS",
     "111?00"
 )]
 fn build_draws_an_unlogged_write_as_unknown(#[case] line: &str, #[case] expected: &str) {
-    let line = line.replace("RECOVERS", RECOVERS).replace("FAILS", FAILS);
-    assert_eq!(draw(&build(&format!("{CREATED}\n{line}\n106 stopping")))[0], expected);
+    let line = line.replace("POD_RECOVERS", POD_RECOVERS).replace("POD_FAILS", POD_FAILS);
+    assert_eq!(draw(&timeline_of(&format!("{SERVICE_CREATED}\n{line}\n106 stopping")))[0], expected);
 }
 
 #[rstest]
@@ -199,14 +209,17 @@ fn build_draws_an_unlogged_write_as_unknown(#[case] line: &str, #[case] expected
 #[case::cut("102 more endpoints changed | transitions=a (ready -> n", "##??")]
 fn build_reads_the_lines_that_continue_a_list(#[case] more: &str, #[case] expected: &str) {
     let write = "102 wrote slices | endpoints=1 of 2 ready | newest=10->11 | transitions=b (absent -> ready) and 1 more";
-    assert_eq!(draw(&build(&format!("{CREATED}\n{write}\n{more}\n104 stopping")))[..2], ["1111", expected]);
+    assert_eq!(
+        draw(&timeline_of(&format!("{SERVICE_CREATED}\n{write}\n{more}\n104 stopping")))[..2],
+        ["1111", expected]
+    );
 }
 
 #[test]
 fn build_keeps_the_order_and_the_lengths_when_the_clock_steps_back() {
-    let timeline = build(&format!(
-        "{CREATED}\n102 wrote slices | newest=10->11 | {FAILS}\n104 wrote slices | newest=11->12 | {RECOVERS}
-        50 wrote slices | newest=12->13 | {FAILS}\n53 wrote slices | newest=13->14 | {RECOVERS}\n55 stopping"
+    let timeline = timeline_of(&format!(
+        "{SERVICE_CREATED}\n102 wrote slices | newest=10->11 | {POD_FAILS}\n104 wrote slices | newest=11->12 | {POD_RECOVERS}
+        50 wrote slices | newest=12->13 | {POD_FAILS}\n53 wrote slices | newest=13->14 | {POD_RECOVERS}\n55 stopping"
     ));
     assert_eq!((draw(&timeline)[0].as_str(), timeline.end), ("110000011", 55_000));
     assert_eq!(
@@ -219,11 +232,11 @@ fn build_keeps_the_order_and_the_lengths_when_the_clock_steps_back() {
 #[case::within_a_process("")]
 #[case::at_a_restart("50 started to publish pods | newest=13")]
 #[case::after_a_restart("110 started to publish pods | newest=13")]
-fn build_gives_no_length_for_an_outage_in_which_the_clock_steps_back(#[case] restart: &str) {
-    let timeline = build(&format!(
-        "{CREATED}\n102 wrote slices | newest=10->11 | {FAILS}\n104 wrote slices | newest=11->12 | {RECOVERS}
-        106 wrote slices | newest=12->13 | {FAILS}\n{restart}\n50 wrote slices | newest=13->14 | {RECOVERS}
-        52 wrote slices | newest=14->15 | {FAILS}\n55 wrote slices | newest=15->16 | {RECOVERS}"
+fn build_gives_no_outage_length_if_the_clock_steps_back(#[case] restart: &str) {
+    let timeline = timeline_of(&format!(
+        "{SERVICE_CREATED}\n102 wrote slices | newest=10->11 | {POD_FAILS}\n104 wrote slices | newest=11->12 | {POD_RECOVERS}
+        106 wrote slices | newest=12->13 | {POD_FAILS}\n{restart}\n50 wrote slices | newest=13->14 | {POD_RECOVERS}
+        52 wrote slices | newest=14->15 | {POD_FAILS}\n55 wrote slices | newest=15->16 | {POD_RECOVERS}"
     ));
     let lengths =
         outages(&timeline).into_iter().filter_map(|text| text.split(';').next()?.split_once(" for "));
@@ -231,8 +244,8 @@ fn build_gives_no_length_for_an_outage_in_which_the_clock_steps_back(#[case] res
 }
 
 #[test]
-fn build_draws_the_ambiguous_states_of_the_first_release_as_unknown() {
-    let timeline = build(
+fn build_draws_the_ambiguous_states_of_release_0_5_0_as_unknown() {
+    let timeline = timeline_of(
         "99 leading
         100 wrote slices | trigger=service added | decision=+2 endpoints | endpoints=2 of 2 ready | joined=a at 10.0.0.1, b at 10.0.0.2
         101 wrote slices | decision=1 endpoint no longer ready | endpoints=1 of 2 ready | left=a (not ready) at 10.0.0.1
@@ -249,14 +262,15 @@ fn build_draws_the_ambiguous_states_of_the_first_release_as_unknown() {
 
 #[test]
 fn grouped_keeps_the_unusual_rows() {
-    let mut log = CREATED.to_owned();
+    let mut log = SERVICE_CREATED.to_owned();
     for pod in 0..300 {
         let (before, after) = (10 + pod, 11 + pod);
         let added = format!("transitions=p{pod} (absent -> ready)");
         write!(log, "\n101 wrote slices | endpoints=2 of 2 ready | newest={before}->{after} | {added}")
             .unwrap();
     }
-    let timeline = build(&format!("{log}\n102 wrote slices | newest=310->311 | {FAILS}\n104 stopping"));
+    let timeline =
+        timeline_of(&format!("{log}\n102 wrote slices | newest=310->311 | {POD_FAILS}\n104 stopping"));
     for limit in [2, 5, 20] {
         let rows = timeline.clone().grouped(limit).rows;
         assert!(rows.len() <= limit && rows[0].name == "a", "{rows:?}");

@@ -1,4 +1,4 @@
-//! Reduces a timeline to a part of its time, or to fewer rows.
+//! Narrows a timeline to a shorter period, or merges its rows. A row shows one pod, and is ordinary unless [`Row::unusual`] is set.
 
 use std::collections::BTreeSet;
 
@@ -28,8 +28,8 @@ impl Timeline {
         self
     }
 
-    /// Merges rows until at most `limit` remain. Failed pods have the highest priority for a row of their own, followed by the other
-    /// unusual pods.
+    /// Merges rows until at most `limit` remain. Unusual pods keep their own rows if there is room. If there is not enough room for all of
+    /// them, failed pods have priority.
     #[must_use]
     pub fn grouped(mut self, limit: usize) -> Self {
         let limit = limit.max(2);
@@ -42,10 +42,10 @@ impl Timeline {
         if unusual.len() > max_unusual_rows {
             // A rare reason must not disappear among many pods with a common reason.
             let mut reasons = BTreeSet::new();
-            let (first, others): (Vec<Row>, Vec<Row>) = unusual
+            let (first_of_each_reason, others): (Vec<Row>, Vec<Row>) = unusual
                 .into_iter()
                 .partition(|row| row.reason.is_some() && reasons.insert(row.reason.clone()));
-            unusual = first.into_iter().chain(others).collect();
+            unusual = first_of_each_reason.into_iter().chain(others).collect();
             unusual.sort_by_key(|row| row.reason.is_none());
             let rest = unusual.split_off(max_unusual_rows - 1);
             unusual.push(group(&rest));

@@ -169,15 +169,15 @@ impl Access {
         let status = match reviews.create(&PostParams::default(), &review).await {
             Ok(reviewed) => reviewed.status.unwrap_or_default(),
             Err(error) if is_api_missing(&error) => {
-                let why = "the API server has no TokenReview API";
-                return Err(Denied::Unauthorized(why.to_owned()));
+                let reason = "the API server has no TokenReview API";
+                return Err(Denied::Unauthorized(reason.to_owned()));
             }
             Err(error) => return Err(Denied::Unknown(in_a_line(&with_causes(&error)))),
         };
         if !status.authenticated.unwrap_or_default() {
-            let why = status.error.filter(|error| !error.is_empty());
-            let why = why.unwrap_or_else(|| "the API server rejected the token".to_owned());
-            return Err(Denied::Unauthorized(in_a_line(&why)));
+            let reason = status.error.filter(|error| !error.is_empty());
+            let reason = reason.unwrap_or_else(|| "the API server rejected the token".to_owned());
+            return Err(Denied::Unauthorized(in_a_line(&reason)));
         }
         Ok(status.user.unwrap_or_default())
     }

@@ -111,7 +111,7 @@ impl Certificate {
         Ok(Arc::new(config))
     }
 
-    /// Reloads the certificate's files, if it has any, and warns before the certificate expires. Never returns.
+    /// If the certificate came from files, reloads them periodically and warns before the certificate expires. Never returns.
     pub async fn keep_fresh(self: Arc<Self>) {
         let Some(files) = &self.files else { return std::future::pending().await };
         reload::every(reload::FILE_PERIOD, || self.reload(files)).await;
@@ -119,7 +119,7 @@ impl Certificate {
 
     fn reload(&self, files: &Files) -> Result<(), CertificateError> {
         let loaded = files.load();
-        // If the files are unusable, this warns about the certificate that stays in use.
+        // Check the expiry even if loading failed, because the previous certificate then stays in use.
         files.expiry.log(Timestamp::now());
         let loaded = loaded?;
         if loaded.cert != self.current.read().cert {
@@ -131,7 +131,7 @@ impl Certificate {
 }
 
 impl Files {
-    /// Reads the files, and monitors the expiry of their certificate if it is usable.
+    /// Reads the files. If the certificate is usable, its expiry is monitored from then on.
     fn load(&self) -> Result<CertifiedKey, CertificateError> {
         let Self { certificate, key, expiry } = self;
         let failed = |flag, file: &Path, error: &dyn fmt::Display| CertificateError::File {
@@ -165,7 +165,7 @@ mod tests {
         let (certificate, key) = (dir.path().join("tls.crt"), dir.path().join("tls.key"));
         let missing = Certificate::from_files(&certificate, &key).unwrap_err().to_string();
         assert!(missing.starts_with("--tls-cert-file ") && missing.contains("tls.crt"), "{missing}");
-        // The files of a stored CA serve as a certificate and its key.
+        // Generating a CA is a simple way to get a certificate file and a key file.
         Authority::load_or_generate(dir.path()).unwrap();
         std::fs::rename(dir.path().join("ca.crt"), &certificate).unwrap();
         std::fs::rename(dir.path().join("ca.key"), &key).unwrap();

@@ -23,7 +23,7 @@ pub use access::Access;
 pub use certificate::{Certificate, CertificateError};
 pub use routes::Shown;
 
-/// A port that is bound and not served yet.
+/// A port that is bound but does not serve requests yet.
 #[derive(Debug)]
 pub struct Bound {
     listener: TcpListener,
@@ -33,7 +33,7 @@ pub struct Bound {
 
 /// Why a port cannot be bound.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot listen on {address}: {source}; choose another with {flag}")]
+#[error("cannot listen on {address}: {source}; choose another port with {flag}")]
 pub struct BindError {
     flag: &'static str,
     address: SocketAddr,
@@ -100,11 +100,11 @@ impl Bound {
         self.address
     }
 
-    /// Serves until the token is cancelled, and then closes the open connections.
-    pub async fn serve(self, shown: Shown, shutdown: CancellationToken) {
+    /// Serves the readiness, metrics and log levels in `state` until `shutdown` is cancelled, and then closes the open connections.
+    pub async fn serve(self, state: Shown, shutdown: CancellationToken) {
         let options = Options { grace: Duration::ZERO, ..Options::default() };
         let Self { listener, tls, .. } = self;
-        server::serve(listener, move || Arc::clone(&tls), routes::router(shown), options, shutdown).await;
+        server::serve(listener, move || Arc::clone(&tls), routes::router(state), options, shutdown).await;
     }
 }
 

@@ -39,22 +39,22 @@ pub struct Shown {
     pub page: Option<Router>,
 }
 
-pub(super) fn router(mut shown: Shown) -> Router {
-    let page = shown.page.take();
+pub(super) fn router(mut state: Shown) -> Router {
+    let page = state.page.take();
     let guarded = Router::new()
         .route("/livez", get(|| async { "ok" }))
         .route("/healthz", get(|| async { "ok" }))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
-        .route("/debug/flags/v", put(verbosity))
+        .route("/debug/flags/v", put(put_verbosity))
         .route("/debug/levels", get(levels))
         .route("/debug/levels/{controller}", put(put_controller_level).delete(delete_controller_level))
-        .layer(middleware::from_fn_with_state(Arc::clone(&shown.access), guard))
-        .with_state(shown);
+        .layer(middleware::from_fn_with_state(Arc::clone(&state.access), guard))
+        .with_state(state);
     let Some(page) = page else { return guarded };
     let handler = any(move |mut request: Request| {
-        // axum keeps path parameters in an extension, and the inner router would add its own parameters to the parameters of the outer
-        // router.
+        // axum keeps path parameters in a request extension. Clear it, or the web UI's handlers would receive this router's `rest`
+        // parameter in addition to their own.
         request.extensions_mut().clear();
         page.oneshot(request)
     });
@@ -71,8 +71,8 @@ async fn guard(State(access): State<Arc<Access>>, request: Request, next: Next) 
 }
 
 /// Reports readiness as Kubernetes components do: briefly, or with a line for each check if the query has `?verbose`.
-async fn readyz(State(shown): State<Shown>, RawQuery(query): RawQuery) -> (StatusCode, String) {
-    let pending = shown.readiness.pending();
+async fn readyz(State(state): State<Shown>, RawQuery(query): RawQuery) -> (StatusCode, String) {
+    let pending = state.readiness.pending();
     let mut parameters = query.iter().flat_map(|query| query.split('&'));
     let verbose = parameters.any(|part| part.split('=').next() == Some("verbose"));
     let (code, summary) = if pending.is_empty() {
@@ -82,11 +82,11 @@ async fn readyz(State(shown): State<Shown>, RawQuery(query): RawQuery) -> (Statu
     } else {
         (StatusCode::SERVICE_UNAVAILABLE, format!("waiting for {}\n", pending.join(", ")))
     };
-    (code, if verbose { shown.readiness.verbose() + &summary } else { summary })
+    (code, if verbose { state.readiness.verbose() + &summary } else { summary })
 }
 
-async fn metrics(State(shown): State<Shown>) -> Response {
-    match exposition(&shown.metrics.read()) {
+async fn metrics(State(state): State<Shown>) -> Response {
+    match exposition(&state.metrics.read()) {
         Ok(text) => ([("content-type", CONTENT_TYPE)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
@@ -95,7 +95,7 @@ async fn metrics(State(shown): State<Shown>) -> Response {
 type ErrorResponse = (StatusCode, String);
 
 /// Parses the log level in a request body, or returns the error response.
-fn level(body: &str) -> Result<u8, ErrorResponse> {
+fn parse_level(body: &str) -> Result<u8, ErrorResponse> {
     let invalid_level = |_| {
         (StatusCode::BAD_REQUEST, format!("{:?} is not a valid log level: expected a number\n", body.trim()))
     };
@@ -103,50 +103,52 @@ fn level(body: &str) -> Result<u8, ErrorResponse> {
 }
 
 #[allow(clippy::needless_pass_by_value)] // `map_err` passes the error by value
-fn failed(error: VerbosityError) -> ErrorResponse {
+fn internal_error(error: VerbosityError) -> ErrorResponse {
     (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n"))
 }
 
 /// Changes the log level, through the same endpoint as in Kubernetes components.
-async fn verbosity(State(shown): State<Shown>, body: String) -> Result<String, ErrorResponse> {
-    let level = level(&body)?;
-    shown.verbosity.set(level).map_err(failed)?;
+async fn put_verbosity(State(state): State<Shown>, body: String) -> Result<String, ErrorResponse> {
+    let level = parse_level(&body)?;
+    state.verbosity.set(level).map_err(internal_error)?;
     tracing::info!(level, "verbosity changed");
     Ok(format!("successfully set klog.logging.verbosity to {level}\n"))
 }
 
 /// Returns the global log level, and the levels of the controllers that override it.
-async fn levels(State(shown): State<Shown>) -> Json<Value> {
-    let AllLevels { all, of } = shown.verbosity.all_levels();
-    let of: Value =
-        of.into_iter().map(|(controller, level)| (controller.name(), Value::from(level))).collect();
-    Json(json!({"v": all, "controllers": of}))
+async fn levels(State(state): State<Shown>) -> Json<Value> {
+    let AllLevels { global, by_controller } = state.verbosity.all_levels();
+    let controllers: Value = by_controller
+        .into_iter()
+        .map(|(controller, level)| (controller.name(), Value::from(level)))
+        .collect();
+    Json(json!({"v": global, "controllers": controllers}))
 }
 
 /// Sets the log level of one controller.
 async fn put_controller_level(
-    State(shown): State<Shown>,
+    State(state): State<Shown>,
     Path(name): Path<String>,
     body: String,
 ) -> Result<String, ErrorResponse> {
-    let level = level(&body)?;
-    set_controller_level(&shown, &name, Some(level))?;
+    let level = parse_level(&body)?;
+    set_controller_level(&state, &name, Some(level))?;
     Ok(format!("{name} logs at {level}\n"))
 }
 
 /// Removes a controller's own log level, so that it uses the global level again.
 async fn delete_controller_level(
-    State(shown): State<Shown>,
+    State(state): State<Shown>,
     Path(name): Path<String>,
 ) -> Result<String, ErrorResponse> {
-    set_controller_level(&shown, &name, None)?;
+    set_controller_level(&state, &name, None)?;
     Ok(format!("{name} logs at the global level\n"))
 }
 
-fn set_controller_level(shown: &Shown, name: &str, level: Option<u8>) -> Result<(), ErrorResponse> {
+fn set_controller_level(state: &Shown, name: &str, level: Option<u8>) -> Result<(), ErrorResponse> {
     let controller = find(service_controllers_runtime::controller::ControllerId::all(), name)
         .map_err(|error| (StatusCode::NOT_FOUND, format!("{error}\n")))?;
-    shown.verbosity.set_level(controller, level).map_err(failed)?;
+    state.verbosity.set_level(controller, level).map_err(internal_error)?;
     tracing::info!(level, controller = controller.name(), "verbosity changed");
     Ok(())
 }

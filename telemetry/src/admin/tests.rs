@@ -26,15 +26,15 @@ async fn get(address: SocketAddr, path: &str) -> String {
     send(address, &format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")).await
 }
 
-/// Binds a port on which the comma-separated paths in `open` are open. All other paths are denied, because the API server has no review
-/// APIs.
-async fn bound(ip: &str, open: &str) -> (Bound, Shown) {
+/// Binds a port on which the comma-separated paths in `open` need no authorization. All other paths are denied, because the fake API server
+/// serves neither TokenReviews nor SubjectAccessReviews. Returns the bound port and the state to pass to `serve`.
+async fn bind_port(ip: &str, open: &str) -> (Bound, Shown) {
     let not_found_server = service_fn(|_: Request<Body>| async {
         let body = Bytes::from_static(br#"{"kind":"Status","code":404,"reason":"NotFound"}"#);
         Ok::<_, std::convert::Infallible>(Response::builder().status(404).body(Body::from(body)).unwrap())
     });
     let open = open.split(',').map(|path| path.parse().unwrap()).collect();
-    let shown = Shown {
+    let state = Shown {
         readiness: Readiness::default(),
         metrics: Arc::new(RwLock::new(Registry::default())),
         verbosity: Verbosity::default(),
@@ -42,25 +42,25 @@ async fn bound(ip: &str, open: &str) -> (Bound, Shown) {
         page: None,
     };
     let tls = Certificate::made(&[]).unwrap().server_config().unwrap();
-    (bind(ip.parse().unwrap(), 0, tls).await.unwrap(), shown)
+    (bind(ip.parse().unwrap(), 0, tls).await.unwrap(), state)
 }
 
 #[tokio::test]
 async fn readiness_and_metrics_are_served_until_shutdown() {
-    let (bound, shown) = bound("127.0.0.1", "/readyz,/metrics").await;
+    let (bound, state) = bind_port("127.0.0.1", "/readyz,/metrics").await;
     let (address, shutdown) = (bound.address(), CancellationToken::new());
-    let caches = shown.readiness.wait_for("caches");
-    let serving = tokio::spawn(bound.serve(shown, shutdown.clone()));
-    let early = get(address, "/readyz").await;
-    assert!(early.starts_with("HTTP/1.1 503") && early.contains("waiting for caches"), "{early}");
+    let caches = state.readiness.wait_for("caches");
+    let serving = tokio::spawn(bound.serve(state, shutdown.clone()));
+    let not_ready = get(address, "/readyz").await;
+    assert!(not_ready.starts_with("HTTP/1.1 503") && not_ready.contains("waiting for caches"), "{not_ready}");
     assert!(get(address, "/readyz?verbose").await.contains("[-]caches failed"));
     drop(caches);
     assert!(get(address, "/readyz").await.starts_with("HTTP/1.1 200"));
     assert!(get(address, "/readyz?verbose").await.ends_with("[+]caches ok\nreadyz check passed\n"));
     assert!(get(address, "/metrics").await.contains("text/plain; version=0.0.4"));
     let tls = Certificate::made(&[]).unwrap().server_config().unwrap();
-    let taken = bind(address.ip(), address.port(), tls).await.unwrap_err().to_string();
-    assert!(taken.contains("--secure-port"), "{taken}");
+    let bind_error = bind(address.ip(), address.port(), tls).await.unwrap_err().to_string();
+    assert!(bind_error.contains("--secure-port"), "{bind_error}");
     shutdown.cancel();
     serving.await.unwrap();
     assert!(TcpStream::connect(address).await.is_err());
@@ -68,9 +68,9 @@ async fn readiness_and_metrics_are_served_until_shutdown() {
 
 #[tokio::test]
 async fn unauthorized_and_plain_http_requests_are_rejected_with_a_reason() {
-    let (bound, shown) = bound("127.0.0.1", "/livez").await;
+    let (bound, state) = bind_port("127.0.0.1", "/livez").await;
     let address = bound.address();
-    let serving = tokio::spawn(bound.serve(shown, CancellationToken::new()));
+    let serving = tokio::spawn(bound.serve(state, CancellationToken::new()));
     assert!(get(address, "/livez").await.ends_with("ok"));
     let rejection = get(address, "/metrics").await;
     assert!(rejection.starts_with("HTTP/1.1 403") && rejection.contains("system:anonymous"), "{rejection}");
@@ -86,9 +86,9 @@ async fn unauthorized_and_plain_http_requests_are_rejected_with_a_reason() {
 
 #[tokio::test]
 async fn the_verbosity_is_changed_by_a_put() {
-    let (bound, shown) = bound("127.0.0.1", "/debug/*").await;
-    let (address, verbosity) = (bound.address(), shown.verbosity.clone());
-    let serving = tokio::spawn(bound.serve(shown, CancellationToken::new()));
+    let (bound, state) = bind_port("127.0.0.1", "/debug/*").await;
+    let (address, verbosity) = (bound.address(), state.verbosity.clone());
+    let serving = tokio::spawn(bound.serve(state, CancellationToken::new()));
     let put = |body: &str| {
         let head = "PUT /debug/flags/v HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length:";
         format!("{head} {}\r\n\r\n{body}", body.len())
@@ -116,11 +116,11 @@ async fn the_verbosity_is_changed_by_a_put() {
 #[tokio::test]
 async fn an_unspecified_address_binds_both_ip_families() {
     for ip in ["0.0.0.0", "::"] {
-        let (bound, shown) = bound(ip, "/livez").await;
+        let (bound, state) = bind_port(ip, "/livez").await;
         let (port, is_dual_stack) = (bound.address().port(), bound.address().is_ipv6());
-        let serving = tokio::spawn(bound.serve(shown, CancellationToken::new()));
+        let serving = tokio::spawn(bound.serve(state, CancellationToken::new()));
         assert!(get((Ipv4Addr::LOCALHOST, port).into(), "/livez").await.ends_with("ok"));
-        // A machine without IPv6 has no such address.
+        // A machine without IPv6 has no IPv6 loopback address.
         if is_dual_stack && std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
             assert!(get((Ipv6Addr::LOCALHOST, port).into(), "/livez").await.ends_with("ok"));
         }

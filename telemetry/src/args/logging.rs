@@ -9,8 +9,8 @@ use crate::levels::{ControllerLevel, Level};
 pub struct LoggingArgs {
     /// `-v`
     pub verbosity: u8,
-    /// The entries of `--vmodule` that name controllers of the first release. The clap argument `vmodule` has the entries for all
-    /// controllers, as [`Level`]s.
+    /// The per-controller levels from `--vmodule`. [`ControllerLevel`] can represent only the controllers of the first release, so newer
+    /// controllers are omitted. To get all levels, read the clap argument `vmodule` as [`Level`]s.
     pub vmodule: Vec<ControllerLevel>,
     /// `--log-format`
     pub log_format: LogFormat,
@@ -19,7 +19,7 @@ pub struct LoggingArgs {
 /// Logging flags.
 #[derive(Args)]
 #[command(next_help_heading = "Logging")]
-struct Declared {
+struct LoggingFlags {
     /// Log verbosity: 0 logs changes and problems, 4 adds decisions, 6 adds every request.
     #[arg(short, long = "v", env = "SCM_V", value_name = "LEVEL", default_value_t = 0)]
     verbosity: u8,
@@ -39,18 +39,22 @@ struct Declared {
 
 impl Args for LoggingArgs {
     fn augment_args(command: Command) -> Command {
-        Declared::augment_args(command)
+        LoggingFlags::augment_args(command)
     }
 
     fn augment_args_for_update(command: Command) -> Command {
-        Declared::augment_args_for_update(command)
+        LoggingFlags::augment_args_for_update(command)
     }
 }
 
 impl FromArgMatches for LoggingArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let Declared { verbosity, vmodule, log_format } = Declared::from_arg_matches(matches)?;
-        Ok(Self { verbosity, vmodule: vmodule.into_iter().filter_map(Level::original).collect(), log_format })
+        let LoggingFlags { verbosity, vmodule, log_format } = LoggingFlags::from_arg_matches(matches)?;
+        Ok(Self {
+            verbosity,
+            vmodule: vmodule.into_iter().filter_map(Level::to_first_release).collect(),
+            log_format,
+        })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -1,4 +1,4 @@
-//! The paths of `run`'s secure port that need no authorization.
+//! An open path is a URL path that needs no authorization. Open paths apply to the secure port of the `run` command.
 
 use std::str::FromStr;
 
@@ -6,7 +6,7 @@ use std::str::FromStr;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenPath {
     text: String,
-    prefix: bool,
+    is_prefix: bool,
 }
 
 /// An invalid open path.
@@ -22,13 +22,13 @@ impl FromStr for OpenPath {
         if bare.contains('*') || !text.starts_with('/') {
             return Err(OpenPathError(text.to_owned()));
         }
-        Ok(Self { text: bare.to_owned(), prefix: bare.len() < text.len() })
+        Ok(Self { text: bare.to_owned(), is_prefix: bare.len() < text.len() })
     }
 }
 
 impl OpenPath {
-    /// Whether requests for this path need no authorization.
+    /// Whether `path` matches this open path.
     pub fn includes(&self, path: &str) -> bool {
-        if self.prefix { path.starts_with(&self.text) } else { path == self.text }
+        if self.is_prefix { path.starts_with(&self.text) } else { path == self.text }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-/// Parses an address that may have a port, brackets or trailing punctuation, or be the host of a URL.
+/// Parses an IP address, or a URL whose host is an IP address. A port, brackets and trailing punctuation are ignored.
 pub(super) fn parse(text: &str) -> Option<IpAddr> {
     let host = match text.split_once("://") {
         Some((_, rest)) => rest.split(['/', '?']).next()?,

@@ -5,8 +5,7 @@ pub(super) fn name_in(text: &str) -> &str {
     let authority = match text.split_once("://") {
         // gRPC's targets have a third slash.
         Some((_, rest)) => rest.trim_start_matches('/').split(['/', '?']).next().unwrap_or_default(),
-        // Without a scheme, a slash starts a path only after a port or a Service's full name. Any other slash separates a namespace or a
-        // kind from a name.
+        // The slash starts a path in `web:80/healthz` and `web.demo.svc/healthz`, but is part of the name in `demo/web`.
         None => text
             .split_once('/')
             .map(|(host, _)| host)
@@ -18,9 +17,9 @@ pub(super) fn name_in(text: &str) -> &str {
     without_port.map_or(host, |(host, _)| host).trim_end_matches('.')
 }
 
-/// The namespace and the name of the Service that a DNS name would resolve to within a cluster.
+/// Returns the namespace and name of the Service to which a DNS name refers within a cluster.
 ///
-/// The DNS names of SRV records, and of the pods of a headless Service, end in the DNS name of their Service.
+/// This also works for an SRV record, and for a pod of a headless Service, because their DNS names end with the Service's DNS name.
 pub(super) fn service_of(host: &str) -> Option<(String, String)> {
     let host = host.to_ascii_lowercase();
     let labels: Vec<&str> = host.split('.').collect();

@@ -16,7 +16,7 @@ pub struct Line {
     pub level: tracing::Level,
     /// Its message.
     pub message: String,
-    /// Its fields in their original order, followed by the fields of its spans that the line itself does not have.
+    /// The line's own fields in their original order, followed by the fields of its spans. If a name repeats, only the first field is kept.
     pub fields: Vec<(String, String)>,
 }
 

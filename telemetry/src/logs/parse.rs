@@ -78,7 +78,7 @@ pub(super) struct JsonLine {
 
 impl JsonLine {
     pub(super) fn into_line(self) -> Option<Line> {
-        let (time, level) = (self.timestamp.parse().ok()?, level(&self.level.to_ascii_uppercase())?);
+        let (time, level) = (self.timestamp.parse().ok()?, parse_level(&self.level.to_ascii_uppercase())?);
         let message = self.fields.get("message").and_then(Value::as_str).unwrap_or_default().to_owned();
         let mut line = Line { time, level, message, fields: Vec::new() };
         for (name, value) in std::iter::once(self.fields).chain(self.spans).flatten() {
@@ -100,18 +100,18 @@ pub(super) struct Header<'a> {
 }
 
 impl<'a> Header<'a> {
-    /// Reads the header at the start of `text`. This is tried at every position of the text that precedes a log line, so it must fail
+    /// Reads the header at the start of `text`. The scanner calls this at every character until it finds a log line, so it must fail
     /// quickly.
     pub(super) fn read(text: &'a str) -> Option<Self> {
         if let Some(rest) = text.strip_prefix("ts=") {
             let (time, rest) = leading_time(rest)?;
             let (name, rest) = rest.strip_prefix(" level=")?.split_once(' ')?;
-            let level = level(&name.to_ascii_uppercase())?;
+            let level = parse_level(&name.to_ascii_uppercase())?;
             return Some(Self { time, level, is_logfmt: true, body: rest.strip_prefix("msg=")? });
         }
         let (time, rest) = leading_time(text)?;
         let (name, body) = rest.strip_prefix(' ')?.trim_start().split_once(' ')?;
-        Some(Self { time, level: level(name)?, is_logfmt: false, body })
+        Some(Self { time, level: parse_level(name)?, is_logfmt: false, body })
     }
 
     /// Parses the rest of the line.
@@ -144,15 +144,15 @@ fn parse_logfmt(time: Timestamp, level: Level, body: &str) -> Option<Line> {
 }
 
 fn parse_text(time: Timestamp, level: Level, body: &str) -> Line {
-    let (spans, rest) = spans(body);
-    let (message, mut rest) = rest.split_at(next_field(rest).unwrap_or(rest.len()));
+    let (spans, rest) = split_spans(body);
+    let (message, mut rest) = rest.split_at(find_next_field(rest).unwrap_or(rest.len()));
     let mut line = Line { time, level, message: message.to_owned(), fields: Vec::new() };
-    while let Some((name, value, after)) = field(rest) {
+    while let Some((name, value, after)) = parse_field(rest) {
         line.add(name, value);
         rest = after;
     }
     for mut span_fields in spans {
-        while let Some((name, value, after)) = field(span_fields) {
+        while let Some((name, value, after)) = parse_field(span_fields) {
             line.add(name, value);
             span_fields = after;
         }
@@ -161,7 +161,7 @@ fn parse_text(time: Timestamp, level: Level, body: &str) -> Line {
 }
 
 /// The fields of each span that precedes the message, and the remaining text.
-fn spans(text: &str) -> (Vec<&str>, &str) {
+fn split_spans(text: &str) -> (Vec<&str>, &str) {
     let (mut spans, mut rest) = (Vec::new(), text);
     while let Some((name, inside)) = rest.split_once('{')
         && is_name(name)
@@ -175,18 +175,18 @@ fn spans(text: &str) -> (Vec<&str>, &str) {
 }
 
 /// The name and value of the first field, and the remaining text.
-fn field(text: &str) -> Option<(&str, String, &str)> {
+fn parse_field(text: &str) -> Option<(&str, String, &str)> {
     let (name, value) = text.trim_start().split_once('=').filter(|(name, _)| is_name(name))?;
     if value.starts_with('"') {
         let (value, rest) = unquoted(value)?;
         return Some((name, value, rest));
     }
-    let end = next_field(value).unwrap_or(value.len());
+    let end = find_next_field(value).unwrap_or(value.len());
     Some((name, value[..end].to_owned(), &value[end..]))
 }
 
 /// The position of the space before the next field.
-fn next_field(text: &str) -> Option<usize> {
+fn find_next_field(text: &str) -> Option<usize> {
     text.match_indices(' ').map(|(at, _)| at).find(|at| {
         let name = text[at + 1..].split(' ').next().and_then(|word| word.split_once('='));
         name.is_some_and(|(name, value)| {
@@ -200,8 +200,9 @@ fn is_name(text: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_' || c == '.')
 }
 
-/// Accepts only upper case, because journalctl prints a host's name after the time, and a host may be named `debug`.
-fn level(name: &str) -> Option<Level> {
+/// Parses a level in upper case only. journalctl prints the host's name after the time, so a host named `debug` would otherwise be mistaken
+/// for a level.
+fn parse_level(name: &str) -> Option<Level> {
     [Level::ERROR, Level::WARN, Level::INFO, Level::DEBUG, Level::TRACE]
         .into_iter()
         .find(|level| level.as_str() == name)
@@ -218,7 +219,7 @@ pub(super) mod tests {
     pub(in crate::logs) const JSON: &str = r#"{"timestamp":"2026-11-30T13:59:57.903820Z","level":"INFO","fields":{"message":"wrote slices","controller":"endpointslice-controller","namespace":"demo","service":"hello","trigger":"pod web-1 not ready and 2 more events","decision":"1 endpoint no longer ready; 1 slice updated, 3/100 full","writes":1,"slices":"hello-x","versions":"7->9","queued":"87µs","planning":"12µs","writing":"1.23ms","id":"00c0ffee00c0ffee"},"target":"service_controllers::endpointslice"}"#;
     pub(in crate::logs) const LOGFMT: &str = r#"ts=2026-11-30T13:59:57.903820Z level=info msg="wrote slices" controller=endpointslice-controller namespace=demo service=hello trigger="pod web-1 not ready and 2 more events" decision="1 endpoint no longer ready; 1 slice updated, 3/100 full" writes=1 slices=hello-x versions=7->9 queued=87µs planning=12µs writing=1.23ms id=00c0ffee00c0ffee"#;
 
-    fn sorted(text: &str) -> Option<Line> {
+    fn parse_with_sorted_fields(text: &str) -> Option<Line> {
         let mut line = parse(text)?;
         line.fields.sort();
         Some(line)
@@ -226,20 +227,20 @@ pub(super) mod tests {
 
     #[test]
     fn all_formats_give_the_same_line() {
-        let line = sorted(TEXT).unwrap();
+        let line = parse_with_sorted_fields(TEXT).unwrap();
         assert_eq!((line.level, line.message.as_str()), (Level::INFO, "wrote slices"));
         assert_eq!(line.object().as_deref(), Some("demo/hello"));
         assert_eq!(line.field("trigger"), Some("pod web-1 not ready and 2 more events"));
         assert_eq!(line.field("id"), Some("00c0ffee00c0ffee"));
-        assert_eq!(sorted(JSON).as_ref(), Some(&line));
-        assert_eq!(sorted(LOGFMT).as_ref(), Some(&line));
+        assert_eq!(parse_with_sorted_fields(JSON).as_ref(), Some(&line));
+        assert_eq!(parse_with_sorted_fields(LOGFMT).as_ref(), Some(&line));
     }
 
     #[test]
     fn an_unquoted_value_ends_where_the_next_field_begins() {
-        let text = "2026-11-30T13:59:57Z  WARN the role lacks a right watch=\"pods\" why=rejected with code 403: a = b again=1.5s";
+        let text = "2026-11-30T13:59:57Z  WARN a permission is missing watch=\"pods\" why=rejected with code 403: a = b again=1.5s";
         let line = parse(text).unwrap();
-        assert_eq!(line.message, "the role lacks a right");
+        assert_eq!(line.message, "a permission is missing");
         assert_eq!(line.field("why"), Some("rejected with code 403: a = b"));
         assert_eq!(line.field("again"), Some("1.5s"));
     }

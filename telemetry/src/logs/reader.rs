@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead as _, BufReader, Read};
 
 use super::Line;
-use super::records::{Joiner, MAX_RECORD};
+use super::records::{Joiner, MAX_RECORD_BYTES};
 use super::scan::find_lines;
 
-/// One of our log lines, or the bytes of a record that contains no such line.
+/// A parsed log line of this program, or the raw bytes of a record that contains no such line. A record is one line of input, or several
+/// lines that were joined because they belong together.
 pub type Entry = Result<Line, Vec<u8>>;
 
 /// Reads a log in any of our formats, even if the log is embedded in the output of another program.
@@ -52,7 +53,7 @@ impl<R: Read> Reader<R> {
     /// Reads one line of input, and returns the records that it completes.
     fn read_records(&mut self) -> io::Result<Vec<Vec<u8>>> {
         let mut line = Vec::new();
-        if self.input.by_ref().take(MAX_RECORD as u64).read_until(b'\n', &mut line)? == 0 {
+        if self.input.by_ref().take(MAX_RECORD_BYTES as u64).read_until(b'\n', &mut line)? == 0 {
             self.at_end = true;
             return Ok(self.joiner.finish());
         }
@@ -86,7 +87,8 @@ mod tests {
         [format!("2026-11-30T14:59:58.1+01:00 {stream_and_tag} ").as_bytes(), content, b"\n"].concat()
     }
 
-    /// `LINE` stands for the line, `STRING` for the line as a JSON string, and `BYTES` for the line as a JSON array of bytes.
+    /// In a template, `LINE` stands for the log line, `STRING` for the line as a JSON string, and `BYTES` for the line as a JSON array
+    /// of bytes.
     #[rstest]
     #[case::journal_short("Nov 30 13:59:58 cp-1 scm[812]: LINE")]
     #[case::journal_host_named_like_a_level("2026-11-30T13:59:58+0000 debug scm[81]: LINE")]

@@ -1,4 +1,4 @@
-//! Joins the input lines that belong to one record.
+//! Joins input lines into records. A record is a log line or JSON object as it was before another program split it.
 //!
 //! Container runtimes split a line at 16 KiB, and `jq` and `journalctl -o json-pretty` spread an object over many lines.
 
@@ -8,8 +8,8 @@ use serde::Deserialize;
 
 use super::parse::{Header, leading_time};
 
-/// A longer record is cut into pieces, which bounds the memory of a reader.
-pub(super) const MAX_RECORD: usize = 1 << 20;
+/// A record that is longer than this is cut into pieces, so that a reader's memory use is bounded.
+pub(super) const MAX_RECORD_BYTES: usize = 1 << 20;
 
 /// The sequence to which a fragment belongs. A runtime interleaves the fragments of a container's two streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -43,7 +43,8 @@ impl Fragment {
             b"P" => false,
             _ => return None,
         };
-        // grep's file name may precede the time, but a quote means that the line is inside a string.
+        // grep may put a file name before the time, so a prefix is allowed. A quote in the prefix means that the CRI line is part of a
+        // JSON string, so it is not read as a fragment.
         let has_time = time.char_indices().any(|(start, _)| leading_time(&time[start..]).is_some());
         (has_time && !time.contains('"')).then(|| Self {
             stream,
@@ -68,7 +69,8 @@ impl Fragment {
         Some(Self { stream, content: log.trim_end_matches('\n').into(), is_last: log.ends_with('\n') })
     }
 
-    /// Reads a line that opens an object or continues `open_object`, which ends at a brace with the same indentation.
+    /// Reads a line that opens a JSON object or continues `open_object`. An object ends at a closing brace that is indented as far as its
+    /// opening brace.
     fn parse_indented_json(line: &[u8], open_object: Option<&[u8]>) -> Option<Self> {
         let indentation = |text: &[u8]| text.len() - text.trim_ascii_start().len();
         let is_last = match open_object {
@@ -95,6 +97,7 @@ impl Joiner {
     /// Takes a line without its terminator, and returns the records that it completes.
     pub(super) fn push(&mut self, line: Vec<u8>) -> Vec<Vec<u8>> {
         let mut records = Vec::new();
+        // An indented JSON object ends at the first line that is neither indented nor its closing brace.
         if !matches!(line[..], [b' ' | b'\t', ..] | [b'}']) {
             records.extend(self.incomplete.remove(&Stream::IndentedJson));
         }
@@ -104,6 +107,7 @@ impl Joiner {
         )
         .or_else(|| Fragment::parse_cri(&line))
         .or_else(|| Fragment::parse_docker(&line));
+        // A line that is complete on its own needs no joining.
         let Some(fragment) =
             fragment.filter(|part| !part.is_last || self.incomplete.contains_key(&part.stream))
         else {
@@ -116,7 +120,7 @@ impl Joiner {
         }
         let record = self.incomplete.entry(fragment.stream).or_default();
         record.extend(fragment.content);
-        if fragment.is_last || record.len() >= MAX_RECORD {
+        if fragment.is_last || record.len() >= MAX_RECORD_BYTES {
             records.extend(self.incomplete.remove(&fragment.stream));
         }
         records
@@ -134,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_record_without_an_end_does_not_grow_without_limit() {
-        let fragment = format!("2026-01-01T00:00:00Z stderr P {}", "x".repeat(MAX_RECORD / 2));
+        let fragment = format!("2026-01-01T00:00:00Z stderr P {}", "x".repeat(MAX_RECORD_BYTES / 2));
         let mut joiner = Joiner::default();
         let completed: Vec<usize> = (0..4).map(|_| joiner.push(fragment.clone().into()).len()).collect();
         assert_eq!(completed, [0, 1, 0, 1]);

@@ -33,7 +33,8 @@ pub fn render(line: &Line, form: Form) -> String {
     }
 }
 
-/// Formats an unrecognized record, including the trailing newline. The whole record is kept, and JSON or logfmt output remains valid.
+/// Formats input that was not recognized as a log line, and appends a newline. The whole input is kept, and JSON or logfmt output
+/// remains valid.
 #[must_use]
 pub fn unreadable(bytes: &[u8], form: Form) -> Vec<u8> {
     let record_text = String::from_utf8_lossy(bytes);
@@ -166,24 +167,24 @@ mod tests {
     use super::super::parse;
     use super::*;
 
-    const WROTE: &str = r#"2026-11-30T13:59:57.903820Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready" decision="1 endpoint no longer ready; 1 slice updated, 3/100 full" writes=1 slices="hello-x" versions="7->9" gathering=20ms queued=87µs planning=12µs writing=1.23ms id=00c0ffee00c0ffee"#;
+    const RECONCILE_LINE: &str = r#"2026-11-30T13:59:57.903820Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready" decision="1 endpoint no longer ready; 1 slice updated, 3/100 full" writes=1 slices="hello-x" versions="7->9" gathering=20ms queued=87µs planning=12µs writing=1.23ms id=00c0ffee00c0ffee"#;
 
     #[test]
     fn a_reconcile_is_rendered_as_two_lines_of_text() {
-        let shown = render(&parse(WROTE).unwrap(), Form::Text { colours: false });
+        let rendered = render(&parse(RECONCILE_LINE).unwrap(), Form::Text { colours: false });
         assert_eq!(
-            shown,
+            rendered,
             "2026-11-30T13:59:57.903Z  INFO demo/hello wrote slices: 1 endpoint no longer ready; 1 slice updated, 3/100 full\n                          because: pod web-1 not ready; endpointslice-controller; hello-x (7->9); gathered 20ms, queued 87µs, planned 12µs, wrote 1.23ms; id 00c0ffee00c0ffee\n"
         );
-        let coloured = render(&parse(WROTE).unwrap(), Form::Text { colours: true });
+        let coloured = render(&parse(RECONCILE_LINE).unwrap(), Form::Text { colours: true });
         assert!(coloured.contains("\u{1b}[1mdemo/hello\u{1b}[0m"), "{coloured}");
     }
 
     #[test]
     fn a_rejection_shows_its_reason() {
         let line = r#"2026-11-30T13:59:57Z  INFO rejected a Service namespace="demo" service="web" decision="the pool is full""#;
-        let shown = render(&parse(line).unwrap(), Form::Text { colours: false });
-        assert!(shown.contains("demo/web rejected a Service: the pool is full"), "{shown}");
+        let rendered = render(&parse(line).unwrap(), Form::Text { colours: false });
+        assert!(rendered.contains("demo/web rejected a Service: the pool is full"), "{rendered}");
     }
 
     #[test]
@@ -208,9 +209,9 @@ mod tests {
             let time = jiff::Timestamp::from_second(second).unwrap();
             let line = Line { time, level: Level::WARN, message, fields };
             for form in [Form::Json, Form::Logfmt] {
-                let shown = render(&line, form);
-                prop_assert_eq!(shown.lines().count(), 1);
-                prop_assert_eq!(parse(&shown), Some(line.clone()), "{}", shown);
+                let rendered = render(&line, form);
+                prop_assert_eq!(rendered.lines().count(), 1);
+                prop_assert_eq!(parse(&rendered), Some(line.clone()), "{}", rendered);
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Finds our log lines in the output of other programs.
 //!
-//! One rule covers journald, container runtimes, kubectl, stern and grep: a line starts at the first place where one of our formats begins.
-//! A JSON string or array of bytes that comes before that place is decoded and searched in the same way.
+//! journald, container runtimes, kubectl, stern and grep all add a prefix to a line or wrap it in JSON. The scanner therefore skips text
+//! until it recognizes one of our formats. It also decodes each JSON string or byte array on the way, and searches the decoded text.
 
 use std::borrow::Cow;
 
@@ -17,7 +17,8 @@ pub fn parse(text: &str) -> Option<Line> {
     find_lines(text).into_iter().next()
 }
 
-/// Returns all of our log lines in one record. Only a JSON document can hold several lines.
+/// Returns all of our log lines in a record, which is one line of input or several joined lines. Only a record that is a JSON document can
+/// contain more than one log line.
 pub(super) fn find_lines(record: &str) -> Vec<Line> {
     let text = without_colours(record);
     let mut rest = text.trim_end();
@@ -28,7 +29,7 @@ pub(super) fn find_lines(record: &str) -> Vec<Line> {
             break;
         }
         if first == '"' {
-            // The escapes of a truncated string would be misread.
+            // Stop at a truncated string. Searching it as plain text would misread its escapes.
             let Some((string, after)) = leading_json::<String>(rest) else { break };
             lines.extend(string.lines().flat_map(find_lines));
             rest = after;

@@ -1,4 +1,4 @@
-//! Selects log lines.
+//! Selects log lines by object, namespace, controller, time, level or reconcile ID.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,7 +13,7 @@ use super::{Line, address, host};
 /// kubectl's names for the resource of Nodes.
 const NODE_KINDS: [&str; 3] = ["no", "node", "nodes"];
 
-/// A kind whose objects appear in log lines without a namespace.
+/// A cluster-scoped kind, or another kind whose objects are logged without a namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct ClusterKind {
     singular: &'static str,
@@ -21,7 +21,7 @@ struct ClusterKind {
     plural: &'static str,
     /// Its short name in kubectl, and other accepted spellings.
     aliases: &'static [&'static str],
-    /// The field whose value is the name of such an object, if there is one.
+    /// The log field that holds the name of an object of this kind. Some kinds have no such field.
     field: Option<&'static str>,
 }
 
@@ -65,7 +65,8 @@ impl ClusterKind {
         })
     }
 
-    /// The names of the objects of this kind in a line: its subject, its trigger, and the targets of its requests.
+    /// Returns the names of the objects of this kind in a line. An object can appear as the reconciled object, as the trigger of the
+    /// reconcile, or as the target of an API request.
     fn names_in(self, line: &Line) -> impl Iterator<Item = &str> {
         let lists = ["object", "objects"].into_iter().filter_map(|field| line.field(field));
         let targets =
@@ -81,7 +82,7 @@ impl ClusterKind {
 /// The name of an object, with its namespace or its kind if one was given.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectName {
-    /// Its namespace.
+    /// The part before the slash, which is a namespace or a kind.
     pub namespace: Option<String>,
     /// Its name.
     pub name: String,
@@ -96,7 +97,7 @@ impl ObjectName {
             .is_some_and(|prefix| NODE_KINDS.iter().any(|kind| prefix.eq_ignore_ascii_case(kind)))
     }
 
-    /// Whether the name has the form `KIND/NAME` for a kind that log lines name without a namespace.
+    /// Whether the name has the form `KIND/NAME`, where objects of `KIND` are logged without a namespace.
     #[must_use]
     pub fn is_cluster_scoped(&self) -> bool {
         self.is_node() || self.cluster_kind().is_some()
@@ -125,7 +126,7 @@ impl FromStr for ObjectName {
         if let Some(address) = address::parse(text.trim()) {
             return Ok(Self { namespace: None, name: address.to_string() });
         }
-        // An IPv6 address after a kind has no port, although it may seem to end in a port.
+        // In `KIND/ADDRESS`, the last group of an IPv6 address can look like a port, and must not be stripped.
         let is_address = text.split_once('/').is_some_and(|(_, name)| name.parse::<IpAddr>().is_ok());
         let text = if is_address { text } else { host::name_in(text.trim()) };
         let (namespace, name) = match text.split_once('/') {
@@ -149,7 +150,7 @@ impl fmt::Display for ObjectName {
     }
 }
 
-/// The name of the object that is the target of the API request in a line.
+/// If a line is about an API request, returns the name of the request's target object.
 fn request_target(line: &Line) -> Option<&str> {
     line.field("object").and_then(|object| Some(object.split_once('/')?.1))
 }
@@ -226,8 +227,8 @@ impl FromIterator<ObjectName> for ObjectNames {
     fn from_iter<I: IntoIterator<Item = ObjectName>>(all: I) -> Self {
         let mut names = Self::default();
         for object in all {
-            // A kind is also a valid namespace, and an address or a DNS name is a valid name, so the name is added under every possible
-            // interpretation.
+            // The input is ambiguous: `lease/a` could name an object in the namespace `lease`, and an IP address or a DNS name could be
+            // the name of an object. The name is therefore added under every possible interpretation.
             let kind = object.cluster_kind();
             if let Some(address) = object.address() {
                 names.0.entry(Scope::Addresses).or_default().insert(address.to_string());
@@ -272,7 +273,7 @@ impl ObjectNames {
                     && namespaced_names(line).any(|name| names.contains(name))
             }
             Scope::Nodes => nodes(line).any(|name| names.contains(name)),
-            // A port that Services share by protocol has one NodePort object for each protocol, named like `30080-udp`.
+            // If Services use the same port with different protocols, each protocol has its own NodePort object, as in `30080-udp`.
             Scope::Kind(kind) if *kind == NODE_PORT => kind.names_in(line).any(|name| {
                 names.contains(name) || name.split_once('-').is_some_and(|(port, _)| names.contains(port))
             }),
@@ -282,7 +283,7 @@ impl ObjectNames {
     }
 }
 
-/// The conditions that a selected line must all meet.
+/// The conditions for selecting a line. A line must meet every condition that is set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selection {
     /// The line is about one of these objects.
@@ -300,7 +301,7 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// Whether the selection names an object, namespace, controller or reconcile, and so excludes unrecognized lines.
+    /// Whether the selection names an object, namespace, controller or reconcile. Such a selection excludes input that cannot be parsed.
     #[must_use]
     pub fn is_about_something(&self) -> bool {
         self.objects.is_some() || self.namespace.is_some() || self.controller.is_some() || self.id.is_some()
@@ -491,18 +492,21 @@ mod tests {
     #[test]
     fn all_conditions_must_hold() {
         let at = |text: &str| Some(text.parse().unwrap());
-        let none = Selection::default();
+        let unrestricted = Selection::default();
         for (selection, expected) in [
-            (none.clone(), true),
-            (Selection { since: at("2026-11-30T13:59:57Z"), ..none.clone() }, true),
-            (Selection { since: at("2026-11-30T13:59:58Z"), ..none.clone() }, false),
-            (Selection { level: Some(Level::INFO), ..none.clone() }, true),
-            (Selection { level: Some(Level::WARN), ..none.clone() }, false),
-            (Selection { controller: Some("endpoints-controller".into()), ..none.clone() }, false),
-            (Selection { namespace: Some("demo".into()), ..none.clone() }, true),
-            (Selection { namespace: Some("other".into()), ..none.clone() }, false),
-            (Selection { id: Some("00c0ffee00c0ffee".into()), ..none.clone() }, true),
-            (Selection { id: Some("00c0ffee00c0ffee".into()), level: Some(Level::ERROR), ..none }, false),
+            (unrestricted.clone(), true),
+            (Selection { since: at("2026-11-30T13:59:57Z"), ..unrestricted.clone() }, true),
+            (Selection { since: at("2026-11-30T13:59:58Z"), ..unrestricted.clone() }, false),
+            (Selection { level: Some(Level::INFO), ..unrestricted.clone() }, true),
+            (Selection { level: Some(Level::WARN), ..unrestricted.clone() }, false),
+            (Selection { controller: Some("endpoints-controller".into()), ..unrestricted.clone() }, false),
+            (Selection { namespace: Some("demo".into()), ..unrestricted.clone() }, true),
+            (Selection { namespace: Some("other".into()), ..unrestricted.clone() }, false),
+            (Selection { id: Some("00c0ffee00c0ffee".into()), ..unrestricted.clone() }, true),
+            (
+                Selection { id: Some("00c0ffee00c0ffee".into()), level: Some(Level::ERROR), ..unrestricted },
+                false,
+            ),
         ] {
             assert_eq!(selection.takes(&line()), expected, "{selection:?}");
         }

@@ -1,6 +1,6 @@
-//! The file of `--tracing-config-file`: a `TracingConfiguration` as the components of Kubernetes read it.
+//! Parses the file that `--tracing-config-file` names. It holds a `TracingConfiguration`, in the same format as for Kubernetes components.
 //!
-//! This module is pure: it turns text into a validated configuration (apiserver.config.k8s.io/v1 `TracingConfiguration`).
+//! This module does no I/O. It turns text into a validated configuration (apiserver.config.k8s.io/v1 `TracingConfiguration`).
 
 use serde::Deserialize;
 
@@ -58,7 +58,7 @@ impl TracingConfig {
         Self::parse_with(text, || None)
     }
 
-    /// Like [`parse`](Self::parse). If the file has no endpoint, the endpoint from `fallback` takes precedence over the default.
+    /// Like [`parse`](Self::parse). If the file has no endpoint, the result of `fallback` is used, or else the default endpoint.
     pub(super) fn parse_with(
         text: &str,
         fallback: impl FnOnce() -> Option<String>,
@@ -68,8 +68,8 @@ impl TracingConfig {
                 error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: ").into(),
             )
         })?;
-        let known = ["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1beta1"];
-        if !known.contains(&file.api_version.as_str()) || file.kind != "TracingConfiguration" {
+        let supported = ["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1beta1"];
+        if !supported.contains(&file.api_version.as_str()) || file.kind != "TracingConfiguration" {
             return Err(TracingConfigError::Kind { api_version: file.api_version, kind: file.kind });
         }
         let rate = file.sampling_rate_per_million.unwrap_or(0);

@@ -1,4 +1,5 @@
-//! The OpenTelemetry variables that kube-apiserver honours, and for which our own defaults would otherwise override the SDK.
+//! Reads the OpenTelemetry environment variables for the endpoint, the timeout, the batch delay and the queue size, as kube-apiserver does.
+//! We pass these settings to the SDK explicitly, so our defaults would override the variables if we did not read them here.
 //!
 //! The SDK itself reads the variables for headers, compression, the batch size and the resource. As in kube-apiserver, an invalid value is
 //! ignored.
@@ -7,7 +8,7 @@ use std::time::Duration;
 
 use super::config;
 
-/// In both lists, the first variable that is set takes precedence.
+/// In this list and in `TIMEOUT_VARIABLES`, the first variable with a valid value takes precedence.
 const ENDPOINT_VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT"];
 const TIMEOUT_VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_TIMEOUT", "OTEL_EXPORTER_OTLP_TIMEOUT"];
 /// The upper limit for the queue size.
@@ -16,7 +17,7 @@ const TIMEOUT_VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_TIMEOUT", "OTEL
 /// span, so a size that suits kube-apiserver could exceed our memory limit.
 const MAX_QUEUE_SIZE: usize = 65_536;
 
-/// Looks variables up with a function, so that tests need not change the environment of the process.
+/// Reads variables through a replaceable function, so that tests need not change the environment of the process.
 pub(super) struct Environment(fn(&str) -> Option<String>);
 
 impl Environment {
@@ -41,17 +42,20 @@ impl Environment {
 
     /// The timeout of an export request.
     pub(super) fn timeout(&self) -> Option<Duration> {
-        TIMEOUT_VARIABLES.into_iter().find_map(|variable| self.positive(variable)).map(Duration::from_millis)
+        TIMEOUT_VARIABLES
+            .into_iter()
+            .find_map(|variable| self.positive_number(variable))
+            .map(Duration::from_millis)
     }
 
-    /// The longest time that a span waits for its batch.
+    /// The longest time that a span waits before its batch is exported.
     pub(super) fn batch_delay(&self) -> Option<Duration> {
-        self.positive("OTEL_BSP_SCHEDULE_DELAY").map(Duration::from_millis)
+        self.positive_number("OTEL_BSP_SCHEDULE_DELAY").map(Duration::from_millis)
     }
 
     /// The maximum number of queued spans.
     pub(super) fn queue_size(&self) -> Option<usize> {
-        let size = usize::try_from(self.positive("OTEL_BSP_MAX_QUEUE_SIZE")?).ok()?;
+        let size = usize::try_from(self.positive_number("OTEL_BSP_MAX_QUEUE_SIZE")?).ok()?;
         Some(size.min(MAX_QUEUE_SIZE))
     }
 
@@ -59,7 +63,7 @@ impl Environment {
         self.0(variable).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
     }
 
-    fn positive(&self, variable: &str) -> Option<u64> {
+    fn positive_number(&self, variable: &str) -> Option<u64> {
         self.text(variable)?.parse::<u32>().ok().filter(|number| *number > 0).map(u64::from)
     }
 }

@@ -1,6 +1,6 @@
 //! Exports traces over OTLP: finished spans are sent to a collector in batches, over gRPC.
 //!
-//! This module owns the connection to the collector, and the code that creates a span decides its content. Sending never blocks the caller:
+//! This module owns the connection to the collector, and `reconciles` builds the spans. Sending never blocks the caller:
 //! spans that the collector does not accept in time are dropped and counted, and the loss is logged.
 
 mod config;
@@ -30,17 +30,17 @@ pub use reconciles::Reconciles;
 
 /// The default for the maximum number of queued spans. Further spans are dropped.
 const QUEUE_SIZE: usize = 4096;
-/// The default for the longest time that a span waits for its batch.
+/// The default for the longest time that a span waits before its batch is exported.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
 /// The default timeout of an export request, and the longest wait for the last spans at shutdown.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The exporter could not be set up.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot export traces to {endpoint}: {why}")]
+#[error("cannot export traces to {endpoint}: {reason}")]
 pub struct OtlpError {
     endpoint: String,
-    why: String,
+    reason: String,
 }
 
 /// Why tracing cannot be started as configured.
@@ -76,8 +76,8 @@ pub fn start_by(file: &Path) -> Result<(Reconciles, Sending), TracingError> {
         .map_err(|source| TracingError::File { file: file.to_owned(), source })?;
     let config = TracingConfig::parse_with(&text, || Environment::of_process().endpoint())
         .map_err(|source| TracingError::Config { file: file.to_owned(), source })?;
-    let (spans, sending) = start(&config)?;
-    Ok((Reconciles::new(config, spans), sending))
+    let (spans, export) = start(&config)?;
+    Ok((Reconciles::new(config, spans), export))
 }
 
 /// The export queue.
@@ -88,12 +88,13 @@ pub struct Spans {
     counts: Arc<Mutex<Counts>>,
 }
 
-/// The SDK does not expose how many spans it drops, so the queue is bounded here.
+/// The numbers of queued and dropped spans. The SDK does not expose how many spans it drops, so this module enforces the queue limit and
+/// counts the drops itself.
 #[derive(Debug, Default)]
 struct Counts {
     queued: usize,
-    lost: usize,
-    failing: bool,
+    dropped: usize,
+    is_failing: bool,
 }
 
 impl Spans {
@@ -104,12 +105,12 @@ impl Spans {
             counts.queued += 1;
             self.processor.on_end(span);
         } else {
-            counts.lost += 1;
+            counts.dropped += 1;
         }
     }
 }
 
-/// The running export.
+/// A handle that stops the export at shutdown.
 #[derive(Debug)]
 pub struct Sending(Arc<BatchSpanProcessor>);
 
@@ -132,7 +133,7 @@ pub fn start(config: &TracingConfig) -> Result<(Spans, Sending), OtlpError> {
     let built =
         SpanExporter::builder().with_tonic().with_endpoint(&config.endpoint).with_timeout(timeout).build();
     let mut exporter =
-        built.map_err(|error| OtlpError { endpoint: config.endpoint.clone(), why: error.to_string() })?;
+        built.map_err(|error| OtlpError { endpoint: config.endpoint.clone(), reason: error.to_string() })?;
     exporter.set_resource(&resource(&Resource::builder().build()));
     let counts = Arc::default();
     let exporter = Exporter {
@@ -180,15 +181,15 @@ impl opentelemetry_sdk::trace::SpanExporter for Exporter {
         };
         let mut counts = self.counts.lock();
         counts.queued -= spans;
-        let was_failing = std::mem::replace(&mut counts.failing, result.is_err());
+        let was_failing = std::mem::replace(&mut counts.is_failing, result.is_err());
         if let Err(error) = result {
-            counts.lost += spans;
+            counts.dropped += spans;
             if !was_failing {
                 tracing::warn!(endpoint, why = %error, "failed to export spans; dropping them until the collector recovers");
             }
             return Ok(());
         }
-        let lost = std::mem::take(&mut counts.lost);
+        let lost = std::mem::take(&mut counts.dropped);
         if lost > 0 {
             tracing::warn!(
                 endpoint,

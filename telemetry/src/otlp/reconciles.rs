@@ -1,4 +1,5 @@
-//! The trace of a reconcile: from the first event to the last response, with a span for each phase and each write.
+//! Builds the trace of a reconcile. The trace lasts from the first watch event to the last API response, and has a span for each phase and
+//! each write.
 //!
 //! The trace ID is the reconcile ID, which also appears in the log line and in the Events.
 
@@ -51,7 +52,7 @@ impl Listener for Reconciles {
 fn spans(reconcile: &Report<'_>, now: SystemTime, scope: &InstrumentationScope) -> Vec<SpanData> {
     let Times { gathering, queued, planning, writing } = reconcile.times;
     let reconcile_trace = Trace { id: reconcile.id, scope };
-    // The reported times are offsets from the first event.
+    // `gathering` is the time spent batching watch events. Each phase starts where the previous phase ends.
     let began = now - reconcile.times.total();
     let at = |offset: Duration| began + offset;
     let mut root = reconcile_trace.span(
@@ -84,7 +85,8 @@ fn spans(reconcile: &Report<'_>, now: SystemTime, scope: &InstrumentationScope) 
     }
     for written in reconcile.written {
         let name = format!("{} {}", written.verb.name(), written.resource.plural());
-        // This span must have the ID that the request sent in its `traceparent` header.
+        // This span must have the ID that the request sent in its `traceparent` header. Its number is the write's position in the
+        // reconcile (`place`) plus the offset `WRITES`.
         let (sent, number) = (planning_began + written.sent, WRITES + written.place);
         let times = (at(sent), at(sent + written.took));
         spans.push(reconcile_trace.span(
@@ -195,7 +197,7 @@ mod tests {
             id,
             key: &key,
             trigger: &trigger,
-            decision: Decision::Words("go on"),
+            decision: Decision::Words("create a slice"),
             written: vec![written],
             failed: 1,
             times: Times { gathering: ms(20), queued: ms(1), planning: ms(2), writing: ms(5) },
@@ -221,7 +223,7 @@ mod tests {
         assert_eq!(
             spans[5].span_context.span_id(),
             write_span_id,
-            "the span ID in the request's traceparent"
+            "the span should have the ID from the request's traceparent header"
         );
         assert!(matches!(spans[0].status, Status::Error { .. }));
         for span in &spans[1..] {
@@ -229,7 +231,7 @@ mod tests {
             assert_ne!(span.span_context.span_id(), spans[0].span_context.span_id());
             assert!(
                 span.span_context.trace_id().to_string().ends_with(&id.to_string()),
-                "the reconcile ID in the log"
+                "the trace ID should end with the reconcile ID"
             );
         }
     }

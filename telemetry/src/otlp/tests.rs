@@ -41,10 +41,10 @@ fn config(endpoint: &str) -> TracingConfig {
 
 #[tokio::test]
 async fn an_unreachable_collector_does_not_block_the_caller() {
-    let (spans, sending) = start(&config("127.0.0.1:1")).unwrap();
+    let (spans, export) = start(&config("127.0.0.1:1")).unwrap();
     (0..2 * QUEUE_SIZE as u64).for_each(|number| spans.send(span(number + 1)));
-    assert_eq!(spans.counts.lock().lost, QUEUE_SIZE);
-    sending.finish().await;
+    assert_eq!(spans.counts.lock().dropped, QUEUE_SIZE);
+    export.finish().await;
 }
 
 #[test]

@@ -1,4 +1,6 @@
-//! Runs the fault matrix and prints a Markdown table: `hack/bench/faults.sh`.
+//! Runs the fault matrix and prints a Markdown table. `hack/bench/faults.sh` runs this tool.
+//!
+//! Each *cell* of the matrix is a combination of a resource, a verb and a fault. The fault is injected into the matching API requests.
 
 use std::error::Error;
 use std::num::NonZeroUsize;
@@ -77,7 +79,7 @@ fn print_summary(outcomes: Vec<Outcome>) {
     };
     println!("\n{} of {} cells miss the goal. {}", missed.len(), exercised.len(), names(&missed));
     if !unexercised.is_empty() {
-        println!("Not counted, because neither side sent the request: {}", names(&unexercised));
+        println!("Not counted, because neither controller manager sent the request: {}", names(&unexercised));
     }
 }
 

@@ -16,7 +16,7 @@ use service_tests::{
     servers::launch::{Launcher, Server},
 };
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+type BenchResult<T> = Result<T, Box<dyn Error>>;
 
 const NAMESPACE: &str = "default";
 const CONNECTIONS: usize = 8;
@@ -31,10 +31,10 @@ struct Bench {
 }
 
 impl Bench {
-    async fn server(&self, data_dir: Option<&str>) -> Outcome<Server> {
-        let mut more = vec!["--controllers", "none"];
-        more.extend(data_dir.iter().flat_map(|dir| ["--data-dir", dir]));
-        Ok(self.launcher.start(&self.options, &more).await?)
+    async fn start_server(&self, data_dir: Option<&str>) -> BenchResult<Server> {
+        let mut flags = vec!["--controllers", "none"];
+        flags.extend(data_dir.iter().flat_map(|dir| ["--data-dir", dir]));
+        Ok(self.launcher.start(&self.options, &flags).await?)
     }
 }
 
@@ -51,24 +51,28 @@ fn mib(bytes: u64) -> f64 {
 }
 
 /// Measures the server's CPU time to create and delete one Service, at several utilisation levels of a /16.
-async fn measure_cpu_by_utilisation(bench: &Bench) -> Outcome<()> {
-    const PAIRS: usize = 4_000;
+async fn measure_cpu_by_utilisation(bench: &Bench) -> BenchResult<()> {
+    const SERVICES_PER_LEVEL: usize = 4_000;
     println!("## Server CPU per Service created and deleted, /16, {CONNECTIONS} connections\n");
-    println!("| taken | CPU, ms per pair | create p99, ms | delete p99, ms | memory, MiB |");
+    println!(
+        "| addresses in use | CPU, ms per create and delete | create p99, ms | delete p99, ms | memory, MiB |"
+    );
     println!("| --- | --- | --- | --- | --- |");
-    let server = bench.server(None).await?;
-    let mut taken = 0;
+    let server = bench.start_server(None).await?;
+    let mut allocated = 0;
     for percent in [0, 10, 50, 90] {
         let wanted = ADDRESSES * percent / 100;
-        send_all(&server.target, creations(NAMESPACE, "f", taken..wanted), CONNECTIONS).await?;
-        taken = wanted;
+        send_all(&server.target, creations(NAMESPACE, "f", allocated..wanted), CONNECTIONS).await?;
+        allocated = wanted;
         let before = usage::cpu(pid(&server))?;
-        let created = send_all(&server.target, creations(NAMESPACE, "x", 0..PAIRS), CONNECTIONS).await?;
-        let deleted = send_all(&server.target, deletions(NAMESPACE, "x", 0..PAIRS), CONNECTIONS).await?;
+        let created =
+            send_all(&server.target, creations(NAMESPACE, "x", 0..SERVICES_PER_LEVEL), CONNECTIONS).await?;
+        let deleted =
+            send_all(&server.target, deletions(NAMESPACE, "x", 0..SERVICES_PER_LEVEL), CONNECTIONS).await?;
         let cpu = usage::cpu(pid(&server))?.saturating_sub(before);
         println!(
             "| {percent} % | {:.3} | {:.2} | {:.2} | {:.0} |",
-            millis(cpu) / PAIRS as f64,
+            millis(cpu) / SERVICES_PER_LEVEL as f64,
             millis(created.percentile(0.99)),
             millis(deleted.percentile(0.99)),
             mib(usage::memory(pid(&server))?.resident)
@@ -80,16 +84,16 @@ async fn measure_cpu_by_utilisation(bench: &Bench) -> Outcome<()> {
 }
 
 /// Measures the rate and the latency of creates.
-async fn rate(bench: &Bench) -> Outcome<()> {
+async fn measure_create_rate(bench: &Bench) -> BenchResult<()> {
     const SERVICES: usize = 20_000;
     println!("## {SERVICES} Services created over {CONNECTIONS} connections, empty /16\n");
     println!(
-        "| storage | creates/s | p50, ms | p99, ms | most, ms | CPU, ms per create |\n| --- | --- | --- | --- | --- | --- |"
+        "| storage | creates/s | p50, ms | p99, ms | max, ms | CPU, ms per create |\n| --- | --- | --- | --- | --- | --- |"
     );
     let dir = tempfile::tempdir()?;
     let path = dir.path().to_string_lossy().into_owned();
     for (name, data_dir) in [("memory", None), ("data directory", Some(path.as_str()))] {
-        let server = bench.server(data_dir).await?;
+        let server = bench.start_server(data_dir).await?;
         let before = usage::cpu(pid(&server))?;
         let timings = send_all(&server.target, creations(NAMESPACE, "r", 0..SERVICES), CONNECTIONS).await?;
         let cpu = usage::cpu(pid(&server))?.saturating_sub(before);
@@ -108,32 +112,32 @@ async fn rate(bench: &Bench) -> Outcome<()> {
 }
 
 /// Measures the time from the start of the process until `/readyz` succeeds, and the memory usage.
-async fn start(bench: &Bench) -> Outcome<()> {
+async fn measure_startup(bench: &Bench) -> BenchResult<()> {
     const SERVICES: usize = 50_000;
     println!("## Start and memory\n");
     println!("| what | ready after, s | resident, MiB | peak, MiB |\n| --- | --- | --- | --- |");
     let dir = tempfile::tempdir()?;
     let path = dir.path().to_string_lossy().into_owned();
-    let print_row = |what: &str, ready: Option<Duration>, server: &Server| -> Outcome<()> {
+    let print_row = |title: &str, ready: Option<Duration>, server: &Server| -> BenchResult<()> {
         let memory = usage::memory(pid(server))?;
         let ready = ready.map_or("-".to_owned(), |ready| format!("{:.2}", ready.as_secs_f64()));
-        println!("| {what} | {ready} | {:.0} | {:.0} |", mib(memory.resident), mib(memory.peak));
+        println!("| {title} | {ready} | {:.0} | {:.0} |", mib(memory.resident), mib(memory.peak));
         Ok(())
     };
     let started = Instant::now();
-    let server = bench.server(None).await?;
+    let server = bench.start_server(None).await?;
     print_row("empty, in memory", Some(started.elapsed()), &server)?;
     send_all(&server.target, creations(NAMESPACE, "m", 0..SERVICES), CONNECTIONS).await?;
     print_row(&format!("{SERVICES} Services created, in memory"), None, &server)?;
     server.stop().await?;
     let started = Instant::now();
-    let server = bench.server(Some(&path)).await?;
+    let server = bench.start_server(Some(&path)).await?;
     print_row("empty, data directory", Some(started.elapsed()), &server)?;
     send_all(&server.target, creations(NAMESPACE, "m", 0..SERVICES), CONNECTIONS).await?;
     print_row(&format!("{SERVICES} Services created, data directory"), None, &server)?;
     server.stop().await?;
     let started = Instant::now();
-    let server = bench.server(Some(&path)).await?;
+    let server = bench.start_server(Some(&path)).await?;
     print_row(&format!("started with {SERVICES} Services"), Some(started.elapsed()), &server)?;
     server.stop().await?;
     println!();
@@ -141,49 +145,49 @@ async fn start(bench: &Bench) -> Outcome<()> {
 }
 
 /// Measures the delay and the loss of watch events while Services are created.
-async fn watch(bench: &Bench) -> Outcome<()> {
+async fn measure_watch_latency(bench: &Bench) -> BenchResult<()> {
     const WATCHERS: usize = 10;
     const RATE: u32 = 2_000;
     const SERVICES: usize = 20_000;
     println!("## {WATCHERS} watchers of Services while creating {SERVICES} at {RATE}/s\n");
     println!(
-        "| creates/s | events | lost | p50, ms | p99, ms | most, ms |\n| --- | --- | --- | --- | --- | --- |"
+        "| creates/s | events | lost | p50, ms | p99, ms | max, ms |\n| --- | --- | --- | --- | --- | --- |"
     );
-    let server = bench.server(None).await?;
+    let server = bench.start_server(None).await?;
     let requests = creations(NAMESPACE, "w", 0..SERVICES);
-    let seen =
+    let observed =
         watch_latency::watch_while_creating(&server.target, NAMESPACE, requests, WATCHERS, RATE).await?;
     println!(
         "| {:.0} | {} | {} | {:.2} | {:.2} | {:.2} |\n",
-        seen.rate,
-        seen.delays.len(),
-        seen.lost,
-        millis(percentile(&seen.delays, 0.5)),
-        millis(percentile(&seen.delays, 0.99)),
-        millis(percentile(&seen.delays, 1.0))
+        observed.rate,
+        observed.delays.len(),
+        observed.lost,
+        millis(percentile(&observed.delays, 0.5)),
+        millis(percentile(&observed.delays, 0.99)),
+        millis(percentile(&observed.delays, 1.0))
     );
     server.stop().await?;
     Ok(())
 }
 
-async fn run_benchmarks(binary: PathBuf, chosen: &[String]) -> Outcome<()> {
+async fn run_benchmarks(binary: PathBuf, chosen: &[String]) -> BenchResult<()> {
     let options = ServerOptions {
         service_cidrs: vec!["10.96.0.0/16".to_owned()],
         node_port_range: "30000-32767".to_owned(),
     };
     let bench = Bench { launcher: Launcher::Binary(binary), options };
-    let wanted = |name: &str| chosen.is_empty() || chosen.iter().any(|chosen| chosen == name);
-    if wanted("fill") {
+    let is_selected = |name: &str| chosen.is_empty() || chosen.iter().any(|chosen| chosen == name);
+    if is_selected("fill") {
         measure_cpu_by_utilisation(&bench).await?;
     }
-    if wanted("rate") {
-        rate(&bench).await?;
+    if is_selected("rate") {
+        measure_create_rate(&bench).await?;
     }
-    if wanted("start") {
-        start(&bench).await?;
+    if is_selected("start") {
+        measure_startup(&bench).await?;
     }
-    if wanted("watch") {
-        watch(&bench).await?;
+    if is_selected("watch") {
+        measure_watch_latency(&bench).await?;
     }
     Ok(())
 }

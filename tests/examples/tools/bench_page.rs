@@ -1,4 +1,4 @@
-//! Measures the cost of the web UI in a process of the `run` subcommand, and prints a table without asserting anything.
+//! Measures how much it costs the `run` subcommand to serve the web UI, and prints a table without asserting anything.
 //! `hack/bench/page.sh` runs it.
 
 use std::{
@@ -28,14 +28,14 @@ use service_tests::{
 };
 use tokio::{process::Command, time::sleep};
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+type BenchResult<T> = Result<T, Box<dyn Error>>;
 
 const CONNECTIONS: usize = 4;
 const SERVICES: usize = 10_000;
 /// The duration of each CPU measurement.
 const WINDOW: Duration = Duration::from_secs(30);
 /// The number of Service changes per second while a viewer is connected.
-const CHANGES: u64 = 10;
+const CHANGES_PER_SECOND: u64 = 10;
 const SAMPLES: usize = 50;
 
 /// Returns the requests that create `count` Services, each with an EndpointSlice of three endpoints.
@@ -59,20 +59,20 @@ fn post(path: &str, body: &Value) -> LoadRequest {
     LoadRequest { method: http::Method::POST, path: path.to_owned(), body: Bytes::from(body.to_string()) }
 }
 
-/// A client of the web UI that reads its stream of server-sent events.
+/// A client that reads the web UI's stream of server-sent events.
 struct Viewer {
     body: Incoming,
     text: String,
 }
 
 impl Viewer {
-    async fn connect(client: &Client) -> Outcome<Self> {
+    async fn connect(client: &Client) -> BenchResult<Self> {
         let response = client.open(Request::builder().uri("/page/events").body(Bytes::new())?).await?;
         Ok(Self { body: response.into_body(), text: String::new() })
     }
 
     /// Reads events until they contain `expected`.
-    async fn until(&mut self, expected: &str) -> Outcome<()> {
+    async fn read_until(&mut self, expected: &str) -> BenchResult<()> {
         while !self.text.contains(expected) {
             let frame = self.body.frame().await.ok_or("the event stream closed")??;
             self.text += &String::from_utf8_lossy(frame.data_ref().unwrap_or(&Bytes::new()));
@@ -90,8 +90,8 @@ fn millis(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e3
 }
 
-/// Returns the CPU usage of a process, in per cent of a core, while `work` runs and for at least `WINDOW`.
-async fn cpu_percent(process: &Process, work: impl Future<Output = Outcome<()>>) -> Outcome<f64> {
+/// Returns the CPU usage of a process, in per cent of a core. The measurement lasts until `work` is done, but at least for `WINDOW`.
+async fn cpu_percent(process: &Process, work: impl Future<Output = BenchResult<()>>) -> BenchResult<f64> {
     let (before, start) = (usage::cpu(pid(process))?, Instant::now());
     work.await?;
     sleep(WINDOW.saturating_sub(start.elapsed())).await;
@@ -101,33 +101,34 @@ async fn cpu_percent(process: &Process, work: impl Future<Output = Outcome<()>>)
 
 /// Changes Services at a fixed rate, and records in `delays` how long the sampled changes took to reach the viewer.
 async fn change_services(
-    lab: &Client,
+    api_server: &Client,
     count: usize,
     viewer: &mut Viewer,
     delays: &mut Vec<Duration>,
-) -> Outcome<()> {
+) -> BenchResult<()> {
     let start = Instant::now();
-    for n in 0..WINDOW.as_secs() * CHANGES {
-        let due = start + Duration::from_secs(n) / u32::try_from(CHANGES)?;
+    for n in 0..WINDOW.as_secs() * CHANGES_PER_SECOND {
+        let due = start + Duration::from_secs(n) / u32::try_from(CHANGES_PER_SECOND)?;
         sleep(due.saturating_duration_since(Instant::now())).await;
         let patch = json!({"spec": {"ports": [{"port": 1000 + n, "protocol": "TCP"}]}});
         let sent = Instant::now();
-        lab.call(
-            "PATCH",
-            &format!("/api/v1/namespaces/default/services/service-{}", usize::try_from(n)? * 31 % count),
-            &patch,
-        )
-        .await?;
+        api_server
+            .call(
+                "PATCH",
+                &format!("/api/v1/namespaces/default/services/service-{}", usize::try_from(n)? * 31 % count),
+                &patch,
+            )
+            .await?;
         // Wait for every tenth change only. The other changes are pushed to the viewer in the meantime.
         if n % 10 == 9 {
-            viewer.until(&format!("\"port\":{}", 1000 + n)).await?;
+            viewer.read_until(&format!("\"port\":{}", 1000 + n)).await?;
             delays.push(sent.elapsed());
         }
     }
     Ok(())
 }
 
-async fn bench(binary: &Path, count: usize) -> Outcome<()> {
+async fn bench(binary: &Path, count: usize) -> BenchResult<()> {
     let options =
         ServerOptions { service_cidrs: vec!["10.96.0.0/12".into()], node_port_range: "30000-32767".into() };
     let server = Launcher::Binary(binary.into()).start(&options, &["--controllers=none"]).await?;
@@ -139,33 +140,33 @@ async fn bench(binary: &Path, count: usize) -> Outcome<()> {
     command.args(["--page", "--controllers=none", "--leader-elect=false"]);
     let process = start_controllers(command, &server.dir.path().join("run.log")).await?;
     let target = Target { token: server.target.token.clone(), ..secure_port(&process)? };
-    let (page, lab) = (Client::new(target.clone()), Client::new(server.target.clone()));
-    println!("| {count} Services, as many slices and IPAddresses | |\n| --- | --- |");
+    let (web_ui, api_server) = (Client::new(target.clone()), Client::new(server.target.clone()));
+    println!("| {count} Services, each with a slice and an IPAddress | |\n| --- | --- |");
     let idle_memory = usage::memory(pid(&process))?.resident;
-    let idle = cpu_percent(&process, async { Ok(()) }).await?;
-    println!("| CPU without a viewer | {idle:.2} % |");
+    let cpu_without_viewer = cpu_percent(&process, async { Ok(()) }).await?;
+    println!("| CPU without a viewer | {cpu_without_viewer:.2} % |");
 
     let start = Instant::now();
-    let mut viewer = Viewer::connect(&page).await?;
-    let mut size = 0;
+    let mut viewer = Viewer::connect(&web_ui).await?;
+    // The response contains `"reading"` while the data is still loading. The event `anew` tells a viewer to fetch the data again.
     let body = loop {
-        let response = page.send(Request::builder().uri("/page/data").body(Bytes::new())?).await?;
+        let response = web_ui.send(Request::builder().uri("/page/data").body(Bytes::new())?).await?;
         let text = String::from_utf8_lossy(&response.body);
         if !text[..2000.min(text.len())].contains("\"reading\"") {
             break response.body;
         }
-        viewer.until("event: anew").await?;
+        viewer.read_until("event: anew").await?;
     };
-    size += body.len();
+    let size = body.len();
     println!("| first viewer: until fully loaded | {:.0} ms |", millis(start.elapsed()));
     let mut latencies = Vec::with_capacity(SAMPLES);
     for n in 0..SAMPLES {
         // Change a Service before each request, so that the response has to be rebuilt.
         let patch = json!({"metadata": {"labels": {"n": n.to_string()}}, "spec": {"ports": [{"port": 500 + n, "protocol": "TCP"}]}});
-        lab.call("PATCH", "/api/v1/namespaces/default/services/service-1", &patch).await?;
-        viewer.until(&format!("\"port\":{}", 500 + n)).await?;
+        api_server.call("PATCH", "/api/v1/namespaces/default/services/service-1", &patch).await?;
+        viewer.read_until(&format!("\"port\":{}", 500 + n)).await?;
         let start = Instant::now();
-        page.send(Request::builder().uri("/page/data").body(Bytes::new())?).await?;
+        web_ui.send(Request::builder().uri("/page/data").body(Bytes::new())?).await?;
         latencies.push(start.elapsed());
     }
     latencies.sort_unstable();
@@ -175,13 +176,16 @@ async fn bench(binary: &Path, count: usize) -> Outcome<()> {
         millis(percentile(&latencies, 0.5)),
         millis(percentile(&latencies, 0.99))
     );
-    let with_viewer = cpu_percent(&process, async { Ok(()) }).await?;
-    println!("| CPU with one viewer and no changes | {with_viewer:.2} % |");
+    let cpu_with_viewer = cpu_percent(&process, async { Ok(()) }).await?;
+    println!("| CPU with one viewer and no changes | {cpu_with_viewer:.2} % |");
     let mut delays = Vec::new();
-    let changing =
-        Box::pin(cpu_percent(&process, change_services(&lab, count, &mut viewer, &mut delays))).await?;
+    let cpu_with_changes =
+        Box::pin(cpu_percent(&process, change_services(&api_server, count, &mut viewer, &mut delays)))
+            .await?;
     delays.sort_unstable();
-    println!("| CPU with one viewer and {CHANGES} Service changes a second | {changing:.2} % |");
+    println!(
+        "| CPU with one viewer and {CHANGES_PER_SECOND} Service changes a second | {cpu_with_changes:.2} % |"
+    );
     println!(
         "| from a change to the browser: p50 / p99 | {:.0} / {:.0} ms |",
         millis(percentile(&delays, 0.5)),

@@ -1,8 +1,8 @@
 //! A lower bound for the results of `bench_upstream`. This tool causes the same traffic as the controllers, but spends CPU time only on TLS
 //! and system calls.
 //!
-//! It reads the same lists and watches as the controllers, on blocking sockets and without decoding them. For each of the first `UPDATES`
-//! pod events, it rewrites one slice and one Endpoints object.
+//! It reads the same lists and watches as the controllers, on blocking sockets and without decoding them. For each pod event, it
+//! rewrites one slice and one Endpoints object. The argument `UPDATES` is the number of pod events to handle.
 
 use std::{
     error::Error,
@@ -21,7 +21,7 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use service_client::{objects::ObjectKind, protobuf::ContentType, status::PROTOBUF_METADATA};
 use service_tests::servers::launch::TOKEN;
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+type BenchResult<T> = Result<T, Box<dyn Error>>;
 type Connection = BufReader<StreamOwned<ClientConnection, TcpStream>>;
 
 const PROTOBUF: &str = ContentType::Protobuf.as_str();
@@ -32,17 +32,17 @@ struct Server {
 }
 
 /// Formats a request. It uses HTTP/1.0, so that the server does not send a chunked response.
-fn request(line: &str, accept: &str, body: &str) -> String {
+fn request(request_line: &str, accept: &str, body: &str) -> String {
     let body_headers =
         if body.is_empty() { "" } else { "connection: keep-alive\r\ncontent-type: application/json\r\n" };
     format!(
-        "{line} HTTP/1.0\r\nauthorization: Bearer {TOKEN}\r\naccept: {accept}\r\n{body_headers}content-length: {}\r\n\r\n{body}",
+        "{request_line} HTTP/1.0\r\nauthorization: Bearer {TOKEN}\r\naccept: {accept}\r\n{body_headers}content-length: {}\r\n\r\n{body}",
         body.len()
     )
 }
 
 /// Reads the headers of a successful response. Returns the `Content-Length`, or 0 if that header is missing.
-fn read_headers(connection: &mut Connection) -> Outcome<u64> {
+fn read_headers(connection: &mut Connection) -> BenchResult<u64> {
     let mut head = String::new();
     while connection.read_line(&mut head)? > 2 {}
     if !head.starts_with("HTTP/1.0 200") {
@@ -62,14 +62,14 @@ fn skip_event(watch: &mut Connection) -> io::Result<u64> {
 }
 
 impl Server {
-    fn connect(&self) -> Outcome<Connection> {
+    fn connect(&self) -> BenchResult<Connection> {
         let tcp = TcpStream::connect(&self.address)?;
         tcp.set_nodelay(true)?;
         let tls = ClientConnection::new(Arc::clone(&self.tls), tcp.peer_addr()?.ip().into())?;
         Ok(BufReader::new(StreamOwned::new(tls, tcp)))
     }
 
-    fn get(&self, kind: ObjectKind, query: &str, accept: &str) -> Outcome<Connection> {
+    fn get(&self, kind: ObjectKind, query: &str, accept: &str) -> BenchResult<Connection> {
         let mut connection = self.connect()?;
         connection
             .get_mut()
@@ -79,7 +79,7 @@ impl Server {
     }
 
     /// Lists the objects of a kind and starts a watch of them. Returns the watch's connection and the first object of the list.
-    fn follow(&self, kind: ObjectKind, accept: &str) -> Outcome<(Connection, serde_json::Value)> {
+    fn list_and_watch(&self, kind: ObjectKind, accept: &str) -> BenchResult<(Connection, serde_json::Value)> {
         skip(&mut self.get(kind, "limit=0", PROTOBUF)?, u64::MAX)?;
         let mut list: serde_json::Value =
             serde_json::from_reader(self.get(kind, "limit=1", "application/json")?)?;
@@ -91,21 +91,21 @@ impl Server {
     }
 }
 
-/// Returns two requests that update an object unconditionally. They set an annotation to different values, so sending them alternately
-/// always changes the object.
+/// Returns two requests that update an object regardless of its version. They set an annotation to different values, so sending them
+/// alternately always changes the object.
 fn updates(kind: ObjectKind, mut object: serde_json::Value) -> [String; 2] {
     let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
     let collection = kind.path().replace("/v1/", &format!("/v1/namespaces/{}/", text("namespace")));
-    let line = format!("PUT {collection}/{}", text("name"));
+    let request_line = format!("PUT {collection}/{}", text("name"));
     object["metadata"]["resourceVersion"].take();
     object["metadata"]["managedFields"].take();
     ["a", "b"].map(|value| {
         object["metadata"]["annotations"]["bench"] = value.into();
-        request(&line, PROTOBUF_METADATA, &object.to_string())
+        request(&request_line, PROTOBUF_METADATA, &object.to_string())
     })
 }
 
-async fn run() -> Outcome<()> {
+async fn run() -> BenchResult<()> {
     let file = crate::command_line().find_map(|flag| flag.strip_prefix("--kubeconfig=").map(str::to_owned));
     let (file, count) =
         file.zip(crate::command_line().nth(1)).ok_or("usage: tools bench_wire UPDATES --kubeconfig=FILE")?;
@@ -113,19 +113,22 @@ async fn run() -> Outcome<()> {
         Config::from_custom_kubeconfig(Kubeconfig::read_from(file)?, &KubeConfigOptions::default()).await?;
     let address = config.cluster_url.authority().ok_or("the server's URL has no host")?.to_string();
     let server = Server { address, tls: config.rustls_client_config()?.into() };
-    let _idle = [server.follow(ObjectKind::Services, PROTOBUF)?, server.follow(ObjectKind::Nodes, PROTOBUF)?];
-    let mut outputs = Vec::new();
+    let _idle_watches = [
+        server.list_and_watch(ObjectKind::Services, PROTOBUF)?,
+        server.list_and_watch(ObjectKind::Nodes, PROTOBUF)?,
+    ];
+    let mut written_kinds = Vec::new();
     for kind in [ObjectKind::Slices, ObjectKind::Endpoints] {
-        let (watch, object) = server.follow(kind, PROTOBUF_METADATA)?;
-        outputs.push((server.connect()?, updates(kind, object), watch));
+        let (watch, object) = server.list_and_watch(kind, PROTOBUF_METADATA)?;
+        written_kinds.push((server.connect()?, updates(kind, object), watch));
     }
-    let (mut pods, _) = server.follow(ObjectKind::Pods, PROTOBUF)?;
+    let (mut pods, _) = server.list_and_watch(ObjectKind::Pods, PROTOBUF)?;
     for number in 0..count.parse::<usize>()? {
         skip_event(&mut pods)?;
-        for (writer, updates, _) in &mut outputs {
+        for (writer, updates, _) in &mut written_kinds {
             writer.get_mut().write_all(updates[number % 2].as_bytes())?;
         }
-        for (writer, _, watch) in &mut outputs {
+        for (writer, _, watch) in &mut written_kinds {
             let length = read_headers(writer)?;
             skip(writer, length)?;
             skip_event(watch)?;

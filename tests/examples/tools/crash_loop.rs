@@ -29,7 +29,7 @@ pub(crate) async fn main() -> ExitCode {
     match crash::run(&launcher, dir.path(), usize::try_from(rounds).unwrap_or(usize::MAX), seed).await {
         Ok(tally) => {
             println!(
-                "{} kills, {} writes acknowledged and all persisted; {} were in flight, of which {} were persisted; {:.0} s",
+                "{} kills, {} writes acknowledged and all persisted; {} writes in flight at a kill, {} of them persisted; {:.0} s",
                 tally.kills,
                 tally.acknowledged,
                 tally.in_flight,

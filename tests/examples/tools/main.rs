@@ -14,7 +14,7 @@ mod replay;
 
 use std::process::ExitCode;
 
-/// Each tool starts the runtime that suits its measurement.
+/// The entry point of a tool. It is not async, because each tool starts the Tokio runtime that suits its measurement.
 type Main = fn() -> ExitCode;
 
 const TOOLS: &[(&str, Main)] = &[

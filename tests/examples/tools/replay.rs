@@ -23,17 +23,19 @@ usage: hack/replay [options] [CASE...]
 
 CASE is the name of a case, a substring followed by `*`, a file, or a folder. By default, all cases in `api` run.
 
-  --binary FILE      start a fresh lab for each case with this binary (default: the one built by cargo)
-  --start COMMAND    start a fresh server for each case by a shell command; {port} {cidrs} {node-ports} {token} {dir}
-                     are replaced; it must serve HTTPS on 127.0.0.1:{port} and accept the token
-  --server URL       use this running server for all cases, one after another. Only cases with its ranges can pass,
-                     so select them with --only-cidrs and --only-node-ports. A case sees the leftovers of earlier ones
+  --binary FILE      start this binary's embedded API server for each case (default: the binary built by cargo)
+  --start COMMAND    start a fresh server for each case with this shell command, in which {port}, {cidrs},
+                     {node-ports}, {token} and {dir} are replaced. The server must serve HTTPS on 127.0.0.1:{port}
+                     and accept the token
+  --server URL       use this running server for all cases, one after another. Each case expects specific service
+                     CIDRs and node ports, so use --only-cidrs and --only-node-ports to select the cases that match
+                     this server. Each case sees the objects that earlier cases left behind
   --token TOKEN      the bearer token for --server
   --ca FILE          the certificate authority of --server (default: trust any certificate)
   --only-cidrs LIST  only cases whose server has these service CIDRs, for instance 10.96.0.0/12
   --only-node-ports R  only cases whose server has this node port range
-  --controllers FILE the binary that runs the controllers (default: as --binary)
-  --jobs N           number of concurrent cases (default 4; with --server 1)
+  --controllers FILE the binary that runs the controllers (default: the same as --binary)
+  --jobs N           number of concurrent cases (default: 4; always 1 with --server)
   --keep-going       continue a case after a failed step
   --list             only print the names of the cases
 ";
@@ -45,23 +47,24 @@ struct Arguments {
 }
 
 fn arguments() -> Result<Arguments, String> {
-    let mut found = Arguments { values: BTreeMap::new(), switches: BTreeSet::new(), cases: Vec::new() };
-    let mut given = crate::command_line().skip(1);
-    while let Some(argument) = given.next() {
+    let mut parsed = Arguments { values: BTreeMap::new(), switches: BTreeSet::new(), cases: Vec::new() };
+    let mut command_line_arguments = crate::command_line().skip(1);
+    while let Some(argument) = command_line_arguments.next() {
         match argument.as_str() {
             "--keep-going" | "--list" | "--help" => {
-                found.switches.insert(argument);
+                parsed.switches.insert(argument);
             }
             "--binary" | "--start" | "--server" | "--token" | "--ca" | "--controllers" | "--jobs"
             | "--only-cidrs" | "--only-node-ports" => {
-                let value = given.next().ok_or_else(|| format!("{argument} needs a value"))?;
-                found.values.insert(argument, value);
+                let value =
+                    command_line_arguments.next().ok_or_else(|| format!("{argument} needs a value"))?;
+                parsed.values.insert(argument, value);
             }
             flag if flag.starts_with('-') => return Err(format!("unknown option {flag}; see --help")),
-            _ => found.cases.push(argument),
+            _ => parsed.cases.push(argument),
         }
     }
-    Ok(found)
+    Ok(parsed)
 }
 
 fn selected_cases(arguments: &Arguments) -> Result<Vec<Case>, String> {

@@ -13,7 +13,7 @@ use tokio::{process::Command, time::sleep};
 
 use crate::servers::{
     http::{Client, HttpError, Target},
-    launch::{LaunchError, STARTS, announced},
+    launch::{LaunchError, MAX_START_ATTEMPTS, wait_for_printed_port},
     process::{Process, ProcessError},
     tls,
 };
@@ -21,7 +21,7 @@ use crate::servers::{
 /// The text that precedes the port in chromedriver's output.
 const PORT_PREFIX: &str = "started successfully on port ";
 const TIMEOUT: Duration = Duration::from_mins(1);
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Flags that make Chromium run headless, without background requests and without syncing any state.
 const FLAGS: &[&str] = &[
     "--headless",
@@ -53,7 +53,7 @@ pub enum BrowserError {
     /// A script did not return a truthy value before the timeout.
     #[error("timed out waiting for {script}; last value: {last}")]
     Timeout {
-        /// The script whose value was waited for.
+        /// The script.
         script: String,
         /// The last value that the script returned.
         last: Value,
@@ -79,15 +79,17 @@ pub async fn is_installed() -> bool {
     command.status().await.is_ok_and(|status| status.success())
 }
 
-/// Starts chromedriver, and retries if it exits. It picks a free IPv6 port, and exits if the same port is in use for IPv4.
+/// Starts chromedriver, and retries if it exits. chromedriver picks a free IPv6 port, and exits if the same port is in use for IPv4.
 async fn start_driver(log: &Path) -> Result<(Process, u16), LaunchError> {
-    let mut tries = 1;
+    let mut attempts = 1;
     loop {
         let mut command = Command::new("chromedriver");
         command.arg("--port=0");
         let mut process = Process::start(command, log)?;
-        match announced(&mut process, &[PORT_PREFIX]).await {
-            Err(LaunchError::Process(ProcessError::Ended { .. })) if tries < STARTS => tries += 1,
+        match wait_for_printed_port(&mut process, &[PORT_PREFIX]).await {
+            Err(LaunchError::Process(ProcessError::Ended { .. })) if attempts < MAX_START_ATTEMPTS => {
+                attempts += 1;
+            }
             result => return Ok((process, result?)),
         }
     }
@@ -100,13 +102,13 @@ impl Browser {
         let (process, port) = start_driver(&profile.path().join("driver.log")).await?;
         let tls = tls::trusting_any_server().map_err(LaunchError::from)?;
         let client = Client::new(Target::new(&format!("http://127.0.0.1:{port}"), Arc::clone(&tls), None)?);
-        let data = format!("--user-data-dir={}", profile.path().join("profile").display());
+        let profile_flag = format!("--user-data-dir={}", profile.path().join("profile").display());
         // Chromium refuses to start as root with its sandbox on. The profile directory was just created, so its owner shows whether the
         // current user is root.
         let is_root =
             profile.path().metadata().is_ok_and(|meta| std::os::unix::fs::MetadataExt::uid(&meta) == 0);
         let arguments: Vec<&str> =
-            FLAGS.iter().copied().chain([&*data]).chain(is_root.then_some("--no-sandbox")).collect();
+            FLAGS.iter().copied().chain([&*profile_flag]).chain(is_root.then_some("--no-sandbox")).collect();
         let capabilities = json!({"capabilities": {"alwaysMatch": {
             "browserName": "chrome", "acceptInsecureCerts": true,
             "goog:chromeOptions": {"args": arguments}, "goog:loggingPrefs": {"browser": "ALL"},
@@ -157,7 +159,7 @@ impl Browser {
             if Instant::now() > deadline {
                 return Err(BrowserError::Timeout { script: script.to_owned(), last: value });
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 

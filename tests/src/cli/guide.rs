@@ -1,7 +1,8 @@
 //! Runs the commands of a guide under `docs/`.
 //!
-//! Every `sh` block runs in order, and a command that ends in `# fails` must fail. A `text` block that follows an `sh` block lists lines
-//! that the output must contain, with `...` as a wildcard. Read-only commands are repeated until the output contains those lines.
+//! Every `sh` block runs in order, and a command that ends in `# fails` must fail. An `sh` block may be followed by a `text` block.
+//! The output must then contain each line of the `text` block, in which `...` is a wildcard. Read-only commands are repeated until the
+//! output contains those lines.
 
 use std::{
     path::Path,
@@ -9,9 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The time limit for one step. It is generous, but shorter than the five minutes after which an undetected dead watch ends by itself.
+/// The time limit for one step. A watch with a dead connection times out by itself after five minutes. This limit is shorter, so a step
+/// that depends on such a watch passes only if the product detects the dead connection.
 pub const TIMEOUT: Duration = Duration::from_secs(150);
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Reads a page under `docs/`.
 ///
@@ -33,7 +35,7 @@ pub fn section<'a>(page: &'a str, heading: &str) -> &'a str {
     section.unwrap_or_default()
 }
 
-/// Passes each command of `text` to `run`, which returns whether the command succeeded, and the command's output.
+/// Follows the guide in `text` by passing each of its commands to `run`. `run` returns a success flag and the command's output.
 ///
 /// # Panics
 /// If there are no commands, or a command does not behave as documented.
@@ -51,7 +53,7 @@ pub fn follow(text: &str, mut run: impl FnMut(&str) -> (bool, String)) {
 /// Repeats `attempt` until it returns true, and returns its last output.
 ///
 /// # Panics
-/// On a timeout.
+/// On a timeout. The panic message includes `goal`, which describes what the caller is waiting for.
 pub fn retry(goal: &str, mut attempt: impl FnMut() -> (bool, String)) -> String {
     let start = Instant::now();
     loop {
@@ -60,7 +62,7 @@ pub fn retry(goal: &str, mut attempt: impl FnMut() -> (bool, String)) -> String 
             return output;
         }
         assert!(start.elapsed() < TIMEOUT, "timed out waiting for: {goal}\nlast output:\n{output}");
-        thread::sleep(POLL);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -90,6 +92,7 @@ fn commands(script: &str) -> Vec<String> {
     for line in script.lines() {
         match commands.last_mut() {
             Some(last) if last.ends_with('\\') || (last.contains("<<") && !last.ends_with("\nEND")) => {
+                // The line continues the previous command, or belongs to its here-document.
                 last.extend(["\n", line]);
             }
             _ => commands.push(line.to_owned()),

@@ -32,7 +32,7 @@ pub struct Output {
     pub err: String,
 }
 
-/// Returns the kubectl on `PATH`.
+/// Checks that `kubectl` is on `PATH`, and returns that program name.
 ///
 /// # Panics
 /// If it cannot be run.
@@ -74,22 +74,23 @@ impl Kubectl {
         Ok(Output { success: output.status.success(), out: text(output.stdout), err: text(output.stderr) })
     }
 
-    /// Starts a watch and returns its output lines. kubectl is killed when the result is dropped.
-    pub fn watch(&self, arguments: &[&str]) -> std::io::Result<Watched> {
+    /// Starts a kubectl watch, and returns a handle for reading its output. Dropping the handle kills kubectl.
+    pub fn watch(&self, arguments: &[&str]) -> std::io::Result<RunningWatch> {
         let mut child = self.command(arguments).stdin(Stdio::null()).spawn()?;
-        let stdout = child.stdout.take().ok_or_else(|| std::io::Error::other("kubectl has no output"))?;
-        Ok(Watched { lines: BufReader::new(stdout).lines(), _child: child })
+        let stdout =
+            child.stdout.take().ok_or_else(|| std::io::Error::other("cannot read kubectl's output"))?;
+        Ok(RunningWatch { lines: BufReader::new(stdout).lines(), _child: child })
     }
 }
 
-/// The lines of a watch.
+/// A running kubectl watch, whose output is read line by line.
 #[derive(Debug)]
-pub struct Watched {
+pub struct RunningWatch {
     lines: tokio::io::Lines<BufReader<tokio::process::ChildStdout>>,
     _child: tokio::process::Child,
 }
 
-impl Watched {
+impl RunningWatch {
     /// Returns the next line, or fails after a timeout.
     pub async fn line(&mut self) -> std::io::Result<String> {
         let line = timeout(TIMEOUT, self.lines.next_line()).await??;

@@ -1,6 +1,6 @@
 //! Compares a program's output with a transcript that has placeholders for the parts that vary, such as `{ip}` and `{age}`.
 //!
-//! Indentation is significant, but the width of columns is not. The comparison does not depend on which program produced the output.
+//! Indentation is significant, but the width of columns is not. The comparison works for the output of any program.
 
 use std::net::IpAddr;
 
@@ -8,8 +8,8 @@ use jiff::Timestamp;
 
 /// A part of a transcript that varies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
-    /// An address.
+enum Placeholder {
+    /// An IP address.
     Ip,
     /// A time span as kubectl writes it: `5s`, `2m51s`, `4d10h`.
     Age,
@@ -21,31 +21,31 @@ enum Part {
     Uid,
     /// An RFC 3339 time.
     Time,
-    /// Either ` from demo namespace`, which kubectl 1.34 and later append when they report a deletion, or nothing.
-    From,
+    /// The optional suffix ` from demo namespace`. Since version 1.34, kubectl appends it when it reports a deletion.
+    FromNamespace,
 }
 
-const PARTS: [(&str, Part); 7] = [
-    ("{ip}", Part::Ip),
-    ("{age}", Part::Age),
-    ("{id}", Part::Id),
-    ("{number}", Part::Number),
-    ("{uid}", Part::Uid),
-    ("{time}", Part::Time),
-    ("{from}", Part::From),
+const PLACEHOLDERS: [(&str, Placeholder); 7] = [
+    ("{ip}", Placeholder::Ip),
+    ("{age}", Placeholder::Age),
+    ("{id}", Placeholder::Id),
+    ("{number}", Placeholder::Number),
+    ("{uid}", Placeholder::Uid),
+    ("{time}", Placeholder::Time),
+    ("{from}", Placeholder::FromNamespace),
 ];
 
-impl Part {
+impl Placeholder {
     fn accepts(self, text: &str) -> bool {
-        let all = |is: fn(char) -> bool| !text.is_empty() && text.chars().all(is);
+        let consists_of = |predicate: fn(char) -> bool| !text.is_empty() && text.chars().all(predicate);
         match self {
             Self::Ip => text.parse::<IpAddr>().is_ok(),
             Self::Age => is_age(text),
-            Self::Id => all(|c| c.is_ascii_lowercase() || c.is_ascii_digit()),
-            Self::Number => all(|c| c.is_ascii_digit()),
-            Self::Uid => text.len() == 36 && all(|c| c.is_ascii_hexdigit() || c == '-'),
+            Self::Id => consists_of(|c| c.is_ascii_lowercase() || c.is_ascii_digit()),
+            Self::Number => consists_of(|c| c.is_ascii_digit()),
+            Self::Uid => text.len() == 36 && consists_of(|c| c.is_ascii_hexdigit() || c == '-'),
             Self::Time => text.parse::<Timestamp>().is_ok(),
-            Self::From => text.is_empty() || text == " from demo namespace",
+            Self::FromNamespace => text.is_empty() || text == " from demo namespace",
         }
     }
 }
@@ -62,33 +62,33 @@ fn is_age(text: &str) -> bool {
 /// A difference between a text and its transcript.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
-    /// A line of the transcript that is missing from the text, or is in another position.
-    #[error("no {0:?}")]
+    /// The text lacks this line of the transcript, or has it in another position.
+    #[error("missing or misplaced line {0:?}")]
     Missing(String),
-    /// A line of the text that the transcript does not have.
+    /// The text has this line, but the transcript does not.
     #[error("unexpected line {0:?}")]
     Extra(String),
 }
 
 /// Compares line by line, ignoring empty lines at the start and the end of the transcript.
 pub fn compare(transcript: &str, text: &str) -> Result<(), Mismatch> {
-    let mut found = text.lines();
+    let mut actual_lines = text.lines();
     for expected in transcript.trim_matches('\n').lines() {
-        if !found.next().is_some_and(|line| line_matches(expected, line)) {
+        if !actual_lines.next().is_some_and(|line| line_matches(expected, line)) {
             return Err(Mismatch::Missing(expected.to_owned()));
         }
     }
-    found.next().map_or(Ok(()), |line| Err(Mismatch::Extra(line.to_owned())))
+    actual_lines.next().map_or(Ok(()), |line| Err(Mismatch::Extra(line.to_owned())))
 }
 
 /// Like `compare`, but the lines may be in any order.
 pub fn compare_unordered(transcript: &str, text: &str) -> Result<(), Mismatch> {
-    let mut found: Vec<&str> = text.lines().collect();
+    let mut actual_lines: Vec<&str> = text.lines().collect();
     for expected in transcript.trim_matches('\n').lines() {
-        let at = found.iter().position(|line| line_matches(expected, line));
-        found.swap_remove(at.ok_or_else(|| Mismatch::Missing(expected.to_owned()))?);
+        let at = actual_lines.iter().position(|line| line_matches(expected, line));
+        actual_lines.swap_remove(at.ok_or_else(|| Mismatch::Missing(expected.to_owned()))?);
     }
-    found.first().map_or(Ok(()), |line| Err(Mismatch::Extra((*line).to_owned())))
+    actual_lines.first().map_or(Ok(()), |line| Err(Mismatch::Extra((*line).to_owned())))
 }
 
 fn line_matches(expected: &str, line: &str) -> bool {
@@ -103,14 +103,14 @@ fn collapse_whitespace(line: &str) -> String {
 }
 
 fn matches(pattern: &str, text: &str) -> bool {
-    let first = PARTS
+    let first = PLACEHOLDERS
         .iter()
-        .filter_map(|(name, part)| pattern.find(name).map(|at| (at, name.len(), *part)))
+        .filter_map(|(name, placeholder)| pattern.find(name).map(|at| (at, name.len(), *placeholder)))
         .min_by_key(|(at, ..)| *at);
-    let Some((at, length, part)) = first else { return pattern == text };
+    let Some((at, length, placeholder)) = first else { return pattern == text };
     let Some(rest) = text.strip_prefix(&pattern[..at]) else { return false };
     let mut ends = rest.char_indices().map(|(end, _)| end).chain([rest.len()]);
-    ends.any(|end| part.accepts(&rest[..end]) && matches(&pattern[at + length..], &rest[end..]))
+    ends.any(|end| placeholder.accepts(&rest[..end]) && matches(&pattern[at + length..], &rest[end..]))
 }
 
 #[cfg(test)]
@@ -140,13 +140,13 @@ mod tests {
     fn line_matches_handles_placeholders_and_whitespace(
         #[case] expected: &str,
         #[case] line: &str,
-        #[case] same: bool,
+        #[case] should_match: bool,
     ) {
-        assert_eq!(line_matches(expected, line), same);
+        assert_eq!(line_matches(expected, line), should_match);
     }
 
     #[test]
-    fn missing_extra_and_moved_lines_are_noticed() {
+    fn compare_reports_missing_extra_and_moved_lines() {
         assert_eq!(compare("\na {ip}\nb\n", "a 10.0.0.1\nb\n"), Ok(()));
         assert_eq!(compare("a\nb", "a\n"), Err(Mismatch::Missing("b".into())));
         assert_eq!(compare("a", "a\nb\n"), Err(Mismatch::Extra("b".into())));

@@ -1,4 +1,4 @@
-//! Simulates a user who runs kubectl commands against a lab and reads their output.
+//! Simulates a user who runs kubectl commands against a lab (the embedded API server) and reads their output.
 
 #![allow(
     clippy::unwrap_used,
@@ -18,7 +18,7 @@ use crate::{
 use tempfile::TempDir;
 
 /// A lab, and a kubectl that is configured for it.
-pub struct Person {
+pub struct LabUser {
     /// A kubectl that is configured for the lab.
     pub kubectl: Kubectl,
     /// The lab.
@@ -26,14 +26,14 @@ pub struct Person {
     _dir: TempDir,
 }
 
-impl Person {
-    /// Starts a lab with the additional arguments in `more`, and configures the kubectl at `program` to use that lab.
-    pub async fn start(binary: &str, program: PathBuf, more: &[&str]) -> Self {
-        Self::start_in(binary, program, &["10.96.0.0/12", "fd00:10:96::/112"], more).await
+impl LabUser {
+    /// Starts a lab with the additional arguments in `extra_flags`, and configures the kubectl at `program` to use that lab.
+    pub async fn start(binary: &str, program: PathBuf, extra_flags: &[&str]) -> Self {
+        Self::start_in(binary, program, &["10.96.0.0/12", "fd00:10:96::/112"], extra_flags).await
     }
 
     /// Like `start`, but with these Service CIDRs.
-    pub async fn start_in(binary: &str, program: PathBuf, ranges: &[&str], more: &[&str]) -> Self {
+    pub async fn start_in(binary: &str, program: PathBuf, ranges: &[&str], extra_flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let kubeconfig = dir.path().join("kubeconfig");
         let launcher = Launcher::Binary(binary.into());
@@ -41,8 +41,8 @@ impl Person {
             service_cidrs: ranges.iter().map(|range| (*range).to_owned()).collect(),
             node_port_range: "30000-32767".into(),
         };
-        let more = [more, &["--kubeconfig-out", kubeconfig.to_str().unwrap()]].concat();
-        let server = launcher.start(&options, &more).await.unwrap_or_else(|error| panic!("{error}"));
+        let extra_flags = [extra_flags, &["--kubeconfig-out", kubeconfig.to_str().unwrap()]].concat();
+        let server = launcher.start(&options, &extra_flags).await.unwrap_or_else(|error| panic!("{error}"));
         let kubectl = Kubectl { program, kubeconfig, cache: dir.path().join("cache") };
         Self { kubectl, server, _dir: dir }
     }
@@ -78,11 +78,11 @@ impl Person {
 fn words(line: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut quoted = false;
-    for letter in line.chars() {
-        match letter {
+    for character in line.chars() {
+        match character {
             '\'' => quoted = !quoted,
             ' ' if !quoted => words.push(String::new()),
-            letter => words.last_mut().expect("the list starts with one word").push(letter),
+            character => words.last_mut().expect("the list starts with one word").push(character),
         }
     }
     words.retain(|word| !word.is_empty());

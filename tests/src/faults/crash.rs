@@ -1,7 +1,7 @@
 //! Kills a server under write load, and compares the writes that it acknowledged with its state after a restart.
 //!
 //! Every writer has its own namespace, so the expected state follows from that writer's responses alone. An acknowledged write must be
-//! persisted. The write that was in flight when the server died may or may not be persisted, and no other difference is allowed.
+//! persisted. A write that was in flight when the server died may or may not be persisted. Any other difference is a failure.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
@@ -20,7 +20,7 @@ use crate::{
 
 const WRITERS: usize = 6;
 /// The number of Service names that each writer reuses.
-const NAMES: usize = 12;
+const NAMES_PER_WRITER: usize = 12;
 const LABEL: &str = "written-by";
 
 /// A failure of the crash test.
@@ -35,7 +35,7 @@ pub enum CrashError {
     /// The stored state differs from the acknowledged writes.
     #[error("after kill {round}: {}", violations.join("\n"))]
     Lost {
-        /// The number of the round, starting at 1.
+        /// How many times the server had been killed.
         round: usize,
         /// What differs.
         violations: Vec<String>,
@@ -113,7 +113,7 @@ struct Writer {
     number: usize,
     rng: StdRng,
     /// The last acknowledged state of each Service, by name.
-    known: BTreeMap<String, Value>,
+    expected: BTreeMap<String, Value>,
     in_flight: Option<InFlight>,
     acknowledged: usize,
     /// The error responses. Every request is valid, so any error response fails the test.
@@ -127,7 +127,7 @@ impl Writer {
         Self {
             number,
             rng: StdRng::seed_from_u64(seed),
-            known: BTreeMap::new(),
+            expected: BTreeMap::new(),
             in_flight: None,
             acknowledged: 0,
             rejections: Vec::new(),
@@ -140,7 +140,7 @@ impl Writer {
         format!("writer-{}", self.number)
     }
 
-    /// Writes until the server is gone.
+    /// Writes until a request gets no response, which means that the server was killed.
     async fn write(mut self, client: Client) -> Self {
         let namespace =
             json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace()}});
@@ -151,7 +151,7 @@ impl Writer {
             self.has_namespace = true;
         }
         loop {
-            let name = format!("s-{}", self.rng.random_range(0..NAMES));
+            let name = format!("s-{}", self.rng.random_range(0..NAMES_PER_WRITER));
             self.writes += 1;
             let label = format!("{}-{}", self.number, self.writes);
             let (method, path, body) = self.next_write(&name, &label);
@@ -161,8 +161,8 @@ impl Writer {
                 Ok((200 | 201, response)) => {
                     self.acknowledged += 1;
                     match label {
-                        Some(_) => self.known.insert(name, without_managed_fields(response)),
-                        None => self.known.remove(&name),
+                        Some(_) => self.expected.insert(name, without_managed_fields(response)),
+                        None => self.expected.remove(&name),
                     };
                 }
                 Ok((code, response)) => self.rejections.push(format!("{method} {path}: {code} {response}")),
@@ -174,7 +174,7 @@ impl Writer {
 
     fn next_write(&mut self, name: &str, label: &str) -> (&'static str, String, Value) {
         let path = format!("/api/v1/namespaces/{}/services", self.namespace());
-        let Some(current) = self.known.get(name) else {
+        let Some(current) = self.expected.get(name) else {
             return ("POST", path, new_service(&mut self.rng, name, label));
         };
         let path = format!("{path}/{name}");
@@ -207,9 +207,9 @@ fn new_service(rng: &mut StdRng, name: &str, label: &str) -> Value {
 }
 
 fn change_type(rng: &mut StdRng, service: &mut Value) {
-    let kinds = ["ClusterIP", "NodePort", "LoadBalancer"];
+    let service_types = ["ClusterIP", "NodePort", "LoadBalancer"];
     let spec = &mut service["spec"];
-    spec["type"] = json!(kinds.choose(rng));
+    spec["type"] = json!(service_types.choose(rng));
     // Omit the fields that belong to the old type, so that the server sets or clears them.
     if let Some(spec) = spec.as_object_mut() {
         for type_specific_field in
@@ -226,12 +226,12 @@ fn change_type(rng: &mut StdRng, service: &mut Value) {
 }
 
 fn without_managed_fields(mut service: Value) -> Value {
-    crate::replay::normalise::response(&mut service);
+    crate::replay::normalise::remove_managed_fields(&mut service);
     service
 }
 
-/// Compares the stored state with each writer's record, and returns the differences. Unacknowledged writes that were persisted are added to
-/// the record first.
+/// Compares the stored Services with the Services that each writer expects, and returns the differences. If a writer's unacknowledged
+/// write was persisted, that write is applied to the expected Services before the comparison.
 async fn find_violations(
     target: &Target,
     writers: &mut [Writer],
@@ -252,21 +252,21 @@ async fn find_violations(
         let pending = writer.in_flight.take();
         tally.in_flight += usize::from(pending.is_some());
         if let Some(pending) = pending {
-            tally.persisted += usize::from(adopt_if_persisted(&pending, &stored, &mut writer.known));
+            tally.persisted += usize::from(apply_if_persisted(&pending, &stored, &mut writer.expected));
         }
-        for name in stored.keys().chain(writer.known.keys()) {
-            let (known, found) = (writer.known.get(name), stored.get(name));
-            if known != found {
-                let shown = |value: Option<&Value>| value.map_or("nothing".to_owned(), Value::to_string);
+        for name in stored.keys().chain(writer.expected.keys()) {
+            let (expected, found) = (writer.expected.get(name), stored.get(name));
+            if expected != found {
+                let describe = |value: Option<&Value>| value.map_or("nothing".to_owned(), Value::to_string);
                 violations.push(format!(
                     "{namespace}/{name}: acknowledged {}, but stored {}",
-                    shown(known),
-                    shown(found)
+                    describe(expected),
+                    describe(found)
                 ));
             }
         }
         let newest = writer
-            .known
+            .expected
             .values()
             .filter_map(|service| invariants::text(service, "metadata.resourceVersion").parse().ok());
         if let Some(newest) = newest.max().filter(|newest: &u64| *newest > version) {
@@ -278,21 +278,21 @@ async fn find_violations(
     Ok(violations)
 }
 
-/// Adds an unacknowledged write to `known` if it was persisted, and returns whether it was persisted.
-fn adopt_if_persisted(
+/// Checks whether an unacknowledged write was persisted. If so, applies the write to `expected` and returns true.
+fn apply_if_persisted(
     pending: &InFlight,
     stored: &BTreeMap<String, Value>,
-    known: &mut BTreeMap<String, Value>,
+    expected: &mut BTreeMap<String, Value>,
 ) -> bool {
     let found = stored.get(&pending.name);
     let label =
         found.and_then(|service| field(service, "metadata.labels")).and_then(|labels| labels.get(LABEL));
     match (&pending.label, found) {
         (Some(wanted), Some(service)) if label.and_then(Value::as_str) == Some(wanted) => {
-            known.insert(pending.name.clone(), service.clone());
+            expected.insert(pending.name.clone(), service.clone());
             true
         }
-        (None, None) => known.remove(&pending.name).is_some(),
+        (None, None) => expected.remove(&pending.name).is_some(),
         _ => false,
     }
 }
@@ -316,17 +316,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unacknowledged_write_is_adopted_only_if_it_was_persisted() {
+    fn an_unacknowledged_write_is_applied_only_if_it_was_persisted() {
         let service = |label: &str| json!({"metadata": {"name": "a", "labels": {LABEL: label}}});
         let stored = BTreeMap::from([("a".to_owned(), service("1-2"))]);
         let pending =
             |label: Option<&str>| InFlight { name: "a".into(), label: label.map(ToOwned::to_owned) };
-        let mut known = BTreeMap::from([("a".to_owned(), service("1-1"))]);
-        assert!(!adopt_if_persisted(&pending(Some("1-3")), &stored, &mut known));
-        assert!(!adopt_if_persisted(&pending(None), &stored, &mut known));
-        assert!(adopt_if_persisted(&pending(Some("1-2")), &stored, &mut known));
-        assert_eq!(known, stored);
-        assert!(adopt_if_persisted(&pending(None), &BTreeMap::new(), &mut known));
-        assert!(known.is_empty());
+        let mut expected = BTreeMap::from([("a".to_owned(), service("1-1"))]);
+        assert!(!apply_if_persisted(&pending(Some("1-3")), &stored, &mut expected));
+        assert!(!apply_if_persisted(&pending(None), &stored, &mut expected));
+        assert!(apply_if_persisted(&pending(Some("1-2")), &stored, &mut expected));
+        assert_eq!(expected, stored);
+        assert!(apply_if_persisted(&pending(None), &BTreeMap::new(), &mut expected));
+        assert!(expected.is_empty());
     }
 }

@@ -1,7 +1,7 @@
-//! Selects the seeds of a generated test.
+//! Selects the random seeds with which a randomised test runs.
 
-/// Returns the seeds that an environment variable specifies, as a count (`100`) or a range (`8..12`). If the variable is unset, returns the
-/// first `default` seeds.
+/// Returns the seeds that an environment variable specifies, as a count (`100`) or a range (`8..12`). If the variable is unset, returns
+/// `0..default`.
 ///
 /// # Panics
 /// If the variable's value is neither a count nor a range.

@@ -58,7 +58,7 @@ pub enum LoadError {
     Panicked(#[from] tokio::task::JoinError),
 }
 
-/// One connection.
+/// A keep-alive connection to the server, which sends one request at a time.
 pub struct LoadConnection {
     sender: SendRequest<Full<Bytes>>,
     authorization: HeaderValue,
@@ -66,7 +66,7 @@ pub struct LoadConnection {
 }
 
 impl LoadConnection {
-    /// Connects.
+    /// Opens a connection to `target`.
     pub async fn connect(target: &Target) -> Result<Self, LoadError> {
         let value = |text: &str| {
             HeaderValue::from_str(text).map_err(|error| HttpError::Request(http::Error::from(error)))
@@ -81,14 +81,14 @@ impl LoadConnection {
 
     /// Sends one request and waits for its success.
     pub async fn send(&mut self, load_request: &LoadRequest) -> Result<(), LoadError> {
-        let patch = load_request.method == http::Method::PATCH;
-        let kind = if patch { "application/merge-patch+json" } else { "application/json" };
+        let is_patch = load_request.method == http::Method::PATCH;
+        let content_type = if is_patch { "application/merge-patch+json" } else { "application/json" };
         let request = Request::builder()
             .method(load_request.method.clone())
             .uri(load_request.path.as_str())
             .header(header::HOST, self.host.clone())
             .header(header::AUTHORIZATION, self.authorization.clone())
-            .header(header::CONTENT_TYPE, kind)
+            .header(header::CONTENT_TYPE, content_type)
             .body(Full::new(load_request.body.clone()))
             .map_err(HttpError::from)?;
         self.sender.ready().await.map_err(HttpError::from)?;
@@ -119,28 +119,28 @@ pub struct Timings {
 impl Timings {
     /// Returns the number of requests per second.
     pub fn rate(&self) -> f64 {
-        count(self.latencies.len()) / self.elapsed.as_secs_f64()
+        to_f64(self.latencies.len()) / self.elapsed.as_secs_f64()
     }
 
-    /// Returns the latency that a fraction `share` (0 to 1) of the requests did not exceed.
-    pub fn percentile(&self, share: f64) -> Duration {
-        percentile(&self.latencies, share)
+    /// Returns the latency at a quantile from 0 to 1. For example, 0.99 gives the 99th percentile.
+    pub fn percentile(&self, quantile: f64) -> Duration {
+        percentile(&self.latencies, quantile)
     }
 }
 
-/// Returns the value that a fraction `share` (0 to 1) of the sorted values do not exceed, or zero if there are no values.
-pub fn percentile(sorted: &[Duration], share: f64) -> Duration {
+/// Returns the value at a quantile from 0 to 1, such as 0.99 for the 99th percentile. Returns zero if there are no values.
+pub fn percentile(sorted: &[Duration], quantile: f64) -> Duration {
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         reason = "an index into a list in memory"
     )]
-    let index = (count(sorted.len()) * share).ceil() as usize;
+    let index = (to_f64(sorted.len()) * quantile).ceil() as usize;
     sorted.get(index.saturating_sub(1)).copied().unwrap_or_default()
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts of requests are small")]
-pub(crate) const fn count(number: usize) -> f64 {
+pub(crate) const fn to_f64(number: usize) -> f64 {
     number as f64
 }
 
@@ -185,12 +185,12 @@ pub async fn send_paced(
     connections: usize,
     per_second: u32,
 ) -> Result<(), LoadError> {
-    let (requests, first, mut tasks) = (Arc::new(requests), Instant::now(), JoinSet::new());
+    let (requests, start, mut tasks) = (Arc::new(requests), Instant::now(), JoinSet::new());
     for offset in 0..connections {
         let (mut connection, requests) = (LoadConnection::connect(target).await?, Arc::clone(&requests));
         tasks.spawn(async move {
             for number in (offset..requests.len()).step_by(connections) {
-                let due = first + Duration::from_secs(number as u64) / per_second;
+                let due = start + Duration::from_secs(number as u64) / per_second;
                 tokio::time::sleep_until(due.into()).await;
                 connection.send(&requests[number]).await?;
             }
@@ -200,7 +200,7 @@ pub async fn send_paced(
     tasks.join_all().await.into_iter().collect()
 }
 
-/// Returns the requests that create a Service `NAME-NUMBER` in a namespace for each of `numbers`.
+/// Returns one request for each of `numbers`. Each request creates a Service that is named `{name}-{number}`.
 pub fn creations(namespace: &str, name: &str, numbers: std::ops::Range<usize>) -> Vec<LoadRequest> {
     let path = format!("/api/v1/namespaces/{namespace}/services");
     numbers
@@ -212,7 +212,7 @@ pub fn creations(namespace: &str, name: &str, numbers: std::ops::Range<usize>) -
         .collect()
 }
 
-/// Returns the requests that delete the Services that `creations` creates.
+/// Like [`creations`], but the requests delete the Services.
 pub fn deletions(namespace: &str, name: &str, numbers: std::ops::Range<usize>) -> Vec<LoadRequest> {
     numbers
         .map(|number| LoadRequest {
@@ -239,8 +239,8 @@ mod tests {
     #[test]
     fn percentiles_are_not_interpolated() {
         let millis: Vec<Duration> = (1..=100).map(Duration::from_millis).collect();
-        for (share, expected) in [(0.5, 50), (0.99, 99), (1.0, 100), (0.0, 1)] {
-            assert_eq!(percentile(&millis, share), Duration::from_millis(expected));
+        for (quantile, expected) in [(0.5, 50), (0.99, 99), (1.0, 100), (0.0, 1)] {
+            assert_eq!(percentile(&millis, quantile), Duration::from_millis(expected));
         }
         assert_eq!(percentile(&[], 0.5), Duration::ZERO);
     }

@@ -1,4 +1,4 @@
-//! Generates load, and observes metrics, resource usage and the delays until a change is published.
+//! Helpers for benchmarks. They generate load, read metrics and resource usage, and measure how long it takes to publish a change.
 
 pub mod load;
 pub mod readiness;

@@ -1,4 +1,4 @@
-//! Watches all EndpointSlices, and tracks whether each pod's endpoint is ready and when that last changed.
+//! Watches all EndpointSlices, and tracks the readiness of each pod's endpoint and the time of its last change.
 
 use std::{
     collections::HashMap,
@@ -19,45 +19,47 @@ use crate::{
 
 /// The state of the slices, as of the last event that was read.
 #[derive(Debug, Default)]
-struct View {
-    /// Whether each pod's endpoint is ready, and when that state was first observed, by pod number.
+struct SliceState {
+    /// Maps a pod's number (7 for `pod-7`) to the readiness of its endpoint, and to the time when that readiness was first observed.
     pods: HashMap<usize, (bool, Instant)>,
+    /// The numbers of the pods in each slice, by the slice's `namespace/name`.
     slices: HashMap<String, Vec<usize>>,
     events: usize,
 }
 
 /// A watch of all EndpointSlices. The watch closes when this value is dropped.
 #[derive(Debug)]
-pub struct EndpointsSeen {
-    view: Arc<Mutex<View>>,
+pub struct SliceWatch {
+    slice_state: Arc<Mutex<SliceState>>,
     changed: Arc<Notify>,
-    reading: JoinHandle<()>,
+    reader_task: JoinHandle<()>,
 }
 
-impl Drop for EndpointsSeen {
+impl Drop for SliceWatch {
     fn drop(&mut self) {
-        self.reading.abort();
+        self.reader_task.abort();
     }
 }
 
-impl EndpointsSeen {
+impl SliceWatch {
     /// Starts the watch, which begins with the existing slices.
     pub async fn follow(target: &Target) -> Result<Self, HttpError> {
         let path = "/apis/discovery.k8s.io/v1/endpointslices?watch=true&resourceVersion=0";
         let response = Client::new(target.clone()).open(request("GET", path, Bytes::new())?).await?;
-        let (view, changed) = (Arc::new(Mutex::new(View::default())), Arc::new(Notify::new()));
-        let reading = tokio::spawn(read(response.into_body(), Arc::clone(&view), Arc::clone(&changed)));
-        Ok(Self { view, changed, reading })
+        let (slice_state, changed) = (Arc::new(Mutex::new(SliceState::default())), Arc::new(Notify::new()));
+        let reader_task =
+            tokio::spawn(read_events(response.into_body(), Arc::clone(&slice_state), Arc::clone(&changed)));
+        Ok(Self { slice_state, changed, reader_task })
     }
 
     /// How many pods have a ready endpoint.
     pub fn ready(&self) -> usize {
-        self.view.lock().pods.values().filter(|(ready, _)| *ready).count()
+        self.slice_state.lock().pods.values().filter(|(ready, _)| *ready).count()
     }
 
     /// Returns the number of watch events received.
     pub fn events(&self) -> usize {
-        self.view.lock().events
+        self.slice_state.lock().events
     }
 
     /// Waits until a pod's endpoint has the given readiness. Returns the time at which that readiness was first observed, or `None` on a
@@ -66,7 +68,7 @@ impl EndpointsSeen {
         let wait = async {
             loop {
                 let changed = self.changed.notified();
-                if let Some((state, since)) = self.view.lock().pods.get(&pod)
+                if let Some((state, since)) = self.slice_state.lock().pods.get(&pod)
                     && *state == ready
                 {
                     return *since;
@@ -82,7 +84,7 @@ impl EndpointsSeen {
         let wait = async {
             loop {
                 let changed = self.changed.notified();
-                if !self.view.lock().pods.get(&pod).is_some_and(|(ready, _)| *ready) {
+                if !self.slice_state.lock().pods.get(&pod).is_some_and(|(ready, _)| *ready) {
                     return Instant::now();
                 }
                 changed.await;
@@ -111,12 +113,12 @@ struct Event {
 
 #[derive(Deserialize)]
 struct Slice {
-    metadata: Named,
+    metadata: NamespacedName,
     endpoints: Option<Vec<Endpoint>>,
 }
 
 #[derive(Deserialize)]
-struct Named {
+struct NamespacedName {
     name: String,
     #[serde(default)]
     namespace: String,
@@ -125,7 +127,7 @@ struct Named {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Endpoint {
-    target_ref: Option<Named>,
+    target_ref: Option<NamespacedName>,
     conditions: Conditions,
 }
 
@@ -134,35 +136,39 @@ struct Conditions {
     ready: Option<bool>,
 }
 
-async fn read(mut body: hyper::body::Incoming, view: Arc<Mutex<View>>, changed: Arc<Notify>) {
-    let mut pending: Vec<u8> = Vec::new();
+async fn read_events(
+    mut body: hyper::body::Incoming,
+    slice_state: Arc<Mutex<SliceState>>,
+    changed: Arc<Notify>,
+) {
+    let mut unparsed: Vec<u8> = Vec::new();
     while let Some(Ok(frame)) = body.frame().await {
         let now = Instant::now();
-        pending.extend_from_slice(frame.data_ref().map_or(&[][..], Bytes::as_ref));
+        unparsed.extend_from_slice(frame.data_ref().map_or(&[][..], Bytes::as_ref));
         let mut begin = 0;
-        while let Some(length) = pending[begin..].iter().position(|byte| *byte == b'\n') {
-            if let Ok(event) = serde_json::from_slice(&pending[begin..begin + length]) {
-                view.lock().apply_event(event, now);
+        while let Some(length) = unparsed[begin..].iter().position(|byte| *byte == b'\n') {
+            if let Ok(event) = serde_json::from_slice(&unparsed[begin..begin + length]) {
+                slice_state.lock().apply_event(event, now);
             }
             begin += length + 1;
         }
-        pending.drain(..begin);
+        unparsed.drain(..begin);
         changed.notify_waiters();
     }
 }
 
-impl View {
+impl SliceState {
     fn apply_event(&mut self, event: Event, now: Instant) {
         let slice = event.object;
         let key = format!("{}/{}", slice.metadata.namespace, slice.metadata.name);
         self.events += 1;
         let before = self.slices.remove(&key).unwrap_or_default();
-        let gone = event.kind == "DELETED";
+        let is_deleted = event.kind == "DELETED";
         let states: HashMap<usize, bool> = slice
             .endpoints
             .into_iter()
             .flatten()
-            .filter(|_| !gone)
+            .filter(|_| !is_deleted)
             .filter_map(|endpoint| {
                 Some((
                     workload::number(&endpoint.target_ref?.name)?,
@@ -176,9 +182,9 @@ impl View {
             }
         }
         for (pod, ready) in &states {
-            let known = self.pods.entry(*pod).or_insert((*ready, now));
-            if known.0 != *ready {
-                *known = (*ready, now);
+            let last_seen = self.pods.entry(*pod).or_insert((*ready, now));
+            if last_seen.0 != *ready {
+                *last_seen = (*ready, now);
             }
         }
         self.slices.insert(key, states.into_keys().collect());

@@ -1,4 +1,4 @@
-//! Follows which addresses the EndpointSlices or the Endpoints of one namespace list as ready.
+//! Watches the EndpointSlices or the Endpoints objects of one namespace, and tracks their ready addresses.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -12,20 +12,23 @@ use tokio::sync::watch;
 use crate::servers::http::{Client, HttpError, Target, request};
 
 /// The ready addresses of each object, by its name.
-type Ready = BTreeMap<String, Vec<Value>>;
+type AddressesByObject = BTreeMap<String, Vec<Value>>;
 
-/// A watch of one resource. The watch closes when this value is dropped.
+/// A watch of either the EndpointSlices or the Endpoints objects. The watch closes when this value is dropped.
 #[derive(Debug)]
-pub struct Published(watch::Receiver<Ready>);
+pub struct ReadyAddressWatch(watch::Receiver<AddressesByObject>);
 
 /// A watch that the server closed while a caller was waiting for an event.
 #[derive(Debug, thiserror::Error)]
 #[error("the API server closed the watch of the published endpoints")]
 pub struct WatchClosed;
 
-impl Published {
-    /// Follows the EndpointSlices and the Endpoints of a namespace, and returns the two watches in that order.
-    pub async fn follow_both(target: &Target, namespace: &str) -> Result<[Self; 2], HttpError> {
+impl ReadyAddressWatch {
+    /// Watches the EndpointSlices and the Endpoints of a namespace, and returns the two watches in that order.
+    pub async fn watch_slices_and_endpoints(
+        target: &Target,
+        namespace: &str,
+    ) -> Result<[Self; 2], HttpError> {
         let slices = format!("/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices");
         let endpoints = format!("/api/v1/namespaces/{namespace}/endpoints");
         Ok([Self::follow(target, &slices).await?, Self::follow(target, &endpoints).await?])
@@ -34,29 +37,29 @@ impl Published {
     async fn follow(target: &Target, collection: &str) -> Result<Self, HttpError> {
         let watch = request("GET", &format!("{collection}?watch=true&resourceVersion=0"), Bytes::new())?;
         let response = Client::new(target.clone()).open(watch).await?;
-        let (sender, receiver) = watch::channel(Ready::new());
+        let (sender, receiver) = watch::channel(AddressesByObject::new());
         tokio::spawn(async move {
             tokio::select! {
                 () = sender.closed() => {}
-                () = read(response.into_body(), &sender) => {}
+                () = read_events(response.into_body(), &sender) => {}
             }
         });
         Ok(Self(receiver))
     }
 
-    /// Waits until exactly `objects` objects list the address as ready, and returns the time at which that was observed.
-    pub async fn until_ready_in(&self, address: &str, objects: usize) -> Result<Instant, WatchClosed> {
+    /// Waits until exactly `object_count` objects list `address` as ready. Returns the time at which the wait ended.
+    pub async fn until_ready_in(&self, address: &str, object_count: usize) -> Result<Instant, WatchClosed> {
         let has_address = |ready: &&Vec<Value>| ready.iter().any(|listed| listed == address);
         let mut receiver = self.0.clone();
         receiver
-            .wait_for(|all| all.values().filter(has_address).count() == objects)
+            .wait_for(|all| all.values().filter(has_address).count() == object_count)
             .await
             .map_err(|_| WatchClosed)?;
         Ok(Instant::now())
     }
 }
 
-async fn read(mut body: Incoming, sender: &watch::Sender<Ready>) {
+async fn read_events(mut body: Incoming, sender: &watch::Sender<AddressesByObject>) {
     let mut buffer = Vec::new();
     while let Some(Ok(frame)) = body.frame().await {
         buffer.extend(frame.into_data().unwrap_or_default());
@@ -74,7 +77,8 @@ fn ready_addresses(object: &Value) -> Vec<Value> {
     let in_slice =
         array_items(&object["endpoints"]).filter(|endpoint| endpoint["conditions"]["ready"] == true);
     let in_subsets = array_items(&object["subsets"]).flat_map(|subset| array_items(&subset["addresses"]));
-    in_slice.map(|one| &one["addresses"][0]).chain(in_subsets.map(|one| &one["ip"])).cloned().collect()
+    let slice_addresses = in_slice.map(|endpoint| &endpoint["addresses"][0]);
+    slice_addresses.chain(in_subsets.map(|address| &address["ip"])).cloned().collect()
 }
 
 fn array_items(list: &Value) -> impl Iterator<Item = &Value> {

@@ -14,18 +14,18 @@ pub struct Family {
 }
 
 impl Family {
-    /// Whether both families have the same type, labels and buckets. If `self` has no labels or buckets, which is the case before its first
-    /// sample, only the type is compared.
+    /// Whether both families have the same type, labels and buckets. If `self` has neither labels nor buckets, only the types
+    /// are compared, because a family looks like that until it gets its first sample.
     pub fn agrees(&self, other: &Self) -> bool {
-        let close = |(one, other): (&f64, &f64)| (one - other).abs() <= one.abs() * 1e-9;
-        let buckets =
-            self.buckets.len() == other.buckets.len() && self.buckets.iter().zip(&other.buckets).all(close);
+        let nearly_equal = |(one, other): (&f64, &f64)| (one - other).abs() <= one.abs() * 1e-9;
+        let same_buckets = self.buckets.len() == other.buckets.len()
+            && self.buckets.iter().zip(&other.buckets).all(nearly_equal);
         let has_no_samples = self.labels.is_empty() && self.buckets.is_empty();
-        self.kind == other.kind && (has_no_samples || (self.labels == other.labels && buckets))
+        self.kind == other.kind && (has_no_samples || (self.labels == other.labels && same_buckets))
     }
 }
 
-/// The families of a scrape in Prometheus' text format, by name.
+/// Parses a scrape in Prometheus' text format, and returns its metric families by name.
 pub fn families(text: &str) -> BTreeMap<String, Family> {
     let mut families: BTreeMap<String, Family> = BTreeMap::new();
     for line in text.lines() {

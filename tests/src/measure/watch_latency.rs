@@ -1,4 +1,4 @@
-//! Watchers that record when each event arrived, to measure latency and lost events under load.
+//! Measures how late watch events arrive under load, and how many of them are lost.
 
 use std::{
     collections::HashMap,
@@ -23,8 +23,8 @@ const EVENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the watchers saw.
 #[derive(Debug, Clone)]
-pub struct Seen {
-    /// The sorted delays from each create's response to its event. A delay is zero if the event arrived first.
+pub struct WatchLatencies {
+    /// The sorted delays between the response to a create request and the matching watch event. A delay is zero if the event came first.
     pub delays: Vec<Duration>,
     /// The number of events that never arrived.
     pub lost: usize,
@@ -39,7 +39,7 @@ pub async fn watch_while_creating(
     requests: Vec<LoadRequest>,
     watchers: usize,
     per_second: u32,
-) -> Result<Seen, LoadError> {
+) -> Result<WatchLatencies, LoadError> {
     let start = Instant::now();
     let responded_at: Arc<Vec<AtomicU64>> = Arc::new(requests.iter().map(|_| AtomicU64::new(0)).collect());
     let mut watching = JoinSet::new();
@@ -47,7 +47,7 @@ pub async fn watch_while_creating(
         let client = Client::new(target.clone());
         let path = format!("/api/v1/namespaces/{namespace}/services?watch=true&resourceVersion=0");
         let response = client.open(request("GET", &path, Bytes::new())?).await?;
-        watching.spawn(read(response.into_body(), requests.len(), start));
+        watching.spawn(read_arrival_times(response.into_body(), requests.len(), start));
     }
     let elapsed = send_at_fixed_rate(target, requests, per_second, start, &responded_at).await?;
     let (mut delays, mut lost) = (Vec::new(), 0);
@@ -62,7 +62,11 @@ pub async fn watch_while_creating(
         }
     }
     delays.sort_unstable();
-    Ok(Seen { delays, lost, rate: crate::measure::load::count(responded_at.len()) / elapsed.as_secs_f64() })
+    Ok(WatchLatencies {
+        delays,
+        lost,
+        rate: crate::measure::load::to_f64(responded_at.len()) / elapsed.as_secs_f64(),
+    })
 }
 
 /// Sends requests at a fixed rate over eight connections, and records the time of each response.
@@ -76,13 +80,13 @@ async fn send_at_fixed_rate(
     const CONNECTIONS: usize = 8;
     let requests = Arc::new(requests);
     let mut tasks = JoinSet::new();
-    let first = Instant::now();
+    let first_send = Instant::now();
     for offset in 0..CONNECTIONS {
         let mut connection = LoadConnection::connect(target).await?;
         let (requests, responded_at) = (Arc::clone(&requests), Arc::clone(responded_at));
         tasks.spawn(async move {
             for number in (offset..requests.len()).step_by(CONNECTIONS) {
-                let due = first + Duration::from_secs(number as u64) / per_second;
+                let due = first_send + Duration::from_secs(number as u64) / per_second;
                 tokio::time::sleep_until(due.into()).await;
                 connection.send(&requests[number]).await?;
                 responded_at[number].store(micros(start.elapsed()), Ordering::Relaxed);
@@ -93,7 +97,7 @@ async fn send_at_fixed_rate(
     while let Some(done) = tasks.join_next().await {
         done??;
     }
-    Ok(first.elapsed())
+    Ok(first_send.elapsed())
 }
 
 fn micros(duration: Duration) -> u64 {
@@ -101,30 +105,34 @@ fn micros(duration: Duration) -> u64 {
 }
 
 /// Reads a watch, and returns the arrival time of each Service's event, by the Service's number.
-async fn read(mut body: hyper::body::Incoming, wanted: usize, start: Instant) -> HashMap<usize, Duration> {
-    let mut arrivals = HashMap::with_capacity(wanted);
-    let mut pending: Vec<u8> = Vec::new();
-    while arrivals.len() < wanted {
+async fn read_arrival_times(
+    mut body: hyper::body::Incoming,
+    expected_events: usize,
+    start: Instant,
+) -> HashMap<usize, Duration> {
+    let mut arrivals = HashMap::with_capacity(expected_events);
+    let mut unparsed: Vec<u8> = Vec::new();
+    while arrivals.len() < expected_events {
         let Ok(Some(Ok(frame))) = timeout(EVENT_TIMEOUT, body.frame()).await else { break };
         let now = start.elapsed();
-        pending.extend_from_slice(frame.data_ref().map_or(&[][..], Bytes::as_ref));
+        unparsed.extend_from_slice(frame.data_ref().map_or(&[][..], Bytes::as_ref));
         let mut begin = 0;
-        while let Some(length) = pending[begin..].iter().position(|byte| *byte == b'\n') {
-            if let Some(number) = number_of(&pending[begin..begin + length]) {
+        while let Some(length) = unparsed[begin..].iter().position(|byte| *byte == b'\n') {
+            if let Some(number) = service_number(&unparsed[begin..begin + length]) {
                 arrivals.entry(number).or_insert(now);
             }
             begin += length + 1;
         }
-        pending.drain(..begin);
+        unparsed.drain(..begin);
     }
     arrivals
 }
 
-/// Returns the number in the event's first `"name":"PREFIX-NUMBER"`, which is the name in the object's metadata.
-fn number_of(event: &[u8]) -> Option<usize> {
+/// Returns the number at the end of the Service's name. Instead of parsing the event, it searches for the first `"name":"PREFIX-NUMBER"`.
+fn service_number(event: &[u8]) -> Option<usize> {
     const NAME: &[u8] = br#""name":""#;
-    let text = event.windows(NAME.len()).enumerate().filter(|(_, window)| *window == NAME);
-    text.map(|(at, _)| &event[at + NAME.len()..]).find_map(|rest| {
+    let name_keys = event.windows(NAME.len()).enumerate().filter(|(_, window)| *window == NAME);
+    name_keys.map(|(at, _)| &event[at + NAME.len()..]).find_map(|rest| {
         let name = std::str::from_utf8(rest.split(|byte| *byte == b'"').next()?).ok()?;
         name.rsplit_once('-')?.1.parse().ok()
     })
@@ -144,7 +152,7 @@ mod tests {
     fn the_service_number_is_parsed_from_an_event() {
         let event =
             br#"{"type":"ADDED","object":{"spec":{"ports":[{"name":"http"}]},"metadata":{"name":"w-17"}}}"#;
-        assert_eq!(number_of(event), Some(17));
-        assert_eq!(number_of(b"{}"), None);
+        assert_eq!(service_number(event), Some(17));
+        assert_eq!(service_number(b"{}"), None);
     }
 }

@@ -32,19 +32,20 @@ pub const WORKLOADS: [Workload; 5] = [
     Workload { name: "limit", services: 10_000, pods: 15, namespaces: 100 },
 ];
 
-/// The number of nodes in a workload with fewer than [`LARGE_WORKLOAD_PODS`] pods, followed by the number of nodes in any larger workload.
-const NODES: [usize; 2] = [100, 5000];
+const SMALL_WORKLOAD_NODES: usize = 100;
+const LARGE_WORKLOAD_NODES: usize = 5000;
+/// A workload with at least this many pods counts as large.
 const LARGE_WORKLOAD_PODS: usize = 100_000;
 const ZONES: [&str; 3] = ["a", "b", "c"];
 
 impl Workload {
     /// Returns the total number of pods.
-    pub const fn all_pods(&self) -> usize {
+    pub const fn total_pods(&self) -> usize {
         self.services * self.pods
     }
 
     fn nodes(&self) -> usize {
-        NODES[usize::from(self.all_pods() >= LARGE_WORKLOAD_PODS)]
+        if self.total_pods() >= LARGE_WORKLOAD_PODS { LARGE_WORKLOAD_NODES } else { SMALL_WORKLOAD_NODES }
     }
 
     fn namespace(&self, service: usize) -> String {
@@ -69,10 +70,10 @@ impl Workload {
         (0..self.nodes()).map(node).chain((0..self.namespaces).map(namespace)).collect()
     }
 
-    /// The requests that create everything, with ready pods. Each batch depends on the previous batches.
+    /// Returns the requests that create the whole workload and make its pods ready. The four batches must be sent in order.
     pub fn setup(&self) -> [Vec<LoadRequest>; 4] {
-        let creations = (0..self.all_pods()).map(|pod| self.creation(pod)).collect();
-        let statuses = (0..self.all_pods()).map(|pod| self.status(pod, true)).collect();
+        let creations = (0..self.total_pods()).map(|pod| self.creation(pod)).collect();
+        let statuses = (0..self.total_pods()).map(|pod| self.status(pod, true)).collect();
         [self.nodes_and_namespaces(), self.services(), creations, statuses]
     }
 
@@ -101,12 +102,12 @@ impl Workload {
         LoadRequest { method: Method::DELETE, path: self.path(pod, ""), body: Bytes::new() }
     }
 
-    /// A status update that makes the pod running, with its IP address and the given readiness.
+    /// Returns a status update that sets the pod's phase to `Running`, and sets its IP address and its readiness.
     pub fn status(&self, pod: usize, ready: bool) -> LoadRequest {
         self.patch(pod, &status(pod, ready))
     }
 
-    /// A change of the pod's status that no endpoint depends on.
+    /// Returns a pod status update that affects no endpoint. Pass a different `round` each time, or the update changes nothing.
     pub fn irrelevant_status(&self, pod: usize, round: usize) -> LoadRequest {
         let mut status = status(pod, true);
         status["containerStatuses"][0]["restartCount"] = round.into();
@@ -124,25 +125,25 @@ impl Workload {
     }
 }
 
-/// The number of a rollout's Service, and also of its first pod. The Services and pods of every workload have lower numbers.
-const ROLL_OUT: usize = 1_000_000;
+/// The number in the names of a rollout's Service and of its first pod. The Services and pods of every workload have lower numbers.
+const ROLLOUT_NUMBER: usize = 1_000_000;
 
 /// Returns the request that creates a rollout's Service.
 pub fn roll_out_service() -> LoadRequest {
-    service("crowd-0", ROLL_OUT)
+    service("crowd-0", ROLLOUT_NUMBER)
 }
 
 /// Converts the index of a pod within a rollout to its pod number.
 pub const fn roll_out_pod(number: usize) -> usize {
-    ROLL_OUT + number
+    ROLLOUT_NUMBER + number
 }
 
 /// Returns the request that creates a pod of a rollout, without a status.
 pub fn roll_out_creation(pod: usize) -> LoadRequest {
-    post("/api/v1/namespaces/crowd-0/pods", &pod_manifest(pod, ROLL_OUT, pod % NODES[0]))
+    post("/api/v1/namespaces/crowd-0/pods", &pod_manifest(pod, ROLLOUT_NUMBER, pod % SMALL_WORKLOAD_NODES))
 }
 
-/// A status update that makes a rollout's pod running, with its IP address and the given readiness.
+/// Like [`Workload::status`], but for a pod of a rollout.
 pub fn roll_out_status(pod: usize, ready: bool) -> LoadRequest {
     let body = Bytes::from(json!({ "status": status(pod, ready) }).to_string());
     LoadRequest {

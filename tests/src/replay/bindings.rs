@@ -1,4 +1,4 @@
-//! Binds values to names, and substitutes those values for references such as `${k}` in requests and expected strings.
+//! Binds values to names. In requests and in expected responses, a *reference* such as `${k}` is replaced with the value bound to `k`.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,7 @@ pub struct Bindings(BTreeMap<String, Value>);
 pub struct Unbound(pub String);
 
 impl Bindings {
-    /// Binds a value to a name. If the name is already bound, it keeps its old value. If the new value differs, the old value is returned
-    /// as the error.
+    /// Binds a value to a name. If the name is already bound to a different value, keeps that old value and returns it as the error.
     pub fn bind(&mut self, name: &str, value: &Value) -> Result<(), Value> {
         match self.0.get(name) {
             Some(bound) if bound == value => Ok(()),
@@ -38,15 +37,15 @@ impl Bindings {
     }
 
     /// Substitutes the references in a string. If the whole string is one reference, the value keeps its JSON type.
-    pub fn in_text(&self, text: &str) -> Result<Value, Unbound> {
+    pub fn substitute_typed(&self, text: &str) -> Result<Value, Unbound> {
         if let Some(name) = sole_reference(text) {
             return self.value(name).cloned();
         }
-        Ok(Value::String(self.in_path(text)?))
+        Ok(Value::String(self.substitute_as_text(text)?))
     }
 
     /// Substitutes the references in a string, always as text.
-    pub fn in_path(&self, text: &str) -> Result<String, Unbound> {
+    pub fn substitute_as_text(&self, text: &str) -> Result<String, Unbound> {
         let mut out = String::with_capacity(text.len());
         let mut rest = text;
         while let Some((before, name, after)) = next_reference(rest) {
@@ -62,15 +61,15 @@ impl Bindings {
     }
 
     /// Substitutes the references in all strings of a body.
-    pub fn in_body(&self, body: &Value) -> Result<Value, Unbound> {
+    pub fn substitute_in_json(&self, body: &Value) -> Result<Value, Unbound> {
         Ok(match body {
-            Value::String(text) => self.in_text(text)?,
-            Value::Array(list) => {
-                Value::Array(list.iter().map(|value| self.in_body(value)).collect::<Result<_, _>>()?)
-            }
+            Value::String(text) => self.substitute_typed(text)?,
+            Value::Array(list) => Value::Array(
+                list.iter().map(|value| self.substitute_in_json(value)).collect::<Result<_, _>>()?,
+            ),
             Value::Object(map) => Value::Object(
                 map.iter()
-                    .map(|(key, value)| Ok((self.in_path(key)?, self.in_body(value)?)))
+                    .map(|(key, value)| Ok((self.substitute_as_text(key)?, self.substitute_in_json(value)?)))
                     .collect::<Result<_, Unbound>>()?,
             ),
             value => value.clone(),
@@ -94,6 +93,7 @@ fn sole_reference(text: &str) -> Option<&str> {
     }
 }
 
+/// Finds the first reference, and returns the text before it, its name, and the text after it.
 fn next_reference(text: &str) -> Option<(&str, &str, &str)> {
     let (before, rest) = text.split_once("${")?;
     let (name, after) = rest.split_once('}')?;
@@ -107,17 +107,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sole_reference_keeps_its_type_and_an_embedded_one_becomes_text() {
+    fn a_reference_keeps_its_json_type_only_if_it_is_the_whole_string() {
         let mut bindings = Bindings::default();
         bindings.bind("port", &json!(30080)).unwrap();
         bindings.bind("ip", &json!("10.96.0.9")).unwrap();
         let body = json!({"nodePort": "${port}", "text": "port ${port} of ${ip}.", "list": ["${ip}", 1], "plain": "a$b"});
         assert_eq!(
-            bindings.in_body(&body).unwrap(),
+            bindings.substitute_in_json(&body).unwrap(),
             json!({"nodePort": 30080, "text": "port 30080 of 10.96.0.9.", "list": ["10.96.0.9", 1], "plain": "a$b"})
         );
-        assert_eq!(bindings.in_path("/a/${ip}?x=${port}").unwrap(), "/a/10.96.0.9?x=30080");
-        assert_eq!(bindings.in_text("${no}"), Err(Unbound("no".into())));
+        assert_eq!(bindings.substitute_as_text("/a/${ip}?x=${port}").unwrap(), "/a/10.96.0.9?x=30080");
+        assert_eq!(bindings.substitute_typed("${no}"), Err(Unbound("no".into())));
     }
 
     #[test]

@@ -1,4 +1,6 @@
-//! Deletes the objects that a recorded case left on a server, before the next case uses that server. Do not use this on a shared server.
+//! Deletes the objects that a conformance case left on a server, so that the next case can reuse the server.
+//!
+//! Do not use this on a server that has other users, because it would delete their objects too.
 
 use std::time::Duration;
 
@@ -22,7 +24,7 @@ const COLLECTIONS: [&str; 8] = [
 /// The name of the server's own Service, and of its slice and its ServiceCIDR.
 const SERVER_OBJECT_NAME: &str = "kubernetes";
 const TIMEOUT: Duration = Duration::from_mins(1);
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A failure to delete the objects.
 #[derive(Debug, thiserror::Error)]
@@ -34,12 +36,12 @@ pub enum CleanError {
     #[error("the Service default/kubernetes does not exist")]
     NoService,
     /// An object still exists after the timeout.
-    #[error("{path} from the previous case still exists: {seen}")]
+    #[error("{path} from the previous case still exists: {last_list}")]
     NotDeleted {
         /// The path of the object.
         path: String,
         /// The last list response.
-        seen: Value,
+        last_list: Value,
     },
 }
 
@@ -47,32 +49,32 @@ pub enum CleanError {
 pub async fn clean(client: &Client) -> Result<(), CleanError> {
     let address = kubernetes_service_ip(client).await?;
     let server_objects = [SERVER_OBJECT_NAME, &address];
-    for list in COLLECTIONS {
+    for collection in COLLECTIONS {
         let start = Instant::now();
         loop {
-            let (_, seen) = client.get(list).await?;
-            let items = seen["items"].as_array().cloned().unwrap_or_default();
+            let (_, last_list) = client.get(collection).await?;
+            let items = last_list["items"].as_array().cloned().unwrap_or_default();
             let names = items.iter().filter_map(|item| item["metadata"]["name"].as_str());
             let remaining: Vec<String> = names
                 .filter(|name| !server_objects.contains(name))
-                .map(|name| format!("{list}/{name}"))
+                .map(|name| format!("{collection}/{name}"))
                 .collect();
             let Some(first) = remaining.first() else { break };
             if start.elapsed() > TIMEOUT {
-                return Err(CleanError::NotDeleted { path: first.clone(), seen });
+                return Err(CleanError::NotDeleted { path: first.clone(), last_list });
             }
             for path in &remaining {
                 // There is no kubelet to terminate pods, and the controllers that own the finalizers have stopped.
                 client.call("PATCH", path, &json!({"metadata": {"finalizers": null}})).await?;
                 client.call("DELETE", path, &json!({"gracePeriodSeconds": 0})).await?;
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
     Ok(())
 }
 
-/// The cluster IP of the server's own Service. The server may report that it is ready before it has created that Service.
+/// The cluster IP of the server's own Service. This function polls, because the server may be ready before that Service exists.
 async fn kubernetes_service_ip(client: &Client) -> Result<String, CleanError> {
     let start = Instant::now();
     while start.elapsed() < TIMEOUT {
@@ -80,7 +82,7 @@ async fn kubernetes_service_ip(client: &Client) -> Result<String, CleanError> {
         if let Some(address) = service["spec"]["clusterIP"].as_str() {
             return Ok(address.to_owned());
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
     Err(CleanError::NoService)
 }

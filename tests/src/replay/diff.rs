@@ -13,7 +13,7 @@ const MAX_VALUE_LENGTH: usize = 600;
 pub fn render(mismatches: &[Mismatch]) -> String {
     let mut out = String::new();
     for mismatch in mismatches.iter().take(MAX_MISMATCHES) {
-        let path = if mismatch.path.is_empty() { "(whole)" } else { &mismatch.path };
+        let path = if mismatch.path.is_empty() { "(whole response)" } else { &mismatch.path };
         let note = if mismatch.note.is_empty() { String::new() } else { format!("   ({})", mismatch.note) };
         // Writing to a string does not fail.
         let _ = writeln!(out, "    {path}{note}");
@@ -42,8 +42,12 @@ mod tests {
 
     #[test]
     fn render_prints_three_lines_for_each_mismatch() {
-        let mismatch =
-            Mismatch { path: "spec.type".into(), expected: Some(json!("A")), got: None, note: "hm".into() };
-        assert_eq!(render(&[mismatch]), "    spec.type   (hm)\n      - \"A\"\n      + (absent)\n");
+        let mismatch = Mismatch {
+            path: "spec.type".into(),
+            expected: Some(json!("A")),
+            got: None,
+            note: "a note".into(),
+        };
+        assert_eq!(render(&[mismatch]), "    spec.type   (a note)\n      - \"A\"\n      + (absent)\n");
     }
 }

@@ -1,11 +1,12 @@
-//! Adjusts the expectations of a recorded case in the steps where our server intentionally responds differently from kube-apiserver.
+//! The conformance cases record the responses of kube-apiserver. In some steps, our server intentionally responds differently. This
+//! module adjusts the expectations of those steps.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The contents of `differing-steps.yaml`: the changes by case, then by step.
+/// The intended differences that `differing-steps.yaml` lists. The changes are keyed by the case's name, and then by the step's index.
 #[derive(Debug, Deserialize)]
 pub struct Intended(pub BTreeMap<String, BTreeMap<usize, Vec<Change>>>);
 
@@ -23,17 +24,17 @@ pub enum Change {
 }
 
 impl Intended {
-    /// Applies the changes for a case to the case's JSON. Fails if a change cannot be applied, or if it alters anything other than an
-    /// expectation.
+    /// Looks up the changes for `case` and applies them. Fails if a change cannot be applied or is outside a step's expectations, or if
+    /// the changes leave a step as it was.
     pub fn apply(&self, case: &mut Value) -> Result<(), String> {
         let name = case["name"].as_str().unwrap_or_default().to_owned();
         for (index, changes) in self.0.get(&name).into_iter().flatten() {
-            let failed = |why: &str| format!("{name}, step {index}: {why}");
-            let step = case["steps"].get_mut(index).ok_or_else(|| failed("no such step"))?;
+            let step_error = |reason: &str| format!("{name}, step {index}: {reason}");
+            let step = case["steps"].get_mut(index).ok_or_else(|| step_error("no such step"))?;
             let recorded = step.clone();
-            changes.iter().try_for_each(|change| change.apply(step)).map_err(|why| failed(&why))?;
+            changes.iter().try_for_each(|change| change.apply(step)).map_err(|reason| step_error(&reason))?;
             if *step == recorded {
-                return Err(failed("nothing differs from the recording"));
+                return Err(step_error("after the changes, nothing differs from the recording"));
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Cases that may fail, each with one of the two reasons that `tests/conformance/README.md` allows.
+//! Parses the list of conformance cases that are allowed to fail. Each entry gives a [`Reason`], as `tests/conformance/README.md` requires.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 pub enum Reason {
     /// The recorded behaviour is clearly wrong and ours is correct. The text specifies where our behaviour is documented.
     Better(String),
-    /// Only a message of the Go runtime or its JSON decoder differs.
+    /// The only difference is the wording of a message that comes from Go's runtime or JSON decoder.
     Wording(String),
 }
 
 /// A line of the list that cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "line {line}: {text:?} must read `case-name: better: <where>` or `case-name: wording: <what>`, each case once"
+    "line {line}: {text:?} must read `case-name: better: <where it is documented>` or `case-name: wording: <what differs>`, \
+     and must not repeat a case"
 )]
 pub struct BadLine {
     /// The line number, starting at 1.
@@ -25,7 +26,7 @@ pub struct BadLine {
 
 /// Parses the list, ignoring empty lines and lines that start with `#`.
 pub fn parse(text: &str) -> Result<BTreeMap<String, Reason>, BadLine> {
-    let mut known = BTreeMap::new();
+    let mut reasons = BTreeMap::new();
     for (index, line) in text.lines().enumerate() {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
@@ -41,11 +42,11 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, Reason>, BadLine> {
             "wording" => Reason::Wording(rest.to_owned()),
             _ => return Err(bad()),
         };
-        if name.is_empty() || rest.is_empty() || known.insert(name.to_owned(), reason).is_some() {
+        if name.is_empty() || rest.is_empty() || reasons.insert(name.to_owned(), reason).is_some() {
             return Err(bad());
         }
     }
-    Ok(known)
+    Ok(reasons)
 }
 
 #[cfg(test)]
@@ -54,11 +55,11 @@ mod tests {
 
     #[test]
     fn parse_returns_the_reason_of_each_case() {
-        let known =
+        let reasons =
             parse("# why\n\na: better: docs/differences.md#a: b\nb: wording: Go's decoder\nc: better: x\n")
                 .unwrap();
-        assert_eq!(known["a"], Reason::Better("docs/differences.md#a: b".into()));
-        assert_eq!(known["b"], Reason::Wording("Go's decoder".into()));
+        assert_eq!(reasons["a"], Reason::Better("docs/differences.md#a: b".into()));
+        assert_eq!(reasons["b"], Reason::Wording("Go's decoder".into()));
     }
 
     #[test]

@@ -1,7 +1,9 @@
-//! Compares listed objects with an expected list, or with groups of slices, in any order. This module sends no requests.
+//! Compares the objects that a server listed with the expected objects or groups of EndpointSlices. The order of the objects is ignored.
+//! This module sends no requests.
 //!
-//! It searches for an *assignment*, which pairs each expected object with a listed object. The search backtracks, because a placeholder in
-//! one object can bind a name, and the bound value determines which other objects match.
+//! It searches for an *assignment*, which pairs each expected object with a listed object. An expected object may contain a
+//! *placeholder* such as `$any#x`, which accepts a value and binds it to the name `x`. The bound value determines which other objects
+//! match, so the search has to backtrack.
 
 use std::collections::BTreeMap;
 
@@ -15,17 +17,18 @@ use crate::{
 /// The annotation with the time of the change that triggered an update.
 const TRIGGER_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
-/// Compares whole objects in any order. The matcher receives the resulting bindings, or the differences of the closest assignment.
-pub fn items(matcher: &mut Matcher, expected: &[Value], got: &[Value]) {
+/// Compares whole objects in any order. If they match, the new bindings are added to `matcher`. Otherwise, `matcher` gets the
+/// mismatches of the assignment that differs least.
+pub fn compare_items(matcher: &mut Matcher, expected: &[Value], got: &[Value]) {
     let mut expected = expected.to_vec();
     expected.iter_mut().for_each(normalise::object);
     assign(matcher, &expected, got, &|matcher, index, expected, got| {
-        matcher.value(&format!("items[{index}]"), expected, got);
+        matcher.compare_value(&format!("items[{index}]"), expected, got);
     });
 }
 
 /// Compares listed slices with the expected groups of slices.
-pub fn groups(matcher: &mut Matcher, expected: &[Group], got: &[Value]) {
+pub fn compare_groups(matcher: &mut Matcher, expected: &[Group], got: &[Value]) {
     let mut expected = expected.to_vec();
     for group in &mut expected {
         normalise::sort_endpoints(&mut group.endpoints);
@@ -34,7 +37,7 @@ pub fn groups(matcher: &mut Matcher, expected: &[Group], got: &[Value]) {
     assign(matcher, &expected, &got, &match_group);
 }
 
-/// An item that can be displayed in a mismatch when nothing matches it.
+/// Summarises a missing or unexpected item for the mismatch report.
 trait Summarize {
     fn summary(&self) -> Value;
 }
@@ -98,21 +101,21 @@ fn into_groups(slices: &[Value]) -> Vec<ListedGroup> {
                 }
             }
         }
-        let found =
+        let group =
             groups.entry(object.to_string()).or_insert_with(|| ListedGroup { object, slices: Vec::new() });
-        found.slices.push(endpoints);
+        group.slices.push(endpoints);
     }
     groups.into_values().collect()
 }
 
 fn match_group(matcher: &mut Matcher, index: usize, expected: &Group, got: &ListedGroup) {
     let path = format!("groups[{index}]");
-    matcher.value(&format!("{path}.object"), &expected.object, &got.object);
+    matcher.compare_value(&format!("{path}.object"), &expected.object, &got.object);
     let counts = got.counts();
     if let Some(wanted) = &expected.counts
         && *wanted != counts
     {
-        matcher.differs(
+        matcher.record_mismatch(
             &format!("{path}.counts"),
             Some(wanted.clone().into()),
             Some(counts.clone().into()),
@@ -123,7 +126,7 @@ fn match_group(matcher: &mut Matcher, index: usize, expected: &Group, got: &List
         && !(from..=to).contains(&counts.len())
     {
         let note = "number of slices";
-        matcher.differs(
+        matcher.record_mismatch(
             &format!("{path}.slices"),
             Some(vec![from, to].into()),
             Some(counts.len().into()),
@@ -133,18 +136,23 @@ fn match_group(matcher: &mut Matcher, index: usize, expected: &Group, got: &List
     if let (Some(limit), Some(largest)) = (expected.max_per_slice, counts.first())
         && *largest > limit
     {
-        matcher.differs(&format!("{path}.maxPerSlice"), Some(limit.into()), Some((*largest).into()), "");
+        matcher.record_mismatch(
+            &format!("{path}.maxPerSlice"),
+            Some(limit.into()),
+            Some((*largest).into()),
+            "",
+        );
     }
     let mut endpoints = got.endpoints();
     if let Some(wanted) = &expected.hints {
         let hints = take_hints(&mut endpoints);
         if hints != *wanted {
             let json = |hints: &Hints| serde_json::to_value(hints).unwrap_or_default();
-            matcher.differs(&format!("{path}.hints"), Some(json(wanted)), Some(json(&hints)), "");
+            matcher.record_mismatch(&format!("{path}.hints"), Some(json(wanted)), Some(json(&hints)), "");
         }
     }
     let wanted = Value::Array(expected.endpoints.clone());
-    matcher.value(&format!("{path}.endpoints"), &wanted, &Value::Array(endpoints));
+    matcher.compare_value(&format!("{path}.endpoints"), &wanted, &Value::Array(endpoints));
 }
 
 type Hints = BTreeMap<String, BTreeMap<String, u64>>;
@@ -167,7 +175,7 @@ fn take_hints(endpoints: &mut [Value]) -> Hints {
 /// Compares the expected item at an index with one actual item.
 type Compare<'c, E, G> = &'c dyn Fn(&mut Matcher, usize, &E, &G);
 
-/// Finds an assignment of expected items to actual items in which everything matches.
+/// Pairs the expected items with the actual items so that every pair matches. If that is impossible, records the mismatches in `matcher`.
 fn assign<E: Summarize, G: Summarize>(
     matcher: &mut Matcher,
     expected: &[E],
@@ -184,6 +192,8 @@ fn assign<E: Summarize, G: Summarize>(
     report_closest_assignment(matcher, expected, got, compare);
 }
 
+/// Pairs the expected items from `index` on with actual items that are not yet `used`. Returns the matcher of the first full assignment
+/// that it finds.
 fn search<E, G>(
     matcher: &Matcher,
     expected: &[E],
@@ -203,7 +213,7 @@ fn search<E, G>(
         }
         let mut trial = matcher.clone();
         compare(&mut trial, index, wanted, value);
-        if trial.differences() > matcher.differences() {
+        if trial.mismatch_count() > matcher.mismatch_count() {
             continue;
         }
         used[candidate] = true;
@@ -224,24 +234,29 @@ fn report_closest_assignment<E: Summarize, G: Summarize>(
 ) {
     let mut unassigned: Vec<usize> = (0..got.len()).collect();
     for (index, wanted) in expected.iter().enumerate() {
-        let trials = unassigned.iter().enumerate().map(|(place, candidate)| {
+        let trials = unassigned.iter().enumerate().map(|(position, candidate)| {
             let mut trial = matcher.clone();
             compare(&mut trial, index, wanted, &got[*candidate]);
-            (place, trial)
+            (position, trial)
         });
-        if let Some((place, trial)) = trials.min_by_key(|(_, trial)| trial.differences()) {
-            unassigned.remove(place);
+        if let Some((position, trial)) = trials.min_by_key(|(_, trial)| trial.mismatch_count()) {
+            unassigned.remove(position);
             *matcher = trial;
         } else {
-            matcher.differs(&format!("[{index}]"), Some(wanted.summary()), None, "missing");
+            matcher.record_mismatch(&format!("[{index}]"), Some(wanted.summary()), None, "missing");
         }
     }
     for candidate in unassigned {
-        matcher.differs("[]", None, Some(got[candidate].summary()), "one too many");
+        matcher.record_mismatch("[]", None, Some(got[candidate].summary()), "unexpected object");
     }
     matcher.resolve();
     if matcher.matches() {
-        matcher.differs("[]", None, None, "no assignment of the listed objects fits all bindings");
+        matcher.record_mismatch(
+            "[]",
+            None,
+            None,
+            "no pairing of expected and listed objects satisfies all bindings",
+        );
     }
 }
 
@@ -252,7 +267,7 @@ mod tests {
     use super::*;
     use crate::replay::{bindings::Bindings, placeholder::PortRange};
 
-    fn matcher() -> Matcher {
+    fn new_matcher() -> Matcher {
         Matcher::new(Bindings::default(), PortRange { first: 30000, last: 32767 })
     }
 
@@ -262,9 +277,9 @@ mod tests {
         // the search must undo that choice and its binding.
         let expected = [json!({"a": "$any#x"}), json!({"a": "1"})];
         let got = [json!({"a": "1"}), json!({"a": "3"})];
-        let mut found = matcher();
-        items(&mut found, &expected, &got);
-        let (bindings, mismatches) = found.finish();
+        let mut matcher = new_matcher();
+        compare_items(&mut matcher, &expected, &got);
+        let (bindings, mismatches) = matcher.finish();
         assert_eq!(mismatches, []);
         assert_eq!(bindings.get("x"), Some(&json!("3")));
     }
@@ -276,22 +291,22 @@ mod tests {
         let mut bound = Bindings::default();
         bound.set("s1", json!("w-ccccc"));
         let mut wrong = Matcher::new(bound.clone(), PortRange { first: 1, last: 2 });
-        items(&mut wrong, &expected, &got);
+        compare_items(&mut wrong, &expected, &got);
         assert!(!wrong.matches());
         bound.set("s1", json!("w-bbbbb"));
         let mut right = Matcher::new(bound, PortRange { first: 1, last: 2 });
-        items(&mut right, &expected, &got);
+        compare_items(&mut right, &expected, &got);
         assert!(right.matches());
     }
 
     #[test]
-    fn missing_and_additional_objects_differ() {
+    fn a_missing_or_additional_object_is_a_mismatch() {
         for (expected, got) in
             [(vec![json!(1), json!(2)], vec![json!(2)]), (vec![json!(1)], vec![json!(1), json!(3)])]
         {
-            let mut found = matcher();
-            items(&mut found, &expected, &got);
-            assert!(!found.matches());
+            let mut matcher = new_matcher();
+            compare_items(&mut matcher, &expected, &got);
+            assert!(!matcher.matches());
         }
     }
 
@@ -313,19 +328,19 @@ mod tests {
     }
 
     #[test]
-    fn a_group_counts_slices_endpoints_and_hints() {
+    fn a_group_matches_only_with_the_expected_slice_sizes_and_hints() {
         let got = [slice("x", &[("3", "z", "z")]), slice("y", &[("2", "z", "y"), ("1", "z", "z")])];
-        let mut found = matcher();
-        groups(&mut found, &[group(&[2, 1])], &got);
-        assert_eq!(found.finish().1, []);
+        let mut matcher = new_matcher();
+        compare_groups(&mut matcher, &[group(&[2, 1])], &got);
+        assert_eq!(matcher.finish().1, []);
         let other_hints = [slice("x", &[("3", "z", "z")]), slice("y", &[("2", "z", "z"), ("1", "z", "z")])];
         let too_large = [slice("x", &[("3", "z", "z"), ("2", "z", "y"), ("1", "z", "z")])];
         for (group, got) in
             [(group(&[1, 2]), &got[..]), (group(&[2, 1]), &other_hints), (group(&[3]), &too_large)]
         {
-            let mut found = matcher();
-            groups(&mut found, &[group], got);
-            assert!(!found.matches());
+            let mut matcher = new_matcher();
+            compare_groups(&mut matcher, &[group], got);
+            assert!(!matcher.matches());
         }
     }
 
@@ -333,9 +348,9 @@ mod tests {
     fn a_group_may_bound_the_number_of_slices() {
         let got = [slice("x", &[("3", "z", "z")]), slice("y", &[("2", "z", "y"), ("1", "z", "z")])];
         for (bounds, fits) in [((1, 2), true), ((3, 4), false)] {
-            let mut found = matcher();
-            groups(&mut found, &[Group { counts: None, slices: Some(bounds), ..group(&[]) }], &got);
-            assert_eq!(found.matches(), fits);
+            let mut matcher = new_matcher();
+            compare_groups(&mut matcher, &[Group { counts: None, slices: Some(bounds), ..group(&[]) }], &got);
+            assert_eq!(matcher.matches(), fits);
         }
     }
 }

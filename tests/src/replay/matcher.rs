@@ -1,5 +1,9 @@
-//! Compares a response with an expected value that may contain placeholders, bindings and references. Lists are compared in order; see
-//! [`crate::replay::listing`] for unordered lists. This module sends no requests.
+//! Compares a response with an expected value. This module sends no requests.
+//!
+//! The expected value may contain *placeholders* such as `$port`, which accept any value of one kind. `$port#p` also *binds* the accepted
+//! value to the name `p`, and the *reference* `${p}` then stands for that value.
+//!
+//! Lists are compared in order; see [`crate::replay::listing`] for unordered lists.
 
 use serde_json::{Map, Value};
 
@@ -17,7 +21,7 @@ pub struct Mismatch {
     pub expected: Option<Value>,
     /// The actual value; `None` for an absent key.
     pub got: Option<Value>,
-    /// An explanation, if the two values are not enough.
+    /// An explanation of the mismatch. It is empty if the two values speak for themselves.
     pub note: String,
 }
 
@@ -28,7 +32,8 @@ pub struct Matcher {
     pub bindings: Bindings,
     ports: PortRange,
     mismatches: Vec<Mismatch>,
-    /// Expected strings with references that may be bound later in the same response.
+    /// Comparisons that are postponed because a referenced name may be bound later in the same response. Each entry has the JSON path, the
+    /// expected string and the actual value.
     deferred: Vec<(String, String, Value)>,
 }
 
@@ -38,13 +43,13 @@ impl Matcher {
         Self { bindings, ports, mismatches: Vec::new(), deferred: Vec::new() }
     }
 
-    /// Whether nothing differs so far.
+    /// Whether everything has matched so far.
     pub fn matches(&self) -> bool {
         self.mismatches.is_empty()
     }
 
     /// How many places differ so far.
-    pub fn differences(&self) -> usize {
+    pub fn mismatch_count(&self) -> usize {
         self.mismatches.len()
     }
 
@@ -54,19 +59,28 @@ impl Matcher {
         (self.bindings, self.mismatches)
     }
 
-    /// Compares the deferred references with the current bindings.
+    /// Runs the postponed comparisons of strings with references, using the current bindings.
     pub fn resolve(&mut self) {
         for (path, expected, got) in std::mem::take(&mut self.deferred) {
-            match self.bindings.in_text(&expected) {
+            match self.bindings.substitute_typed(&expected) {
                 Ok(value) if value == got => {}
-                Ok(value) => self.differs(&path, Some(value), Some(got), format!("from {expected:?}")),
-                Err(unbound) => self.differs(&path, Some(expected.into()), Some(got), unbound.to_string()),
+                Ok(value) => {
+                    self.record_mismatch(
+                        &path,
+                        Some(value),
+                        Some(got),
+                        format!("expanded from {expected:?}"),
+                    );
+                }
+                Err(unbound) => {
+                    self.record_mismatch(&path, Some(expected.into()), Some(got), unbound.to_string());
+                }
             }
         }
     }
 
     /// Records a difference.
-    pub fn differs(
+    pub fn record_mismatch(
         &mut self,
         path: &str,
         expected: Option<Value>,
@@ -77,62 +91,72 @@ impl Matcher {
     }
 
     /// Compares one value.
-    pub fn value(&mut self, path: &str, expected: &Value, got: &Value) {
+    pub fn compare_value(&mut self, path: &str, expected: &Value, got: &Value) {
         match (expected, got) {
-            (Value::String(text), _) => self.text(path, text, got),
-            (Value::Object(expected), Value::Object(got)) => self.object(path, expected, got),
-            (Value::Array(expected), Value::Array(got)) => self.list(path, expected, got),
+            (Value::String(text), _) => self.compare_text(path, text, got),
+            (Value::Object(expected), Value::Object(got)) => self.compare_object(path, expected, got),
+            (Value::Array(expected), Value::Array(got)) => self.compare_list(path, expected, got),
             _ if expected == got => {}
-            _ => self.differs(path, Some(expected.clone()), Some(got.clone()), ""),
+            _ => self.record_mismatch(path, Some(expected.clone()), Some(got.clone()), ""),
         }
     }
 
-    fn object(&mut self, path: &str, expected: &Map<String, Value>, got: &Map<String, Value>) {
+    fn compare_object(&mut self, path: &str, expected: &Map<String, Value>, got: &Map<String, Value>) {
         for (key, expected) in expected {
             let path = join(path, key);
             match got.get(key) {
-                Some(got) => self.value(&path, expected, got),
-                None => self.differs(&path, Some(expected.clone()), None, ""),
+                Some(got) => self.compare_value(&path, expected, got),
+                None => self.record_mismatch(&path, Some(expected.clone()), None, ""),
             }
         }
         for (key, got) in got.iter().filter(|(key, _)| !expected.contains_key(*key)) {
-            self.differs(&join(path, key), None, Some(got.clone()), "");
+            self.record_mismatch(&join(path, key), None, Some(got.clone()), "");
         }
     }
 
-    fn list(&mut self, path: &str, expected: &[Value], got: &[Value]) {
+    fn compare_list(&mut self, path: &str, expected: &[Value], got: &[Value]) {
         for (index, pair) in pairs(expected, got).enumerate() {
             let path = format!("{path}[{index}]");
             match pair {
-                (Some(expected), Some(got)) => self.value(&path, expected, got),
-                (expected, got) => self.differs(&path, expected.cloned(), got.cloned(), ""),
+                (Some(expected), Some(got)) => self.compare_value(&path, expected, got),
+                (expected, got) => self.record_mismatch(&path, expected.cloned(), got.cloned(), ""),
             }
         }
     }
 
-    fn text(&mut self, path: &str, expected: &str, got: &Value) {
+    fn compare_text(&mut self, path: &str, expected: &str, got: &Value) {
         let placeholder = match Placeholder::parse(expected) {
             Ok(Some(placeholder)) => placeholder,
-            Ok(None) => return self.plain_text(path, expected, got),
+            Ok(None) => return self.compare_plain_text(path, expected, got),
             Err(unknown) => {
-                return self.differs(path, Some(expected.into()), Some(got.clone()), unknown.to_string());
+                return self.record_mismatch(
+                    path,
+                    Some(expected.into()),
+                    Some(got.clone()),
+                    unknown.to_string(),
+                );
             }
         };
         if !placeholder.kind.accepts(got, self.ports) {
-            return self.differs(path, Some(expected.into()), Some(got.clone()), "");
+            return self.record_mismatch(path, Some(expected.into()), Some(got.clone()), "");
         }
         if let Some(name) = &placeholder.binds
             && let Err(bound) = self.bindings.bind(name, got)
         {
-            self.differs(path, Some(expected.into()), Some(got.clone()), format!("{name} is {bound}"));
+            self.record_mismatch(
+                path,
+                Some(expected.into()),
+                Some(got.clone()),
+                format!("{name} is already bound to {bound}"),
+            );
         }
     }
 
-    fn plain_text(&mut self, path: &str, expected: &str, got: &Value) {
+    fn compare_plain_text(&mut self, path: &str, expected: &str, got: &Value) {
         if has_reference(expected) {
             self.deferred.push((path.to_owned(), expected.to_owned(), got.clone()));
         } else if got != expected {
-            self.differs(path, Some(expected.into()), Some(got.clone()), "");
+            self.record_mismatch(path, Some(expected.into()), Some(got.clone()), "");
         }
     }
 }
@@ -154,11 +178,11 @@ fn join(path: &str, key: &str) -> String {
 }
 
 /// Checks that the values of all references differ. The error names two references whose values are equal.
-pub fn distinct(references: &[String], bindings: &Bindings) -> Result<(), String> {
+pub fn check_distinct(references: &[String], bindings: &Bindings) -> Result<(), String> {
     let mut seen: Vec<(&String, Value)> = Vec::with_capacity(references.len());
     for reference in references {
-        let value = bindings.in_text(reference).map_err(|unbound| unbound.to_string())?;
-        if let Some((other, _)) = seen.iter().find(|(_, known)| *known == value) {
+        let value = bindings.substitute_typed(reference).map_err(|unbound| unbound.to_string())?;
+        if let Some((other, _)) = seen.iter().find(|(_, earlier)| *earlier == value) {
             return Err(format!("{other} and {reference} are both {value}"));
         }
         seen.push((reference, value));
@@ -177,7 +201,7 @@ mod tests {
 
     fn compare(expected: &Value, got: &Value) -> (Bindings, Vec<Mismatch>) {
         let mut matcher = Matcher::new(Bindings::default(), PORTS);
-        matcher.value("", expected, got);
+        matcher.compare_value("", expected, got);
         matcher.finish()
     }
 
@@ -230,11 +254,11 @@ mod tests {
             bindings.set(name, value);
         }
         let references = |names: &[&str]| names.iter().map(|name| format!("${{{name}}}")).collect::<Vec<_>>();
-        assert_eq!(distinct(&references(&["a", "b"]), &bindings), Ok(()));
+        assert_eq!(check_distinct(&references(&["a", "b"]), &bindings), Ok(()));
         assert_eq!(
-            distinct(&references(&["a", "b", "c"]), &bindings),
+            check_distinct(&references(&["a", "b", "c"]), &bindings),
             Err("${a} and ${c} are both \"x\"".into())
         );
-        assert!(distinct(&references(&["d"]), &bindings).is_err());
+        assert!(check_distinct(&references(&["d"]), &bindings).is_err());
     }
 }

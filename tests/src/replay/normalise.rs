@@ -1,24 +1,24 @@
-//! Normalises responses to the form in which cases record them. Other modules do the comparison.
+//! Normalises responses to the form that the recorded conformance cases use. Other modules do the comparison.
 
 use std::cmp::Ordering;
 
 use serde_json::{Map, Value};
 
 /// Removes `metadata.managedFields` at every depth of a response.
-pub fn response(value: &mut Value) {
+pub fn remove_managed_fields(value: &mut Value) {
     match value {
-        Value::Array(list) => list.iter_mut().for_each(response),
+        Value::Array(list) => list.iter_mut().for_each(remove_managed_fields),
         Value::Object(map) => {
             if let Some(Value::Object(metadata)) = map.get_mut("metadata") {
                 metadata.remove("managedFields");
             }
-            map.values_mut().for_each(response);
+            map.values_mut().for_each(remove_managed_fields);
         }
         _ => {}
     }
 }
 
-/// Returns the objects of a list in the form that `expectObjects` uses.
+/// Returns the objects of a list response, normalised so that they can be compared with the `expectObjects` field of a case.
 ///
 /// Each object gets `kind` and `apiVersion`, loses the fields that the comparison ignores, and has its inner lists sorted. The server's own
 /// Service and its endpoints are left out.
@@ -34,7 +34,7 @@ pub fn listed(list: &Value) -> Option<Vec<Value>> {
 
 fn listed_object(item: &Value, kind: &str, version: &Value) -> Option<Value> {
     let mut item = item.clone();
-    response(&mut item);
+    remove_managed_fields(&mut item);
     let map = item.as_object_mut()?;
     map.insert("kind".to_owned(), Value::from(kind));
     map.insert("apiVersion".to_owned(), version.clone());
@@ -122,11 +122,11 @@ fn compare(a: &Value, b: &Value) -> Ordering {
             .map(|(a, b)| compare(a, b))
             .find(|order| order.is_ne())
             .unwrap_or_else(|| a.len().cmp(&b.len())),
-        (a, b) => rank(a).cmp(&rank(b)).then_with(|| a.to_string().cmp(&b.to_string())),
+        (a, b) => type_rank(a).cmp(&type_rank(b)).then_with(|| a.to_string().cmp(&b.to_string())),
     }
 }
 
-fn rank(value: &Value) -> u8 {
+fn type_rank(value: &Value) -> u8 {
     match value {
         Value::Null => 0,
         Value::Bool(_) => 1,
@@ -147,7 +147,7 @@ mod tests {
     fn managed_fields_are_removed_at_every_depth() {
         let mut value = json!({"metadata": {"name": "a", "managedFields": []},
             "items": [{"metadata": {"managedFields": [1]}}], "spec": {"managedFields": 1}});
-        response(&mut value);
+        remove_managed_fields(&mut value);
         assert_eq!(
             value,
             json!({"metadata": {"name": "a"}, "items": [{"metadata": {}}], "spec": {"managedFields": 1}})

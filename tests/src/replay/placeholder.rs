@@ -1,4 +1,7 @@
-//! Parses the placeholders of an expected body, and decides which values each placeholder accepts. Bindings are handled elsewhere.
+//! Parses the placeholders in an expected response, such as `$uid` or `$port:upper`, and decides which values each placeholder accepts.
+//!
+//! A suffix such as `#p` *binds* the accepted value to the name `p`, so that the *reference* `${p}` can repeat the value. This module
+//! parses the suffix, but does not store the bound values.
 
 use std::net::IpAddr;
 
@@ -9,7 +12,7 @@ use serde_json::Value;
 const NAME_CHARACTERS: &str = "bcdfghjklmnpqrstvwxz2456789";
 const NAME_LENGTH: usize = 5;
 /// A range up to this size is not divided into bands: all of it counts as the upper band.
-const LARGEST_WITHOUT_BANDS: u128 = 16;
+const MAX_SIZE_WITHOUT_BANDS: u128 = 16;
 
 /// A part of a range of addresses or ports. The server allocates from the upper band first, so that the lower band stays free for clients
 /// that request a specific address or port.
@@ -40,17 +43,17 @@ pub enum Kind {
     Port(Band),
     /// A generated name with this prefix.
     Name(String),
-    /// A text that starts with this prefix and is longer than it. This placeholder comes only from `differing-steps.yaml`, never from a
-    /// recording.
+    /// A text that starts with this prefix and is longer than it. Recorded responses never have this placeholder. It comes from
+    /// `differing-steps.yaml`, which lists how our server's responses differ from the recorded responses.
     Prefix(String),
 }
 
-/// A placeholder with the name it binds.
+/// A parsed placeholder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placeholder {
     /// The values that the placeholder accepts.
     pub kind: Kind,
-    /// The name of the binding.
+    /// The name to which the accepted value is bound, such as `p` in `$port#p`.
     pub binds: Option<String>,
 }
 
@@ -82,8 +85,9 @@ impl PortRange {
             return None;
         }
         let size = last - first + 1;
-        let lower = if u128::from(size) <= LARGEST_WITHOUT_BANDS { 0 } else { (size / 32).clamp(16, 128) };
-        Some(if port - first < lower { Band::Lower } else { Band::Upper })
+        let lower_band_size =
+            if u128::from(size) <= MAX_SIZE_WITHOUT_BANDS { 0 } else { (size / 32).clamp(16, 128) };
+        Some(if port - first < lower_band_size { Band::Lower } else { Band::Upper })
     }
 }
 
@@ -175,8 +179,8 @@ fn address_band(text: &str, cidr: IpNet) -> Option<Band> {
     if offset == 0 || broadcast {
         return None;
     }
-    let lower = if size <= LARGEST_WITHOUT_BANDS { 0 } else { (size / 16).clamp(16, 256) };
-    Some(if offset <= lower { Band::Lower } else { Band::Upper })
+    let lower_band_size = if size <= MAX_SIZE_WITHOUT_BANDS { 0 } else { (size / 16).clamp(16, 256) };
+    Some(if offset <= lower_band_size { Band::Lower } else { Band::Upper })
 }
 
 fn bits(address: IpAddr) -> u128 {
@@ -242,7 +246,7 @@ mod tests {
     #[case("$port:upper", json!(32767))]
     #[case("$name:web-", json!("web-x7k2p"))]
     #[case("$prefix:range #1 is full", json!("range #1 is full: 6 of 6"))]
-    fn accepted(#[case] placeholder: &str, #[case] value: Value) {
+    fn placeholder_accepts_a_matching_value(#[case] placeholder: &str, #[case] value: Value) {
         assert!(accepts(placeholder, &value), "{placeholder} must accept {value}");
     }
 
@@ -282,7 +286,7 @@ mod tests {
     #[case("$name:web-", json!("wob-x7k2p"))]
     #[case("$prefix:range is full", json!("range is full"))]
     #[case("$prefix:range is full", json!("the range is full: 6 of 6"))]
-    fn rejected(#[case] placeholder: &str, #[case] value: Value) {
+    fn placeholder_rejects_any_other_value(#[case] placeholder: &str, #[case] value: Value) {
         assert!(!accepts(placeholder, &value), "{placeholder} must reject {value}");
     }
 
@@ -292,7 +296,7 @@ mod tests {
     #[case("30000-30031", 30016, Band::Upper)]
     #[case("1-65535", 128, Band::Lower)]
     #[case("1-65535", 129, Band::Upper)]
-    fn port_bands(#[case] range: &str, #[case] port: u64, #[case] band: Band) {
+    fn band_of_splits_a_port_range_by_its_size(#[case] range: &str, #[case] port: u64, #[case] band: Band) {
         assert_eq!(PortRange::parse(range).unwrap().band_of(port), Some(band));
     }
 

@@ -1,4 +1,4 @@
-//! Replays a case against a server: sends its requests in order and compares every response.
+//! Replays a recorded conformance case against a server: sends its requests in order and compares every response.
 
 use std::{
     path::PathBuf,
@@ -16,7 +16,7 @@ use crate::{
     replay::{
         bindings::Bindings,
         diff,
-        matcher::{Matcher, Mismatch, distinct},
+        matcher::{Matcher, Mismatch, check_distinct},
         normalise,
         placeholder::PortRange,
         settle::settle,
@@ -29,10 +29,10 @@ use crate::{
 };
 
 const USER_AGENT: &str = "conformance";
-/// How long a step with `retry` may take.
+/// A step with `retry` stops repeating its request after this long.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the next event of a watch may take.
+/// The time limit for the next event of a watch to arrive.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A step whose response is not as expected.
@@ -40,7 +40,7 @@ const EVENT_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct Failure {
     /// The step, counted from 0.
     pub step: usize,
-    /// The request or the kind of step.
+    /// A description of the step, such as `GET /api/v1/services` or `settle`.
     pub what: String,
     /// A human-readable description of the differences.
     pub difference: String,
@@ -105,7 +105,7 @@ async fn run_on_fresh_server(case: &Case, server: Server, options: &Options) -> 
     failures
 }
 
-/// A failure that belongs to no step, such as a failure to start the server.
+/// Builds a failure of the setup or the teardown, such as a server that does not start. It is reported as step 0.
 fn setup_failure(what: &str, error: &dyn std::error::Error) -> Failure {
     Failure { step: 0, what: what.to_owned(), difference: format!("    {error}\n") }
 }
@@ -113,7 +113,7 @@ fn setup_failure(what: &str, error: &dyn std::error::Error) -> Failure {
 async fn run_on_target(case: &Case, target: Target, options: &Options) -> Vec<Failure> {
     match Replay::prepare(case, target, options).await {
         Ok((mut replay, _dir)) => {
-            let mut failures = replay.steps(case, options.keep_going).await;
+            let mut failures = replay.run_steps(case, options.keep_going).await;
             if let Some(controllers) = &mut replay.controllers
                 && let Err(error) = controllers.stop().await
             {
@@ -158,10 +158,10 @@ impl Replay {
         Ok((replay, Some(dir)))
     }
 
-    async fn steps(&mut self, case: &Case, keep_going: bool) -> Vec<Failure> {
+    async fn run_steps(&mut self, case: &Case, keep_going: bool) -> Vec<Failure> {
         let mut failures = Vec::new();
         for (index, step) in case.steps.iter().enumerate() {
-            let (what, mismatches) = self.step(step).await;
+            let (what, mismatches) = self.run_step(step).await;
             if !mismatches.is_empty() {
                 failures.push(Failure { step: index, what, difference: diff::render(&mismatches) });
                 if !keep_going {
@@ -172,21 +172,23 @@ impl Replay {
         failures
     }
 
-    async fn step(&mut self, step: &Step) -> (String, Vec<Mismatch>) {
+    async fn run_step(&mut self, step: &Step) -> (String, Vec<Mismatch>) {
         match step {
             Step::Controllers(step) => {
                 ("controllers".to_owned(), self.stop_or_start_controllers(step.controllers).await)
             }
             Step::Settle(step) => (describe_settle(step), self.settle(step).await),
-            Step::Request(step) => (format!("{} {}", step.method, step.path), self.requests(step).await),
+            Step::Request(step) => {
+                (format!("{} {}", step.method, step.path), self.run_request_step(step).await)
+            }
         }
     }
 
-    async fn stop_or_start_controllers(&mut self, what: StopOrStart) -> Vec<Mismatch> {
+    async fn stop_or_start_controllers(&mut self, action: StopOrStart) -> Vec<Mismatch> {
         let Some(controllers) = &mut self.controllers else {
             return vec![mismatch_with_note("the case has no controllers")];
         };
-        let done = match what {
+        let done = match action {
             StopOrStart::Stop => controllers.stop().await,
             StopOrStart::Start => controllers.start().await,
         };
@@ -202,32 +204,33 @@ impl Replay {
     }
 
     /// Sends a step's request once, or once for each number of its `for` range.
-    async fn requests(&mut self, step: &RequestStep) -> Vec<Mismatch> {
+    async fn run_request_step(&mut self, step: &RequestStep) -> Vec<Mismatch> {
         let Some((name, (from, to))) = step.repeat.iter().flatten().next() else {
-            let found = self.request(step, self.bindings.clone()).await;
+            let mismatches = self.send_and_compare(step, self.bindings.clone()).await;
             if let Some(pause) = step.pause {
                 sleep(Duration::from_secs_f64(pause)).await;
             }
-            return found;
+            return mismatches;
         };
         for number in *from..=*to {
             let mut numbered = self.bindings.clone();
             numbered.set(name, number.into());
+            // `hi` and `lo` can serve as the last two bytes of an IPv4 address that is unique to this number.
             numbered.set(&format!("{name}.hi"), (number / 250).into());
             numbered.set(&format!("{name}.lo"), (number % 250 + 1).into());
-            let mut found = self.request(step, numbered).await;
-            if !found.is_empty() {
-                for found in &mut found {
-                    found.note = format!("{} ({name} = {number})", found.note);
+            let mut mismatches = self.send_and_compare(step, numbered).await;
+            if !mismatches.is_empty() {
+                for mismatch in &mut mismatches {
+                    mismatch.note = format!("{} ({name} = {number})", mismatch.note);
                 }
-                return found;
+                return mismatches;
             }
         }
         Vec::new()
     }
 
     /// Sends one request, repeats it if the step specifies `retry`, and compares the last response.
-    async fn request(&mut self, step: &RequestStep, request_bindings: Bindings) -> Vec<Mismatch> {
+    async fn send_and_compare(&mut self, step: &RequestStep, request_bindings: Bindings) -> Vec<Mismatch> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
             let response = match self.exchange(step, &request_bindings).await {
@@ -235,9 +238,9 @@ impl Replay {
                 Err(error) => return vec![mismatch_with_note(&error)],
             };
             let (bindings, mismatches) = self.compare(&step.expect, &response);
-            let again =
+            let should_retry =
                 step.retry && !can_stop_retrying(step, &response, &mismatches) && Instant::now() < deadline;
-            if !again {
+            if !should_retry {
                 self.bindings = bindings;
                 return [mismatches, self.bind(step, &response)].concat();
             }
@@ -252,7 +255,7 @@ impl Replay {
                 Some(value) => self.bindings.set(name, value.clone()),
                 None => {
                     missing.push(mismatch_with_note(&format!(
-                        "{path}, to be bound to {name}, is not in the response"
+                        "cannot bind {name}, because {path} is not in the response"
                     )));
                 }
             }
@@ -265,7 +268,7 @@ impl Replay {
         step: &RequestStep,
         bindings: &Bindings,
     ) -> Result<ActualResponse, ExchangeError> {
-        let request = build(step, bindings)?;
+        let request = build_request(step, bindings)?;
         let Some(events) = step.watch else {
             let reply = self.client.send(request).await?;
             return Ok(ActualResponse {
@@ -294,32 +297,32 @@ impl Replay {
         let mut matcher = Matcher::new(self.bindings.clone(), self.ports);
         if expect.code != got.code {
             let note = if got.body.is_null() { String::new() } else { got.body.to_string() };
-            matcher.differs("code", Some(expect.code.into()), Some(got.code.into()), note);
+            matcher.record_mismatch("code", Some(expect.code.into()), Some(got.code.into()), note);
         } else if let Some(events) = &expect.events {
             let events = Value::Array(events.clone());
-            matcher.value("events", &events, got.events.as_ref().unwrap_or(&Value::Null));
+            matcher.compare_value("events", &events, got.events.as_ref().unwrap_or(&Value::Null));
         } else if let Some(body) = &expect.body {
-            matcher.value("", body, &got.body);
+            matcher.compare_value("", body, &got.body);
         }
-        // Warnings are not compared if a step specifies only the status code, as the cases with controllers do.
+        // Warnings are ignored if a step specifies only the status code, which is usual in the cases that run controllers.
         if (expect.body.is_some() || expect.events.is_some()) && expect.code == got.code {
             let mut warnings = Matcher::new(Bindings::default(), self.ports);
-            warnings.value("warnings", &json!(expect.warnings), &json!(got.warnings));
+            warnings.compare_value("warnings", &json!(expect.warnings), &json!(got.warnings));
             for Mismatch { path, expected, got, note } in warnings.finish().1 {
-                matcher.differs(&path, expected, got, note);
+                matcher.record_mismatch(&path, expected, got, note);
             }
         }
         let (bindings, mut mismatches) = matcher.finish();
         if mismatches.is_empty()
-            && let Err(same) = distinct(&expect.distinct, &bindings)
+            && let Err(duplicate) = check_distinct(&expect.distinct, &bindings)
         {
-            mismatches.push(mismatch_with_note(&same));
+            mismatches.push(mismatch_with_note(&duplicate));
         }
         (bindings, mismatches)
     }
 }
 
-/// Whether retrying can stop: for a GET when the whole response matches, and for other methods when the status code matches.
+/// Whether retrying can stop. For a GET, the whole response must match. For other methods, a matching status code is enough.
 fn can_stop_retrying(step: &RequestStep, got: &ActualResponse, mismatches: &[Mismatch]) -> bool {
     if step.method == "GET" { mismatches.is_empty() } else { step.expect.code == got.code }
 }
@@ -339,17 +342,17 @@ enum ExchangeError {
     Unbound(#[from] crate::replay::bindings::Unbound),
     #[error(transparent)]
     Http(#[from] HttpError),
-    #[error("the watch delivered {got} of {wanted} events, then {then}")]
-    Watch { got: usize, wanted: usize, then: String },
+    #[error("the watch delivered {got} of {wanted} events: {cause}")]
+    Watch { got: usize, wanted: usize, cause: String },
 }
 
-fn build(step: &RequestStep, bindings: &Bindings) -> Result<Request<Bytes>, ExchangeError> {
+fn build_request(step: &RequestStep, bindings: &Bindings) -> Result<Request<Bytes>, ExchangeError> {
     let body = match (&step.raw_body, &step.body) {
-        (Some(raw), _) => Some(bindings.in_path(raw)?.into_bytes()),
-        (None, Some(body)) => Some(bindings.in_body(body)?.to_string().into_bytes()),
+        (Some(raw), _) => Some(bindings.substitute_as_text(raw)?.into_bytes()),
+        (None, Some(body)) => Some(bindings.substitute_in_json(body)?.to_string().into_bytes()),
         (None, None) => None,
     };
-    let path = escaped(&bindings.in_path(&step.path)?);
+    let path = percent_encode(&bindings.substitute_as_text(&step.path)?);
     let mut request = client::request(&step.method, &path, body.clone().unwrap_or_default().into())?;
     let value = |text: &str| HeaderValue::from_str(text).map_err(|error| HttpError::Request(error.into()));
     let headers = request.headers_mut();
@@ -363,7 +366,7 @@ fn build(step: &RequestStep, bindings: &Bindings) -> Result<Request<Bytes>, Exch
 }
 
 /// Percent-encodes the characters of a path and query that are invalid in a request line, such as a space in a selector.
-fn escaped(path: &str) -> String {
+fn percent_encode(path: &str) -> String {
     let mut out = String::with_capacity(path.len());
     for byte in path.bytes() {
         if byte.is_ascii_graphic() && !br#""<>\^`{|}#"#.contains(&byte) {
@@ -380,23 +383,23 @@ fn escaped(path: &str) -> String {
 
 async fn read_events(mut body: hyper::body::Incoming, wanted: usize) -> Result<Value, ExchangeError> {
     let mut events: Vec<Value> = Vec::new();
-    let mut pending: Vec<u8> = Vec::new();
+    let mut unparsed: Vec<u8> = Vec::new();
     while events.len() < wanted {
-        let stopped = |then: String| ExchangeError::Watch { got: events.len(), wanted, then };
+        let stopped = |cause: String| ExchangeError::Watch { got: events.len(), wanted, cause };
         let frame = match timeout(EVENT_TIMEOUT, body.frame()).await {
             Ok(Some(Ok(frame))) => frame,
             Ok(Some(Err(error))) => return Err(stopped(error.to_string())),
-            Ok(None) => return Err(stopped("ended".to_owned())),
-            Err(_) => return Err(stopped("timed out".to_owned())),
+            Ok(None) => return Err(stopped("the server closed the watch".to_owned())),
+            Err(_) => return Err(stopped("timed out waiting for the next event".to_owned())),
         };
-        pending.extend_from_slice(frame.data_ref().map_or(&[][..], Bytes::as_ref));
-        while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
-            let line: Vec<u8> = pending.drain(..=end).collect();
+        unparsed.extend_from_slice(frame.data_ref().map_or(&[][..], Bytes::as_ref));
+        while let Some(end) = unparsed.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<u8> = unparsed.drain(..=end).collect();
             let event = serde_json::from_slice(&line);
             let event = event.map_err(|error| ExchangeError::Watch {
                 got: events.len(),
                 wanted,
-                then: error.to_string(),
+                cause: error.to_string(),
             })?;
             events.push(normalised(event));
         }
@@ -406,7 +409,7 @@ async fn read_events(mut body: hyper::body::Incoming, wanted: usize) -> Result<V
 }
 
 fn normalised(mut value: Value) -> Value {
-    normalise::response(&mut value);
+    normalise::remove_managed_fields(&mut value);
     value
 }
 
@@ -424,6 +427,6 @@ mod tests {
 
     #[test]
     fn characters_that_are_invalid_in_a_request_line_are_encoded() {
-        assert_eq!(escaped("/a?l=tier in (web,db)&x=%2F+ü"), "/a?l=tier%20in%20(web,db)&x=%2F+%C3%BC");
+        assert_eq!(percent_encode("/a?l=tier in (web,db)&x=%2F+ü"), "/a?l=tier%20in%20(web,db)&x=%2F+%C3%BC");
     }
 }

@@ -1,4 +1,5 @@
-//! The settle step: waits until the controllers stop writing, and then compares the listed objects and the number of writes.
+//! Runs a *settle* step of a recorded conformance case. The step waits until the controllers stop writing, and then checks the server's
+//! objects and the number of writes against the expectations.
 
 use std::time::{Duration, Instant};
 
@@ -17,11 +18,12 @@ use crate::{
     servers::{http::Client, proxy::Proxy},
 };
 
-/// The longest wait for controllers that never stop writing.
+/// The step fails if the controllers are still writing after this long.
 const MAX_SETTLE_TIME: Duration = Duration::from_mins(1);
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs a settle step, and updates `bindings` with the values that it binds.
+/// Runs a settle step. Placeholders in the expected objects can give names to the values that they match, and those names are added to
+/// `bindings`.
 pub async fn settle(
     step: &SettleStep,
     client: &Client,
@@ -34,16 +36,16 @@ pub async fn settle(
     let deadline = started + Duration::from_secs_f64(step.within.unwrap_or_default());
     let mut has_waited = false;
     loop {
-        let (bound, found) = compare(step, client, bindings.clone(), ports).await;
+        let (new_bindings, found) = compare(step, client, bindings.clone(), ports).await;
         if found.is_empty() || Instant::now() >= deadline {
-            *bindings = bound;
+            *bindings = new_bindings;
             mismatches.extend(found);
             break;
         }
         has_waited = true;
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
-    // A list can show a write before the proxy has seen the response to that write and counted it.
+    // The proxy counts a write only when it sees the response, but a list can show the write earlier. Wait again, so that none is missed.
     if has_waited {
         mismatches.extend(wait_until_quiet(step, proxy, Instant::now()).await);
     }
@@ -58,13 +60,14 @@ async fn wait_until_quiet(step: &SettleStep, proxy: Option<&Proxy>, started: Ins
     let quiet = Duration::from_secs_f64(step.quiet);
     loop {
         let since = proxy.map_or(started, |proxy| proxy.last_write().max(started));
-        let Some(left) = quiet.checked_sub(since.elapsed()).filter(|left| !left.is_zero()) else {
+        let Some(remaining) = quiet.checked_sub(since.elapsed()).filter(|remaining| !remaining.is_zero())
+        else {
             return Vec::new();
         };
         if started.elapsed() > MAX_SETTLE_TIME {
             return vec![mismatch("writes", None, None, "the controllers never stop writing")];
         }
-        sleep(left).await;
+        sleep(remaining).await;
     }
 }
 
@@ -86,14 +89,14 @@ async fn compare(
                 let mut matcher = Matcher::new(bindings.clone(), ports);
                 match expected {
                     ExpectObjects::Items(expected) => {
-                        listing::items(&mut matcher, &expected.items, &listed);
+                        listing::compare_items(&mut matcher, &expected.items, &listed);
                     }
                     ExpectObjects::Groups(expected) => {
-                        listing::groups(&mut matcher, &expected.groups, &listed);
+                        listing::compare_groups(&mut matcher, &expected.groups, &listed);
                     }
                 }
-                let (bound, found) = matcher.finish();
-                bindings = bound;
+                let (new_bindings, found) = matcher.finish();
+                bindings = new_bindings;
                 mismatches.extend(
                     found
                         .into_iter()
@@ -108,8 +111,8 @@ async fn compare(
 
 async fn list(client: &Client, path: &str, bindings: &Bindings) -> Result<Vec<Value>, Mismatch> {
     let failed = |note: String| mismatch(path, None, None, note);
-    let filled = bindings.in_path(path).map_err(|unbound| failed(unbound.to_string()))?;
-    match client.get(&filled).await {
+    let expanded_path = bindings.substitute_as_text(path).map_err(|unbound| failed(unbound.to_string()))?;
+    match client.get(&expanded_path).await {
         Ok((200, list)) => normalise::listed(&list)
             .ok_or_else(|| mismatch(path, None, Some(list), "the response is not a list")),
         Ok((code, body)) => Err(mismatch(path, Some(200.into()), Some(code.into()), body.to_string())),

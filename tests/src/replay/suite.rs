@@ -1,4 +1,4 @@
-//! Runs many cases with bounded concurrency, and summarises the results.
+//! Runs many recorded conformance cases with bounded concurrency, and summarises the results.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,7 @@ use crate::{
     servers::{http::Client, launch::LaunchError, real_server::RealServer},
 };
 
-/// Starting another kube-apiserver is worth the time only if there are about this many cases for it to run.
+/// Starting a kube-apiserver is slow, so each server should get about this many cases or more.
 const CASES_PER_SERVER: usize = 4;
 
 /// Runs all cases, at most `concurrency` at a time. Returns the reports in the order of the cases.
@@ -46,8 +46,10 @@ pub async fn run(cases: Vec<Case>, options: &Options, concurrency: usize) -> Vec
     reports.into_iter().map(|(_, report)| report).collect()
 }
 
-/// Runs all cases on kube-apiservers from the binaries in `assets`, with at most `servers` running concurrently. Cases with the same ranges
-/// take turns on a server, which is cleaned before each case. Returns the reports sorted by name.
+/// Runs all cases against real kube-apiservers, started from the binaries in `assets`. Returns the reports sorted by name.
+///
+/// `servers` limits how many servers run at a time. Cases that need the same Service CIDRs and node port range reuse a server, and the
+/// objects of the previous case are deleted first.
 pub async fn run_on_real(
     cases: Vec<Case>,
     options: &Options,
@@ -93,8 +95,11 @@ async fn run_sequentially(
         reports.push(match clean(&client).await {
             Ok(()) => runner::run(&case, &options).await,
             Err(error) => {
-                let failure =
-                    Failure { step: 0, what: "clean".to_owned(), difference: format!("    {error}\n") };
+                let failure = Failure {
+                    step: 0,
+                    what: "cleaning the server".to_owned(),
+                    difference: format!("    {error}\n"),
+                };
                 Report { name: case.name, failures: vec![failure], elapsed: Duration::ZERO }
             }
         });
@@ -103,7 +108,7 @@ async fn run_sequentially(
     Ok(reports)
 }
 
-/// The failures of the reports and a summary line.
+/// Formats the failures of all reports, followed by a line with the number of passed cases.
 pub fn summary(reports: &[Report], started: Instant) -> String {
     let mut out = String::new();
     for report in reports.iter().filter(|report| !report.passed()) {

@@ -1,7 +1,7 @@
-//! The service accounts that `manifests/` defines for the programs, and their RBAC permissions.
+//! The service accounts and RBAC permissions that `manifests/` defines for this project's programs.
 //!
 //! Requests to a server with RBAC impersonate these accounts, so a request is denied if the manifest lacks the permission for it. The lab
-//! has no RBAC.
+//! (the embedded API server) has no RBAC.
 
 use std::{error::Error, iter};
 
@@ -16,13 +16,13 @@ pub enum Account {
     Admin,
     /// `manifests/rbac.yaml`: the controllers of endpoints and ServiceCIDRs.
     Controllers,
-    /// `manifests/ledger`: the controllers of addresses and node ports.
+    /// `manifests/ledger`: the controllers that allocate and audit cluster IPs and node ports.
     Ledger,
     /// `manifests/shadow`: shadow mode, which plans changes but does not write them.
     Shadow,
     /// `manifests/webhook`.
     Webhook,
-    /// `manifests/load-balancer`: the controller, not the announcer.
+    /// `manifests/load-balancer`: the load balancer controller. The announcer, which advertises the addresses, has another account.
     LoadBalancer,
     /// `manifests/endpoint-health`.
     EndpointHealth,
@@ -62,7 +62,7 @@ impl Account {
     }
 }
 
-/// A manifest that is not a list of YAML documents, or that contains an invalid role.
+/// A manifest has invalid YAML or an invalid role.
 #[derive(Debug, thiserror::Error)]
 #[error("a manifest cannot be read: {0}")]
 pub struct UnreadableManifest(Box<dyn Error + Send + Sync>);

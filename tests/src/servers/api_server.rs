@@ -1,10 +1,14 @@
 //! The API server that a system test runs against.
 //!
-//! If `SCM_TEST_KUBECONFIG` is set, the server is the cluster that it names. Otherwise, if `KUBEBUILDER_ASSETS` is set, it is a real
-//! kube-apiserver from the binaries in that directory (etcd, kube-apiserver and kubectl, as in envtest). Otherwise it is the lab.
+//! The environment selects the server. These rules are tried in order:
 //!
-//! In each case, the test gets all permissions, our CRDs and its own namespace. The programs that the test runs against the server have the
-//! permissions of a service account from `manifests/`.
+//! 1. If `SCM_TEST_KUBECONFIG` is set, the test uses the cluster of that kubeconfig.
+//! 2. If `KUBEBUILDER_ASSETS` is set, the test starts a real kube-apiserver from the binaries in that directory (etcd, kube-apiserver and
+//!    kubectl, as in envtest).
+//! 3. Otherwise, the test starts the lab, which is this project's embedded API server.
+//!
+//! In each case, the test gets all permissions, our CRDs and its own namespace. When the test runs a program against the server, that
+//! program has the permissions of a service account from `manifests/`.
 
 use std::{env, ffi::OsString, fmt, path::PathBuf, time::Duration};
 
@@ -28,16 +32,16 @@ use crate::{
     },
 };
 
-/// The environment variable with the path of a cluster's kubeconfig.
+/// The environment variable that holds the path of a cluster's kubeconfig.
 pub const CLUSTER: &str = "SCM_TEST_KUBECONFIG";
-/// The environment variable with the directory of a real API server's binaries.
+/// The environment variable that holds the directory of a real API server's binaries.
 pub const ASSETS: &str = "KUBEBUILDER_ASSETS";
 /// The placeholder for the test's namespace in paths.
 const NAMESPACE_PLACEHOLDER: &str = "{namespace}";
-const RANGE: &str = "10.96.0.0/16";
+const SERVICE_CIDR: &str = "10.96.0.0/16";
 const NODE_PORTS: &str = "30000-32767";
 const TIMEOUT: Duration = Duration::from_mins(2);
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CRDS: [&str; 3] = [
     include_str!("../../../manifests/crds/nodeportranges.yaml"),
     include_str!("../../../manifests/crds/nodeports.yaml"),
@@ -50,7 +54,7 @@ static SERVER_PERMITS: Semaphore = Semaphore::const_new(3);
 
 /// The kind of server to run against.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Choice {
+pub enum ServerChoice {
     /// An existing cluster, identified by its kubeconfig. Its own endpoint controllers must be disabled.
     Cluster(PathBuf),
     /// A kube-apiserver that is started from the binaries in this directory.
@@ -59,19 +63,19 @@ pub enum Choice {
     Lab,
 }
 
-impl Choice {
+impl ServerChoice {
     /// Returns the server that the environment variables select.
     pub fn from_environment() -> Self {
-        Self::of(|name| env::var_os(name))
+        Self::from_variables(|name| env::var_os(name))
     }
 
-    fn of(variable: impl Fn(&str) -> Option<OsString>) -> Self {
-        let named = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        named(CLUSTER).map(Self::Cluster).or(named(ASSETS).map(Self::Assets)).unwrap_or(Self::Lab)
+    fn from_variables(variable: impl Fn(&str) -> Option<OsString>) -> Self {
+        let path_from = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        path_from(CLUSTER).map(Self::Cluster).or(path_from(ASSETS).map(Self::Assets)).unwrap_or(Self::Lab)
     }
 }
 
-impl fmt::Display for Choice {
+impl fmt::Display for ServerChoice {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Cluster(file) => write!(formatter, "the cluster of {CLUSTER}={}", file.display()),
@@ -81,7 +85,7 @@ impl fmt::Display for Choice {
     }
 }
 
-/// A failure of a server, or a timeout while waiting for a state on it.
+/// A server failed, or did not reach an expected state in time.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
     /// The server failed to start or to stop.
@@ -119,7 +123,7 @@ impl From<std::io::Error> for ServerError {
     }
 }
 
-/// The processes that keep the server available.
+/// The server's processes. For an existing cluster, `Real` holds the `kubectl proxy` that connects to it.
 #[derive(Debug)]
 enum Backend {
     Lab(Box<Server>),
@@ -135,7 +139,7 @@ pub struct ApiServer {
     pub target: Target,
     /// The namespace of this test.
     pub namespace: String,
-    choice: Choice,
+    choice: ServerChoice,
     /// The paths of the objects that the test created outside its namespace.
     created: Mutex<Vec<String>>,
     backend: Backend,
@@ -145,23 +149,25 @@ pub struct ApiServer {
 
 /// Returns the Service CIDR and the node port range of the servers that this module starts.
 pub fn ranges() -> ServerOptions {
-    ServerOptions { service_cidrs: vec![RANGE.to_owned()], node_port_range: NODE_PORTS.to_owned() }
+    ServerOptions { service_cidrs: vec![SERVICE_CIDR.to_owned()], node_port_range: NODE_PORTS.to_owned() }
 }
 
 impl ApiServer {
-    /// Starts the server that the environment selects, and prints which server that is. The default is the lab from the product's binary,
+    /// Starts the server that the environment selects, and prints which server that is. By default, `binary` is started as a lab
     /// without controllers.
     pub async fn start(binary: &str) -> Result<Self, ServerError> {
-        let choice = Choice::from_environment();
+        let choice = ServerChoice::from_environment();
         println!("this test runs against {choice}");
         let (permit, real) = match &choice {
-            Choice::Lab => {
+            ServerChoice::Lab => {
                 return Self::with_namespace_and_crds(Self::lab(binary, &["--controllers", "none"]).await?)
                     .await;
             }
             // The semaphores are never closed.
-            Choice::Cluster(file) => (CLUSTER_LOCK.acquire().await.ok(), RealServer::reach(file).await?),
-            Choice::Assets(dir) => {
+            ServerChoice::Cluster(file) => {
+                (CLUSTER_LOCK.acquire().await.ok(), RealServer::reach(file).await?)
+            }
+            ServerChoice::Assets(dir) => {
                 (SERVER_PERMITS.acquire().await.ok(), RealServer::start(dir, &ranges()).await?)
             }
         };
@@ -180,29 +186,29 @@ impl ApiServer {
         let target = real.target.clone();
         Self::with_namespace_and_crds(Self {
             _permit: permit,
-            ..Self::new(Choice::Assets(assets), target, Backend::Real(Box::new(real)))
+            ..Self::new(ServerChoice::Assets(assets), target, Backend::Real(Box::new(real)))
         })
         .await
     }
 
     /// Starts a lab with these arguments, to test behaviour that only the lab has. The namespace is `default`.
-    pub async fn lab(binary: &str, more: &[&str]) -> Result<Self, ServerError> {
-        let server = Launcher::Binary(binary.into()).start(&ranges(), more).await?;
-        Ok(Self::new(Choice::Lab, server.target.clone(), Backend::Lab(Box::new(server))))
+    pub async fn lab(binary: &str, extra_flags: &[&str]) -> Result<Self, ServerError> {
+        let server = Launcher::Binary(binary.into()).start(&ranges(), extra_flags).await?;
+        Ok(Self::new(ServerChoice::Lab, server.target.clone(), Backend::Lab(Box::new(server))))
     }
 
-    fn new(choice: Choice, target: Target, backend: Backend) -> Self {
+    fn new(choice: ServerChoice, target: Target, backend: Backend) -> Self {
         let client = Client::new(target.clone());
         let (namespace, created) = ("default".to_owned(), Mutex::default());
         Self { client, target, namespace, choice, created, backend, _permit: None }
     }
 
-    /// Creates what every test expects on a started server: its namespace and our CRDs.
+    /// Creates the test's namespace, and installs our CRDs.
     async fn with_namespace_and_crds(mut self) -> Result<Self, ServerError> {
         self.namespace = format!("scm-test-{:08x}", rand::rng().random::<u32>());
         let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace}});
         self.send("POST", "/api/v1/namespaces", &object).await?;
-        if matches!(self.choice, Choice::Cluster(_)) {
+        if matches!(self.choice, ServerChoice::Cluster(_)) {
             // Pods need the default service account, which a controller creates in a cluster.
             let account = "/api/v1/namespaces/{namespace}/serviceaccounts/default";
             self.until("the default ServiceAccount", account, |object| object["metadata"].is_object())
@@ -231,17 +237,17 @@ impl ApiServer {
 
     /// Whether the server is the lab, which has no RBAC and has our CRDs built in.
     pub fn is_lab(&self) -> bool {
-        self.choice == Choice::Lab
+        self.choice == ServerChoice::Lab
     }
 
     /// Returns the reason why the server cannot call an admission webhook on this machine, or `None` if it can.
     pub fn cannot_call_webhooks(&self) -> Option<&'static str> {
         match self.choice {
-            Choice::Lab => Some("the lab does not call admission webhooks"),
-            Choice::Cluster(_) => {
-                Some("the API server of a cluster does not reach a webhook on this machine")
+            ServerChoice::Lab => Some("the lab does not call admission webhooks"),
+            ServerChoice::Cluster(_) => {
+                Some("the API server of a cluster cannot reach a webhook on this machine")
             }
-            Choice::Assets(_) => None,
+            ServerChoice::Assets(_) => None,
         }
     }
 
@@ -284,21 +290,21 @@ impl ApiServer {
         Err(ServerError::Rejected { method: "PATCH".to_owned(), path, response: reply.json() })
     }
 
-    /// Polls a path until the response satisfies `holds`.
+    /// Polls a path until the response satisfies `condition`.
     pub async fn until(
         &self,
         what: &str,
         path: &str,
-        holds: impl Fn(&Value) -> bool,
+        condition: impl Fn(&Value) -> bool,
     ) -> Result<Value, ServerError> {
         let (start, path) = (Instant::now(), self.at(path));
         loop {
             let (_, seen) = self.client.get(&path).await?;
-            if holds(&seen) {
+            if condition(&seen) {
                 return Ok(seen);
             }
             check_timeout(start, what, || seen.to_string())?;
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -307,8 +313,10 @@ impl ApiServer {
         kubeconfig_as(&self.target.url(), None)
     }
 
-    /// Creates a service account and its roles, unless the server is the lab, and returns a kubeconfig that impersonates the account. `url`
-    /// is the URL of the server, or of a proxy in front of it.
+    /// Creates a service account and its roles, and returns a kubeconfig that impersonates the account. `url` is the URL of the
+    /// server, or of a proxy in front of the server.
+    ///
+    /// For the lab, which has no RBAC, this creates nothing and returns an administrator's kubeconfig.
     pub async fn kubeconfig_of(&self, account: Account, url: &str) -> Result<String, ServerError> {
         if self.is_lab() {
             return Ok(kubeconfig_as(url, None));
@@ -329,7 +337,7 @@ impl ApiServer {
         Ok(self.real_server()?.restore().await?)
     }
 
-    /// The processes of a server other than the lab.
+    /// Returns the handle of the real kube-apiserver. Fails if the server is the lab.
     pub fn real_server(&mut self) -> std::io::Result<&mut RealServer> {
         match &mut self.backend {
             Backend::Real(server) => Ok(server),
@@ -362,7 +370,7 @@ impl ApiServer {
     }
 }
 
-/// Fails if the timeout has expired since `start`.
+/// Fails if `TIMEOUT` has passed since `start`.
 pub(crate) fn check_timeout(
     start: Instant,
     what: &str,
@@ -381,15 +389,17 @@ mod tests {
 
     #[test]
     fn the_environment_selects_the_server_and_a_cluster_takes_precedence() {
-        let of = |set: &[(&str, &str)]| {
-            Choice::of(|name| set.iter().find(|(key, _)| *key == name).map(|(_, value)| value.into()))
+        let choice_for = |set: &[(&str, &str)]| {
+            ServerChoice::from_variables(|name| {
+                set.iter().find(|(key, _)| *key == name).map(|(_, value)| value.into())
+            })
         };
-        assert_eq!(of(&[]), Choice::Lab);
-        assert_eq!(of(&[(ASSETS, "")]), Choice::Lab);
-        assert_eq!(of(&[(ASSETS, "/bin")]), Choice::Assets("/bin".into()));
-        assert_eq!(of(&[(ASSETS, "/bin"), (CLUSTER, "/kc")]), Choice::Cluster("/kc".into()));
+        assert_eq!(choice_for(&[]), ServerChoice::Lab);
+        assert_eq!(choice_for(&[(ASSETS, "")]), ServerChoice::Lab);
+        assert_eq!(choice_for(&[(ASSETS, "/bin")]), ServerChoice::Assets("/bin".into()));
+        assert_eq!(choice_for(&[(ASSETS, "/bin"), (CLUSTER, "/kc")]), ServerChoice::Cluster("/kc".into()));
         assert!(
-            of(&[]).to_string().contains(CLUSTER),
+            choice_for(&[]).to_string().contains(CLUSTER),
             "the description explains why the test runs against the lab"
         );
     }

@@ -27,10 +27,10 @@ pub const ENDPOINTS: &str = "/api/v1/namespaces/{namespace}/endpoints";
 pub const EVENTS: &str = "/api/v1/namespaces/{namespace}/events";
 /// The path of the EndpointSlices in the test's namespace.
 pub const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices";
-/// The path of the API group of our CRDs.
+/// The path of this project's own API group, which contains its CRDs.
 pub const OWN: &str = "/apis/service-control-plane.io/v1alpha1";
 
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A server, and controllers that run against it. In paths, `{namespace}` stands for the test's namespace.
 #[derive(Debug)]
@@ -44,19 +44,19 @@ pub struct ExternalControllers {
 }
 
 impl ExternalControllers {
-    /// Starts a server, creates each of `objects` at its path, and then starts the controllers. The controllers run from `binary` as
-    /// `account`, with `more` as additional arguments of `run`.
+    /// Starts a server, creates each of `objects` at its path, and then starts the controllers with `binary run` and `extra_flags`. The
+    /// controllers have the permissions of `account`.
     pub async fn start(
         binary: &str,
         account: Account,
         objects: &[(&str, Value)],
-        more: &[&str],
+        extra_flags: &[&str],
     ) -> Result<Self, ServerError> {
         let server = ApiServer::start(binary).await?;
         for (path, object) in objects {
             server.send("POST", path, object).await?;
         }
-        Self::on(server, binary, account, more).await
+        Self::on(server, binary, account, extra_flags).await
     }
 
     /// Starts controllers against a running server.
@@ -64,14 +64,14 @@ impl ExternalControllers {
         server: ApiServer,
         binary: &str,
         account: Account,
-        more: &[&str],
+        extra_flags: &[&str],
     ) -> Result<Self, ServerError> {
         let proxy = Proxy::start(server.target.clone()).await?;
         let dir = tempfile::tempdir()?;
         let kubeconfig = dir.path().join("kubeconfig");
         std::fs::write(&kubeconfig, server.kubeconfig_of(account, &proxy.url()).await?)?;
         let mut command = Command::new(binary);
-        command.arg("run").arg(format!("--kubeconfig={}", kubeconfig.display())).args(more);
+        command.arg("run").arg(format!("--kubeconfig={}", kubeconfig.display())).args(extra_flags);
         let controllers = start_controllers(command, &dir.path().join("log")).await?;
         Ok(Self { server, proxy, controllers, _dir: dir })
     }
@@ -81,14 +81,14 @@ impl ExternalControllers {
         self.server.send(method, path, body).await
     }
 
-    /// Polls a path until the response satisfies `holds`.
+    /// Polls a path until the response satisfies `condition`.
     pub async fn until(
         &self,
         what: &str,
         path: &str,
-        holds: impl Fn(&Value) -> bool,
+        condition: impl Fn(&Value) -> bool,
     ) -> Result<Value, ServerError> {
-        self.server.until(what, path, holds).await
+        self.server.until(what, path, condition).await
     }
 
     /// Waits until the controllers have sent a request with this verb and resource.
@@ -101,7 +101,7 @@ impl ExternalControllers {
             .any(|request| request.verb == verb && request.resource == resource)
         {
             check_timeout(start, &format!("{verb} {resource}"), || self.controllers.output())?;
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -112,7 +112,7 @@ impl ExternalControllers {
         let has_all_words = |line: &str| words.iter().all(|word| line.contains(word));
         while !self.controllers.output().lines().any(has_all_words) {
             check_timeout(start, &format!("a line with {words:?}"), || self.controllers.output())?;
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -123,16 +123,16 @@ impl ExternalControllers {
     }
 
     /// Sends a GET request to the controllers' secure port, with an optional token.
-    pub async fn ask_controllers(
+    pub async fn get_from_controllers(
         &self,
         path: &str,
         token: Option<&str>,
     ) -> Result<(u16, String), LaunchError> {
-        self.ask_controllers_to("GET", path, "", token).await
+        self.send_to_controllers("GET", path, "", token).await
     }
 
     /// Sends a request with any method and body to the controllers' secure port.
-    pub async fn ask_controllers_to(
+    pub async fn send_to_controllers(
         &self,
         method: &str,
         path: &str,

@@ -1,5 +1,4 @@
-//! A small HTTP/1.1 client for one server. It reuses one connection, and opens another connection for each watch. It does not depend on the
-//! recorded cases.
+//! A small HTTP/1.1 client for one server. It reuses one connection, and opens another connection for each watch.
 
 use std::{sync::Arc, time::Duration};
 
@@ -55,14 +54,14 @@ pub struct Target {
 impl Target {
     /// Creates a target from a URL. `tls` is used only for HTTPS.
     pub fn new(url: &str, tls: Arc<ClientConfig>, token: Option<String>) -> Result<Self, HttpError> {
-        let bad = || HttpError::Url(url.to_owned());
-        let uri: http::Uri = url.parse().map_err(|_| bad())?;
+        let invalid_url = || HttpError::Url(url.to_owned());
+        let uri: http::Uri = url.parse().map_err(|_| invalid_url())?;
         let (port, tls) = match uri.scheme_str() {
             Some("http") => (80, None),
             Some("https") => (443, Some(tls)),
-            _ => return Err(bad()),
+            _ => return Err(invalid_url()),
         };
-        let authority = uri.authority().ok_or_else(bad)?;
+        let authority = uri.authority().ok_or_else(invalid_url)?;
         let authority = format!("{}:{}", authority.host(), authority.port_u16().unwrap_or(port));
         Ok(Self { authority, tls, token })
     }
@@ -72,13 +71,12 @@ impl Target {
         format!("{}://{}", if self.tls.is_some() { "https" } else { "http" }, self.authority)
     }
 
-    /// Returns the `kept` connection if it is still open, or otherwise a new connection. The server may have closed the kept connection in
-    /// the meantime.
+    /// Reuses `idle_connection`, the connection of an earlier request, if the server has not closed it. Otherwise opens a new connection.
     pub async fn reconnect(
         &self,
-        kept: Option<SendRequest<Full<Bytes>>>,
+        idle_connection: Option<SendRequest<Full<Bytes>>>,
     ) -> Result<SendRequest<Full<Bytes>>, HttpError> {
-        if let Some(mut sender) = kept
+        if let Some(mut sender) = idle_connection
             && sender.ready().await.is_ok()
         {
             return Ok(sender);
@@ -104,7 +102,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // If the connection closes, the next request detects that.
+    // The task's result is ignored, because the next request finds out whether the connection has closed.
     tokio::spawn(connection);
     Ok(sender)
 }
@@ -161,13 +159,13 @@ fn warning_text(header: &str) -> String {
 #[derive(Debug)]
 pub struct Client {
     target: Target,
-    kept: Mutex<Option<SendRequest<Full<Bytes>>>>,
+    idle_connection: Mutex<Option<SendRequest<Full<Bytes>>>>,
 }
 
 impl Client {
     /// Creates a client, which connects when it sends its first request.
     pub fn new(target: Target) -> Self {
-        Self { target, kept: Mutex::new(None) }
+        Self { target, idle_connection: Mutex::new(None) }
     }
 
     /// Returns the server's address and credentials.
@@ -178,11 +176,11 @@ impl Client {
     /// Sends a request and reads the whole response.
     pub async fn send(&self, request: Request<Bytes>) -> Result<HttpResponse, HttpError> {
         with_timeout(async {
-            let mut kept = self.kept.lock().await;
-            let mut sender = self.target.reconnect(kept.take()).await?;
+            let mut idle_connection = self.idle_connection.lock().await;
+            let mut sender = self.target.reconnect(idle_connection.take()).await?;
             let response = sender.send_request(self.with_host_and_token(request)?).await?;
             let reply = collect(response).await?;
-            *kept = Some(sender);
+            *idle_connection = Some(sender);
             Ok(reply)
         })
         .await
@@ -207,8 +205,9 @@ impl Client {
     pub async fn call(&self, method: &str, path: &str, body: &Value) -> Result<(u16, Value), HttpError> {
         let text = if body.is_null() { Bytes::new() } else { Bytes::from(body.to_string()) };
         let mut request = request(method, path, text)?;
-        let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
-        request.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static(kind));
+        let content_type =
+            if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
+        request.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static(content_type));
         let response = self.send(request).await?;
         Ok((response.code, response.json()))
     }
@@ -251,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_become_targets() {
+    fn target_accepts_only_http_and_https_urls() {
         let tls = crate::servers::tls::trusting_any_server().unwrap();
         let target = |url| Target::new(url, Arc::clone(&tls), None);
         assert_eq!(target("https://127.0.0.1:6443").unwrap().url(), "https://127.0.0.1:6443");

@@ -1,5 +1,8 @@
-//! The invariants of all Services and IPAddresses, which must hold after any sequence of operations: nothing is allocated twice, and
-//! nothing leaks.
+//! Checks the invariants of Services and IPAddresses, which must hold after any sequence of operations:
+//!
+//! - No cluster IP or node port is allocated twice.
+//! - Every cluster IP has an IPAddress that refers to its Service.
+//! - Every IPAddress is the cluster IP of a Service. An IPAddress that breaks this rule has *leaked*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,16 +13,16 @@ use crate::case::field;
 /// The owner of an address or a port: `namespace/name` of a Service.
 type Owner = String;
 
-/// Returns the violations of the invariants in complete lists of Services and IPAddresses.
+/// Returns the violations of the invariants. The two lists must contain all Services and all IPAddresses of the server.
 pub fn violations(services: &[Value], addresses: &[Value]) -> Vec<String> {
-    let mut found = Vec::new();
-    let mut owners: BTreeMap<String, Owner> = BTreeMap::new();
+    let mut violations_found = Vec::new();
+    let mut ip_owners: BTreeMap<String, Owner> = BTreeMap::new();
     let mut ports: BTreeMap<u64, Owner> = BTreeMap::new();
     for service in services {
         let owner = owner_of(service);
         for address in cluster_ips(service) {
-            if let Some(other) = owners.insert(address.clone(), owner.clone()) {
-                found.push(format!("{address} belongs to {other} and {owner}"));
+            if let Some(other) = ip_owners.insert(address.clone(), owner.clone()) {
+                violations_found.push(format!("{address} belongs to {other} and {owner}"));
             }
         }
         let mut ports_of_service = BTreeSet::new();
@@ -27,34 +30,35 @@ pub fn violations(services: &[Value], addresses: &[Value]) -> Vec<String> {
             // A Service may use the same port number for several protocols, but no other Service may use that number at all.
             let other = ports.insert(port, owner.clone()).filter(|other| *other != owner);
             if let Some(other) = other {
-                found.push(format!("node port {port} belongs to {other} and {owner}"));
+                violations_found.push(format!("node port {port} belongs to {other} and {owner}"));
             } else if !ports_of_service.insert((protocol.clone(), port)) {
-                found.push(format!("{owner} has node port {protocol}/{port} twice"));
+                violations_found.push(format!("{owner} has node port {protocol}/{port} twice"));
             }
         }
     }
-    let mut recorded = BTreeSet::new();
+    let mut ips_with_ip_address = BTreeSet::new();
     for address in addresses {
         let name = text(address, "metadata.name");
         let parent =
             format!("{}/{}", text(address, "spec.parentRef.namespace"), text(address, "spec.parentRef.name"));
-        match owners.get(&name) {
+        match ip_owners.get(&name) {
             Some(owner) if *owner == parent => {}
             Some(owner) => {
-                found.push(format!("{name} belongs to {owner}, but its IPAddress refers to {parent}"));
+                violations_found
+                    .push(format!("{name} belongs to {owner}, but its IPAddress refers to {parent}"));
             }
             None => {
-                found.push(format!(
-                    "{name} has leaked: its IPAddress refers to {parent}, which does not have it"
+                violations_found.push(format!(
+                    "{name} has leaked: its IPAddress refers to {parent}, but no Service has that cluster IP"
                 ));
             }
         }
-        recorded.insert(name);
+        ips_with_ip_address.insert(name);
     }
-    for (address, owner) in owners.iter().filter(|(address, _)| !recorded.contains(*address)) {
-        found.push(format!("{address} of {owner} has no IPAddress"));
+    for (address, owner) in ip_owners.iter().filter(|(address, _)| !ips_with_ip_address.contains(*address)) {
+        violations_found.push(format!("{address} of {owner} has no IPAddress"));
     }
-    found
+    violations_found
 }
 
 /// Returns the `namespace/name` of a Service.
@@ -62,7 +66,7 @@ pub fn owner_of(service: &Value) -> String {
     format!("{}/{}", text(service, "metadata.namespace"), text(service, "metadata.name"))
 }
 
-/// The cluster IPs that a Service holds.
+/// Returns the cluster IPs of a Service.
 pub fn cluster_ips(service: &Value) -> Vec<String> {
     let list = field(service, "spec.clusterIPs").and_then(Value::as_array);
     list.into_iter()
@@ -123,20 +127,20 @@ mod tests {
 
     #[test]
     fn duplicates_leaks_and_missing_ip_addresses_are_found() {
-        let one = json!([{"protocol": "TCP", "nodePort": 30000}]);
+        let node_port_30000 = json!([{"protocol": "TCP", "nodePort": 30000}]);
         let services = [
-            service("a", "10.0.0.1", &one),
-            service("b", "10.0.0.1", &one),
+            service("a", "10.0.0.1", &node_port_30000),
+            service("b", "10.0.0.1", &node_port_30000),
             service("c", "10.0.0.3", &json!([])),
         ];
-        let found = violations(&services, &[address("10.0.0.1", "a"), address("10.0.0.2", "x")]);
+        let violations_found = violations(&services, &[address("10.0.0.1", "a"), address("10.0.0.2", "x")]);
         assert_eq!(
-            found,
+            violations_found,
             [
                 "10.0.0.1 belongs to d/a and d/b",
                 "node port 30000 belongs to d/a and d/b",
                 "10.0.0.1 belongs to d/b, but its IPAddress refers to d/a",
-                "10.0.0.2 has leaked: its IPAddress refers to d/x, which does not have it",
+                "10.0.0.2 has leaked: its IPAddress refers to d/x, but no Service has that cluster IP",
                 "10.0.0.3 of d/c has no IPAddress"
             ]
         );

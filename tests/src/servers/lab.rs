@@ -1,4 +1,4 @@
-//! A lab for tests, started from the product's binary, with helpers to create, change and read objects.
+//! Starts a lab (the embedded API server) from the product's binary. Helper methods let tests create, change and read its objects.
 
 use std::path::{Path, PathBuf};
 
@@ -30,7 +30,7 @@ pub struct Lab {
     pub client: Client,
     binary: PathBuf,
     options: ServerOptions,
-    more: Vec<String>,
+    extra_flags: Vec<String>,
     data: Option<TempDir>,
 }
 
@@ -40,29 +40,29 @@ impl Lab {
         Self::start_with(binary, cidrs, node_ports, &["--controllers", "none"]).await
     }
 
-    /// Starts a lab with the additional arguments in `more`.
+    /// Starts a lab with the additional arguments in `extra_flags`.
     pub async fn start_with(
         binary: &str,
         cidrs: &[&str],
         node_ports: &str,
-        more: &[&str],
+        extra_flags: &[&str],
     ) -> Result<Self, LaunchError> {
         let options = ServerOptions {
             service_cidrs: cidrs.iter().map(ToString::to_string).collect(),
             node_port_range: node_ports.to_owned(),
         };
-        let server = Launcher::Binary(binary.into()).start(&options, more).await?;
+        let server = Launcher::Binary(binary.into()).start(&options, extra_flags).await?;
         let client = Client::new(server.target.clone());
-        let more = more.iter().map(ToString::to_string).collect();
-        Ok(Self { server, client, binary: binary.into(), options, more, data: None })
+        let extra_flags = extra_flags.iter().map(ToString::to_string).collect();
+        Ok(Self { server, client, binary: binary.into(), options, extra_flags, data: None })
     }
 
     /// Starts a lab that runs no controllers and keeps its objects on disk.
     pub async fn start_on_disk(binary: &str, cidrs: &[&str], node_ports: &str) -> Result<Self, LaunchError> {
         let data = tempfile::tempdir()?;
         let directory = data.path().to_string_lossy().into_owned();
-        let more = ["--controllers", "none", "--data-dir", &directory];
-        Ok(Self { data: Some(data), ..Self::start_with(binary, cidrs, node_ports, &more).await? })
+        let extra_flags = ["--controllers", "none", "--data-dir", &directory];
+        Ok(Self { data: Some(data), ..Self::start_with(binary, cidrs, node_ports, &extra_flags).await? })
     }
 
     /// Returns the data directory, if the lab has one.
@@ -72,12 +72,12 @@ impl Lab {
 
     /// Stops the lab gracefully, and starts it again with the same arguments.
     pub async fn restart(self) -> Result<Self, LaunchError> {
-        let Self { server, binary, options, more, data, .. } = self;
+        let Self { server, binary, options, extra_flags, data, .. } = self;
         server.stop().await?;
-        let arguments: Vec<&str> = more.iter().map(String::as_str).collect();
+        let arguments: Vec<&str> = extra_flags.iter().map(String::as_str).collect();
         let server = Launcher::Binary(binary.clone()).start(&options, &arguments).await?;
         let client = Client::new(server.target.clone());
-        Ok(Self { server, client, binary, options, more, data })
+        Ok(Self { server, client, binary, options, extra_flags, data })
     }
 
     /// Stops the lab gracefully.

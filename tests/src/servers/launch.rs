@@ -1,4 +1,6 @@
 //! Starts servers and controllers as separate processes, and waits until they are ready.
+//!
+//! The *lab* is this project's embedded API server, and a *case* is a recorded conformance test.
 
 use std::{
     ffi::OsString,
@@ -20,24 +22,24 @@ use crate::{
     },
 };
 
-/// The token of the servers that are started here.
+/// The administrator's bearer token for the servers that the tests start.
 pub const TOKEN: &str = "admintoken";
 const READY_TIMEOUT: Duration = Duration::from_mins(1);
-const POLL: Duration = Duration::from_millis(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(15);
 /// How many times a start is attempted. A start fails if another process takes the chosen port before the server binds it.
-pub(crate) const STARTS: usize = 3;
-/// The text that precedes the lab's port in its output. `ADMIN_PORT_PREFIXES` has the texts that precede the controllers' metrics and
-/// readiness port.
+pub(crate) const MAX_START_ATTEMPTS: usize = 3;
+/// The text that precedes the lab's port in its output.
 const LAB_PORT_PREFIX: &str = "The API server listens on https://127.0.0.1:";
+/// The controllers log the port on which they serve metrics and readiness. These texts precede that port, one for each log format.
 const ADMIN_PORT_PREFIXES: [&str; 3] = [
     "metrics and readiness address=127.0.0.1:",
     "\"metrics and readiness\" address=127.0.0.1:",
     "\"metrics and readiness\",\"address\":\"127.0.0.1:",
 ];
-/// The only controller of a case that runs inside the lab's process, because the lab has no other source of garbage collection.
+/// The name of the garbage collector. This controller runs inside the lab, whereas a case's other controllers run in a separate process.
 pub const GARBAGE_COLLECTOR: &str = "garbage-collector-controller";
 
-/// A server or controllers that cannot be started.
+/// A failure to start a server or the controllers.
 #[derive(Debug, thiserror::Error)]
 pub enum LaunchError {
     /// The process fails.
@@ -50,16 +52,16 @@ pub enum LaunchError {
     #[error(transparent)]
     Trust(#[from] TrustError),
     /// Files cannot be written, or no port is free.
-    #[error("cannot prepare the start: {0}")]
+    #[error("cannot prepare to start a process: {0}")]
     Prepare(#[from] std::io::Error),
 }
 
 /// How a server is started.
 #[derive(Debug, Clone)]
 pub enum Launcher {
-    /// By the binary of this project.
+    /// Run this project's binary as a lab.
     Binary(PathBuf),
-    /// By a shell command in which `{port}`, `{cidrs}`, `{node-ports}`, `{token}` and `{dir}` are replaced.
+    /// Run a shell command in which `{port}`, `{cidrs}`, `{node-ports}`, `{token}` and `{dir}` are replaced.
     Shell(String),
 }
 
@@ -84,8 +86,8 @@ impl Server {
 
 /// Reserves a port for a server that takes seconds to start.
 ///
-/// The port is left in `TIME_WAIT`. For a minute, Linux then gives it to no other test that binds port 0, while the server can bind it
-/// with `SO_REUSEADDR`.
+/// The port is left in `TIME_WAIT`, so for a minute Linux does not give it to other tests that bind port 0. The server can still bind the
+/// port with `SO_REUSEADDR`.
 pub(crate) fn free_port() -> std::io::Result<u16> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
@@ -105,24 +107,26 @@ impl Launcher {
         Ok(server)
     }
 
-    /// Starts a server and waits until it is ready. The arguments in `more` apply only to our binary.
-    pub async fn start(&self, options: &ServerOptions, more: &[&str]) -> Result<Server, LaunchError> {
-        let mut tries = 1;
+    /// Starts a server and waits until it is ready. The arguments in `extra_flags` apply only to our binary.
+    pub async fn start(&self, options: &ServerOptions, extra_flags: &[&str]) -> Result<Server, LaunchError> {
+        let mut attempts = 1;
         loop {
-            match self.try_start(options, more).await {
-                Err(LaunchError::Process(ProcessError::Ended { .. })) if tries < STARTS => tries += 1,
+            match self.try_start(options, extra_flags).await {
+                Err(LaunchError::Process(ProcessError::Ended { .. })) if attempts < MAX_START_ATTEMPTS => {
+                    attempts += 1;
+                }
                 result => return result,
             }
         }
     }
 
-    async fn try_start(&self, options: &ServerOptions, more: &[&str]) -> Result<Server, LaunchError> {
+    async fn try_start(&self, options: &ServerOptions, extra_flags: &[&str]) -> Result<Server, LaunchError> {
         let dir = tempfile::tempdir()?;
         let (mut command, port) = match self {
             Self::Binary(binary) => {
                 // The path must be absolute, because the server runs in its own working directory.
                 let mut command = Command::new(std::path::absolute(binary)?);
-                command.args(lab_arguments(options)).args(more);
+                command.args(lab_arguments(options)).args(extra_flags);
                 (command, None)
             }
             Self::Shell(template) => {
@@ -136,7 +140,7 @@ impl Launcher {
         let mut process = Process::start(command, &dir.path().join("server.log"))?;
         let port = match port {
             Some(port) => port,
-            None => announced(&mut process, &[LAB_PORT_PREFIX]).await?,
+            None => wait_for_printed_port(&mut process, &[LAB_PORT_PREFIX]).await?,
         };
         let target = Target::new(
             &format!("https://127.0.0.1:{port}"),
@@ -174,8 +178,11 @@ fn expand_template(template: &str, port: u16, options: &ServerOptions, dir: &Pat
 
 /// Waits until a process prints its port after one of `prefixes`, and returns the port.
 ///
-/// If the test chose the port instead, an unrelated process could bind that port first and receive the test's requests.
-pub(crate) async fn announced(process: &mut Process, prefixes: &[&str]) -> Result<u16, LaunchError> {
+/// The process chooses its own port. If the test chose the port, an unrelated process could bind it first and get the test's requests.
+pub(crate) async fn wait_for_printed_port(
+    process: &mut Process,
+    prefixes: &[&str],
+) -> Result<u16, LaunchError> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
         let output = process.output();
@@ -186,22 +193,22 @@ pub(crate) async fn announced(process: &mut Process, prefixes: &[&str]) -> Resul
         if Instant::now() > deadline {
             return Err(process.not_ready(format!("its output does not contain {}PORT", prefixes[0])).into());
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Runs a command that starts controllers, with their log in a file, and waits until they are ready.
+/// Runs a command that starts controllers, and waits until they are ready. Their output goes to the file `log`.
 pub async fn start_controllers(mut command: Command, log: &Path) -> Result<Process, LaunchError> {
-    // Without a shutdown delay of zero, a webhook would keep serving for a while after SIGTERM.
+    // Turn off the shutdown delay, during which a webhook would keep serving after SIGTERM.
     command.arg("--secure-port=0").env("SCM_SHUTDOWN_DELAY_DURATION", "0s");
     let mut process = Process::start(command, log)?;
-    announced(&mut process, &ADMIN_PORT_PREFIXES).await?;
+    wait_for_printed_port(&mut process, &ADMIN_PORT_PREFIXES).await?;
     let admin_target = secure_port(&process)?;
     wait_ready(&mut process, &admin_target).await?;
     Ok(process)
 }
 
-/// Returns the address at which controllers that this module started serve their metrics and readiness.
+/// Returns the address at which `process` serves metrics and readiness. The process must come from [`start_controllers`].
 pub fn secure_port(process: &Process) -> Result<Target, LaunchError> {
     let output = process.output();
     let port =
@@ -211,7 +218,7 @@ pub fn secure_port(process: &Process) -> Result<Target, LaunchError> {
     Ok(Target::new(&format!("https://127.0.0.1:{port}"), tls::trusting_any_server()?, None)?)
 }
 
-/// Parses the port that follows `prefix` in the output. The number is complete only if another character follows it.
+/// Parses the port that follows `prefix` in the output. If the output ends with the digits, more digits may follow, so this returns `None`.
 fn port_after(output: &str, prefix: &str) -> Option<u16> {
     let (_, rest) = output.split_once(prefix)?;
     rest.split_once(|c: char| !c.is_ascii_digit())?.0.parse().ok()
@@ -231,7 +238,7 @@ pub(crate) async fn wait_ready(process: &mut Process, target: &Target) -> Result
         if Instant::now() > deadline {
             return Err(process.not_ready(reason).into());
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -244,7 +251,7 @@ async fn wait_for_start_objects(server: &Server) -> Result<(), LaunchError> {
         if Instant::now() > deadline {
             return Err(server.process.not_ready(format!("{missing} does not exist")).into());
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -269,7 +276,7 @@ pub async fn missing_start_object(client: &Client) -> Result<Option<&'static str
     Ok(if ready { None } else { Some("the condition Ready of the ServiceCIDR kubernetes") })
 }
 
-/// The controllers of a case: started and stopped as one process.
+/// The controllers of a case, which all run in one process.
 #[derive(Debug)]
 pub struct Controllers {
     binary: PathBuf,
@@ -320,7 +327,7 @@ impl Controllers {
     }
 }
 
-/// Returns a kubeconfig for a server without TLS, or whose certificate is not verified.
+/// Returns an administrator's kubeconfig for a server. If the server uses TLS, its certificate is not verified.
 pub fn kubeconfig_text(server_url: &str) -> String {
     kubeconfig_as(server_url, None)
 }

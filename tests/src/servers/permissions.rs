@@ -1,4 +1,5 @@
-//! Determines the permission that a request needs, and whether RBAC rules allow the request (rbac.authorization.k8s.io/v1 API reference).
+//! Determines the permission that a request needs, and whether a set of RBAC rules allows the request.
+//! The behaviour follows the API reference of `rbac.authorization.k8s.io/v1`.
 //!
 //! This module parses rules and requests. It ignores role bindings.
 
@@ -15,7 +16,7 @@ pub struct RequestAttributes {
     pub verb: &'static str,
     /// The API group, empty for the core group.
     pub group: String,
-    /// The resource with its subresource, as rules name it: `servicecidrs/status`.
+    /// The resource and its subresource in the notation of RBAC rules, such as `servicecidrs/status`.
     pub resource: String,
     /// The namespace, or `None` for a cluster-scoped resource or a request across all namespaces.
     pub namespace: Option<String>,
@@ -42,11 +43,11 @@ impl RequestAttributes {
         let name = rest.get(1).map(ToString::to_string);
         let resource = (*rest.first()?).to_owned();
         let resource = rest.get(2).map_or(resource.clone(), |sub| format!("{resource}/{sub}"));
-        let watches =
+        let is_watch =
             uri.query().is_some_and(|query| query.split('&').any(|p| matches!(p, "watch=true" | "watch=1")));
         let verb = match (method, &name) {
             (&Method::GET, Some(_)) => "get",
-            (&Method::GET, None) if watches => "watch",
+            (&Method::GET, None) if is_watch => "watch",
             (&Method::GET, None) => "list",
             (&Method::POST, _) => "create",
             (&Method::PUT, _) => "update",
@@ -57,9 +58,9 @@ impl RequestAttributes {
         };
         // For a list or a watch, RBAC takes the object name from the field selector.
         let mut parameters = uri.query().unwrap_or_default().split('&');
-        let selected =
+        let selected_name =
             parameters.find_map(|parameter| parameter.strip_prefix("fieldSelector=metadata.name%3D"));
-        let name = name.or(selected.map(str::to_owned));
+        let name = name.or(selected_name.map(str::to_owned));
         Some(Self { verb, group, resource, namespace, name })
     }
 }
@@ -98,9 +99,8 @@ impl Rules {
     pub fn allow(&self, attributes: &RequestAttributes) -> bool {
         let in_request_namespace =
             |(namespace, _): &&(String, PolicyRule)| attributes.namespace.as_ref() == Some(namespace);
-        let in_request_namespace =
-            self.in_namespace.iter().filter(in_request_namespace).map(|(_, rule)| rule);
-        self.everywhere.iter().chain(in_request_namespace).any(|rule| allows(rule, attributes))
+        let namespace_rules = self.in_namespace.iter().filter(in_request_namespace).map(|(_, rule)| rule);
+        self.everywhere.iter().chain(namespace_rules).any(|rule| allows(rule, attributes))
     }
 
     /// Returns every allowed combination of verb and resource, as `verb group/resource`.
@@ -125,12 +125,12 @@ pub fn format_permission(verb: &str, group: &str, resource: &str) -> String {
 
 /// Whether a rule allows a request. Wildcards are not supported, because a least-privilege role has no wildcards.
 fn allows(rule: &PolicyRule, attributes: &RequestAttributes) -> bool {
-    let has = |list: &Option<Vec<String>>, text: &str| list.iter().flatten().any(|item| item == text);
-    let named = rule.resource_names.as_ref().filter(|names| !names.is_empty());
-    has(&rule.api_groups, &attributes.group)
-        && has(&rule.resources, &attributes.resource)
+    let contains = |list: &Option<Vec<String>>, text: &str| list.iter().flatten().any(|item| item == text);
+    let allowed_names = rule.resource_names.as_ref().filter(|names| !names.is_empty());
+    contains(&rule.api_groups, &attributes.group)
+        && contains(&rule.resources, &attributes.resource)
         && rule.verbs.iter().any(|verb| verb == attributes.verb)
-        && named.is_none_or(|names| attributes.name.as_ref().is_some_and(|name| names.contains(name)))
+        && allowed_names.is_none_or(|names| attributes.name.as_ref().is_some_and(|name| names.contains(name)))
 }
 
 #[cfg(test)]

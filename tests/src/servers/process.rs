@@ -1,4 +1,4 @@
-//! Child processes: their output goes to a file, and they do not outlive their owner.
+//! Runs child processes. The output of each process goes to a file, and the process is killed when its handle is dropped.
 
 use std::{
     fs::File,
@@ -14,7 +14,7 @@ use tokio::{
 };
 
 /// How long a process may take to exit after SIGTERM.
-const GRACE: Duration = Duration::from_secs(20);
+const GRACE_PERIOD: Duration = Duration::from_secs(20);
 
 /// A failure of a child process.
 #[derive(Debug, thiserror::Error)]
@@ -22,7 +22,7 @@ pub enum ProcessError {
     /// The process cannot be started or waited for.
     #[error("{program}: {source}")]
     Io {
-        /// What was run.
+        /// The command line.
         program: String,
         /// The cause.
         source: io::Error,
@@ -30,38 +30,39 @@ pub enum ProcessError {
     /// The process exited before it was ready.
     #[error("{program} exited with {status}:\n{output}")]
     Ended {
-        /// What was run.
+        /// The command line.
         program: String,
         /// Its exit status.
         status: ExitStatus,
-        /// What it wrote.
+        /// The output of the process.
         output: String,
     },
     /// The process does not become ready.
     #[error("{program} is not ready: {reason}\n{output}")]
     NotReady {
-        /// What was run.
+        /// The command line.
         program: String,
         /// Why the last readiness check failed.
         reason: String,
-        /// What it wrote.
+        /// The output of the process.
         output: String,
     },
     /// The process keeps running although it should have exited.
-    #[error("{program} did not exit within {} s:\n{output}", GRACE.as_secs())]
+    #[error("{program} did not exit within {} s:\n{output}", GRACE_PERIOD.as_secs())]
     Stuck {
-        /// What was run.
+        /// The command line.
         program: String,
-        /// What it wrote.
+        /// The output of the process.
         output: String,
     },
 }
 
-/// Keeps the user's `SCM_*` variables, such as `SCM_DATA_DIR`, from reaching a command. Variables that were set explicitly on the command
-/// are kept.
+/// Removes the inherited `SCM_*` variables, such as `SCM_DATA_DIR`, from a command's environment. Variables that were set explicitly on the
+/// command stay.
 pub fn clear_settings(command: &mut Command) -> &mut Command {
     for (name, _) in std::env::vars_os() {
-        let explicit = command.as_std().get_envs().any(|(set, _)| set == name.as_os_str());
+        let explicit =
+            command.as_std().get_envs().any(|(explicit_name, _)| explicit_name == name.as_os_str());
         if name.to_string_lossy().starts_with("SCM_") && !explicit {
             command.env_remove(name);
         }
@@ -83,8 +84,8 @@ impl Process {
         let program = format!("{:?}", command.as_std());
         let failed = |source| ProcessError::Io { program: program.clone(), source };
         let file = File::create(log).map_err(failed)?;
-        let errors = file.try_clone().map_err(failed)?;
-        clear_settings(&mut command).stdin(Stdio::null()).stdout(file).stderr(errors).kill_on_drop(true);
+        let stderr_file = file.try_clone().map_err(failed)?;
+        clear_settings(&mut command).stdin(Stdio::null()).stdout(file).stderr(stderr_file).kill_on_drop(true);
         let child = command.spawn().map_err(failed)?;
         Ok(Self { program, child, log: log.to_owned() })
     }
@@ -115,7 +116,7 @@ impl Process {
         ProcessError::NotReady { program: self.program.clone(), reason: reason.into(), output: self.output() }
     }
 
-    /// Sends the process a signal, given by name (`STOP`, `CONT`). The shell has `kill` built in, so this needs no procps.
+    /// Sends the process a signal, given by name (`STOP`, `CONT`). This uses the shell's built-in `kill`, so procps is not needed.
     pub async fn signal(&self, name: &str) -> Result<(), ProcessError> {
         let failed = |source| ProcessError::Io { program: self.program.clone(), source };
         if let Some(id) = self.child.id() {
@@ -127,7 +128,7 @@ impl Process {
 
     /// Waits for the process to exit, and returns its status and output.
     pub async fn ended(mut self) -> Result<(ExitStatus, String), ProcessError> {
-        match timeout(GRACE, self.child.wait()).await {
+        match timeout(GRACE_PERIOD, self.child.wait()).await {
             Ok(Ok(status)) => Ok((status, self.output())),
             Ok(Err(source)) => Err(ProcessError::Io { program: self.program.clone(), source }),
             Err(_) => Err(ProcessError::Stuck { program: self.program.clone(), output: self.output() }),
@@ -143,7 +144,7 @@ impl Process {
     pub async fn terminate(mut self) -> Result<ExitStatus, ProcessError> {
         self.signal("TERM").await?;
         let failed = |source| ProcessError::Io { program: self.program.clone(), source };
-        match timeout(GRACE, self.child.wait()).await {
+        match timeout(GRACE_PERIOD, self.child.wait()).await {
             Ok(status) => status.map_err(failed),
             Err(_) => Err(ProcessError::Stuck { program: self.program.clone(), output: self.output() }),
         }

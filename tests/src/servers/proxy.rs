@@ -24,17 +24,17 @@ use crate::{
     },
 };
 
-/// Resources whose writes do not reflect a controller's work, and are not counted.
-const UNCOUNTED: [&str; 2] = ["events", "leases"];
+/// Writes to these resources are not counted, because they are not a controller's actual work.
+const UNCOUNTED_RESOURCES: [&str; 2] = ["events", "leases"];
 const UNCOUNTED_USER_AGENT: &str = "garbage-collector";
 
 /// The statistics of the forwarded requests, and the time of the last write.
 #[derive(Debug)]
 struct Statistics {
     writes: Writes,
-    last: Instant,
+    last_write: Instant,
     requests: BTreeSet<RequestAttributes>,
-    lists: usize,
+    list_requests: usize,
 }
 
 /// A running proxy. Dropping it stops it.
@@ -53,22 +53,22 @@ impl Proxy {
         let address = listener.local_addr().map_err(failed)?;
         let statistics = Arc::new(Mutex::new(Statistics {
             writes: Writes::new(),
-            last: Instant::now(),
+            last_write: Instant::now(),
             requests: BTreeSet::new(),
-            lists: 0,
+            list_requests: 0,
         }));
         let task = tokio::spawn(serve(listener, target, Arc::clone(&statistics)));
         Ok(Self { address, statistics, task })
     }
 
-    /// The URL for the controllers.
+    /// The URL at which clients reach the proxy.
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
     /// Returns the time of the last successful write, or the time at which the proxy started if there was no write.
     pub fn last_write(&self) -> Instant {
-        lock(&self.statistics).last
+        lock(&self.statistics).last_write
     }
 
     /// Returns the attributes of all requests since the start.
@@ -78,7 +78,7 @@ impl Proxy {
 
     /// The number of list requests since the start.
     pub fn lists(&self) -> usize {
-        lock(&self.statistics).lists
+        lock(&self.statistics).list_requests
     }
 
     /// Returns the counts of the writes since the last call, and resets them.
@@ -103,7 +103,7 @@ async fn serve(listener: TcpListener, target: Target, statistics: Arc<Mutex<Stat
     while let Ok((stream, _)) = listener.accept().await {
         let relay = Arc::new(Relay {
             target: target.clone(),
-            kept: AsyncMutex::new(None),
+            idle_connection: AsyncMutex::new(None),
             statistics: Arc::clone(&statistics),
         });
         connections.spawn(async move {
@@ -122,10 +122,10 @@ async fn serve(listener: TcpListener, target: Target, statistics: Arc<Mutex<Stat
 
 type Body = Either<Incoming, Full<Bytes>>;
 
-/// Relays one client connection over its own connection to the server.
+/// Forwards the requests of one client connection. Each relay has its own connection to the server.
 struct Relay {
     target: Target,
-    kept: AsyncMutex<Option<SendRequest<Full<Bytes>>>>,
+    idle_connection: AsyncMutex<Option<SendRequest<Full<Bytes>>>>,
     statistics: Arc<Mutex<Statistics>>,
 }
 
@@ -134,7 +134,7 @@ impl Relay {
         let write = counted_write(&request);
         if let Some(attributes) = RequestAttributes::of(request.method(), request.uri()) {
             let mut statistics = lock(&self.statistics);
-            statistics.lists += usize::from(attributes.verb == "list");
+            statistics.list_requests += usize::from(attributes.verb == "list");
             statistics.requests.insert(attributes);
         }
         match self.forward(request).await {
@@ -144,7 +144,7 @@ impl Relay {
                 {
                     let mut statistics = lock(&self.statistics);
                     *statistics.writes.entry(resource).or_default().entry(verb.to_owned()).or_default() += 1;
-                    statistics.last = Instant::now();
+                    statistics.last_write = Instant::now();
                 }
                 response.map(Either::Left)
             }
@@ -165,10 +165,10 @@ impl Relay {
             parts.headers.insert(header::AUTHORIZATION, value(&format!("Bearer {token}"))?);
         }
         parts.headers.remove(header::TRANSFER_ENCODING);
-        let mut kept = self.kept.lock().await;
-        let mut sender = self.target.reconnect(kept.take()).await?;
+        let mut idle_connection = self.idle_connection.lock().await;
+        let mut sender = self.target.reconnect(idle_connection.take()).await?;
         let response = sender.send_request(Request::from_parts(parts, body)).await?;
-        *kept = Some(sender);
+        *idle_connection = Some(sender);
         Ok(response)
     }
 }
@@ -187,5 +187,5 @@ fn counted_write(request: &Request<Incoming>) -> Option<(String, &'static str)> 
         Method::GET => return None,
         _ => attributes.verb,
     };
-    (!UNCOUNTED.contains(&attributes.resource.as_str())).then_some((attributes.resource, verb))
+    (!UNCOUNTED_RESOURCES.contains(&attributes.resource.as_str())).then_some((attributes.resource, verb))
 }

@@ -1,6 +1,7 @@
-//! Upstream API servers: etcd and kube-apiserver as processes on this machine, or `kubectl proxy` in front of a cluster.
+//! Gives tests a real kube-apiserver. It either runs on this machine with its own etcd, or belongs to a cluster and is reached through
+//! `kubectl proxy`.
 //!
-//! This module starts and stops them, independently of what is tested.
+//! This module only starts and stops the local processes.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +15,7 @@ use crate::{
     eventually::eventually,
     servers::{
         http::{Client, Target},
-        launch::{LaunchError, STARTS, TOKEN, announced, free_port, wait_ready},
+        launch::{LaunchError, MAX_START_ATTEMPTS, TOKEN, free_port, wait_for_printed_port, wait_ready},
         process::{Process, ProcessError},
         tls,
     },
@@ -23,15 +24,16 @@ use crate::{
 /// The text that precedes the port in the output of `kubectl proxy`.
 const PROXY_PORT_PREFIX: &str = "Starting to serve on 127.0.0.1:";
 /// Lets only one kube-apiserver start at a time. A start keeps a core busy for seconds, so concurrent starts could miss their deadline.
-static STARTING: Mutex<()> = Mutex::const_new(());
+static START_LOCK: Mutex<()> = Mutex::const_new(());
 
-/// The processes that a server consists of; killed when dropped.
+/// A real kube-apiserver. Its processes on this machine are killed when this value is dropped.
 #[derive(Debug)]
 pub struct RealServer {
     /// The server's address, with an administrator's credentials.
     pub target: Target,
     /// The processes, in the order in which they are stopped.
     processes: Vec<Process>,
+    /// `None` if this value does not own an etcd process.
     setup: Option<Setup>,
     _dir: TempDir,
 }
@@ -47,7 +49,7 @@ struct Setup {
 }
 
 impl Setup {
-    fn etcd(&self) -> Result<Process, ProcessError> {
+    fn start_etcd(&self) -> Result<Process, ProcessError> {
         let mut etcd = Command::new(self.assets.join("etcd"));
         etcd.arg("--data-dir").arg(self.dir.join("etcd")).arg("--unsafe-no-fsync");
         etcd.args(["--listen-client-urls", &self.etcd_url, "--advertise-client-urls", &self.etcd_url]);
@@ -59,7 +61,7 @@ impl Setup {
         Process::start(etcd, &self.dir.join("etcd.log"))
     }
 
-    fn api_server(&self) -> Result<Process, ProcessError> {
+    fn start_api_server(&self) -> Result<Process, ProcessError> {
         let path_of = |name: &str| self.dir.join(name);
         let mut server = Command::new(self.assets.join("kube-apiserver"));
         server.args(["--etcd-servers", &self.etcd_url, "--bind-address", "127.0.0.1", "--secure-port"]);
@@ -73,9 +75,9 @@ impl Setup {
         server.arg("--service-account-signing-key-file").arg(path_of("ca.key"));
         server.args(["--service-account-issuer", "https://kubernetes.default.svc"]);
         server.arg("--allow-privileged");
-        // No controller creates service accounts here, so the ServiceAccount admission plugin is disabled. The plugin that is enabled
-        // checks whether a client has permission to block the deletion of an owner.
+        // No controller creates service accounts here, so the ServiceAccount admission plugin would reject pods.
         server.args(["--disable-admission-plugins", "ServiceAccount"]);
+        // This plugin checks whether a client has the permission to set `blockOwnerDeletion`.
         server.args(["--enable-admission-plugins", "OwnerReferencesPermissionEnforcement"]);
         Process::start(server, &path_of("kube-apiserver.log"))
     }
@@ -94,12 +96,14 @@ impl Setup {
 impl RealServer {
     /// Starts a kube-apiserver with RBAC and an administrator's token, from a directory with `etcd` and `kube-apiserver`.
     pub async fn start(assets: &Path, options: &ServerOptions) -> Result<Self, LaunchError> {
-        let _starting = STARTING.lock().await;
-        let mut tries = 1;
+        let _starting = START_LOCK.lock().await;
+        let mut attempts = 1;
         loop {
             match Self::try_start(assets, options).await {
                 // Another process may have taken one of the chosen ports before the server bound it.
-                Err(LaunchError::Process(ProcessError::Ended { .. })) if tries < STARTS => tries += 1,
+                Err(LaunchError::Process(ProcessError::Ended { .. })) if attempts < MAX_START_ATTEMPTS => {
+                    attempts += 1;
+                }
                 result => return result,
             }
         }
@@ -114,11 +118,11 @@ impl RealServer {
             etcd_url: format!("http://127.0.0.1:{}", free_port()?),
             port: free_port()?,
         };
-        let etcd = setup.etcd()?;
+        let etcd = setup.start_etcd()?;
         // Any key and certificate can sign and verify service account tokens, so the CA's key and certificate are reused for that.
         Authority::load_or_generate(dir.path()).map_err(|error| std::io::Error::other(error.to_string()))?;
         std::fs::write(dir.path().join("tokens.csv"), format!("{TOKEN},admin,admin,\"system:masters\"\n"))?;
-        let mut server = setup.api_server()?;
+        let mut server = setup.start_api_server()?;
         let url = format!("https://127.0.0.1:{}", setup.port);
         let target = Target::new(&url, tls::trusting_any_server()?, Some(TOKEN.to_owned()))?;
         wait_ready(&mut server, &target).await?;
@@ -129,8 +133,8 @@ impl RealServer {
         Ok(self.setup.clone().ok_or_else(|| std::io::Error::other("a cluster's etcd is not accessible"))?)
     }
 
-    /// The directory with `ca.crt` and `ca.key`, which sign client certificates, and with the subdirectory `certs`, which holds the
-    /// server's own certificate.
+    /// Returns the server's directory. It contains `ca.crt` and `ca.key` (the CA for client certificates), and the subdirectory `certs`
+    /// with the server's own certificate.
     pub fn directory(&self) -> Result<PathBuf, LaunchError> {
         Ok(self.setup()?.dir)
     }
@@ -140,14 +144,14 @@ impl RealServer {
         Ok(self.setup()?.etcd_url.replace("http://", ""))
     }
 
-    /// Starts a second kube-apiserver with the same credentials, which reaches the same etcd at `etcd_url`.
+    /// Starts a second kube-apiserver with the same credentials. It connects to `etcd_url`, which must lead to this server's etcd.
     pub async fn start_another(&self, etcd_url: String) -> Result<Self, LaunchError> {
         let (first, dir) = (self.setup()?, tempfile::tempdir()?);
         for name in ["tokens.csv", "ca.crt", "ca.key"] {
             std::fs::copy(first.dir.join(name), dir.path().join(name))?;
         }
         let setup = Setup { dir: dir.path().to_owned(), etcd_url, port: free_port()?, ..first };
-        let mut server = setup.api_server()?;
+        let mut server = setup.start_api_server()?;
         let target = Target { authority: format!("127.0.0.1:{}", setup.port), ..self.target.clone() };
         wait_ready(&mut server, &target).await?;
         Ok(Self { target, processes: vec![server], setup: None, _dir: dir })
@@ -158,8 +162,8 @@ impl RealServer {
         self.setup()?.etcdctl(&["snapshot", "save", "snapshot"]).await
     }
 
-    /// Kills the server, restores the snapshot, and restarts the server on the same port. As etcd recommends for Kubernetes, the revision
-    /// is raised above its value before the restore, and the history is compacted.
+    /// Kills the server, restores the snapshot, and restarts the server on the same port. As etcd recommends for Kubernetes, this also
+    /// compacts the history, and raises the revision until it is higher than it was before the restore.
     pub async fn restore(&mut self) -> Result<(), LaunchError> {
         let setup = self.setup()?;
         let etcd = Client::new(Target::new(&setup.etcd_url, tls::trusting_any_server()?, None)?);
@@ -168,15 +172,16 @@ impl RealServer {
             let (_, written) = etcd.call("POST", "/v3/kv/put", &json!({"key": "YnVtcA=="})).await.ok()?;
             written["header"]["revision"].as_str()?.parse::<u64>().ok()
         };
+        // Kill kube-apiserver first, then read etcd's last revision, and then kill etcd.
         self.processes.remove(0).kill().await?;
         let before = eventually("etcd's revision", write).await;
         self.processes.remove(0).kill().await?;
         std::fs::remove_dir_all(setup.dir.join("etcd"))?;
         setup.etcdctl(&["snapshot", "restore", "snapshot", "--data-dir=etcd"]).await?;
-        self.processes.push(setup.etcd()?);
+        self.processes.push(setup.start_etcd()?);
         let after = eventually("a higher revision", async || write().await.filter(|now| *now > before)).await;
         setup.etcdctl(&["compact", &after.to_string()]).await?;
-        self.processes.insert(0, setup.api_server()?);
+        self.processes.insert(0, setup.start_api_server()?);
         wait_ready(&mut self.processes[0], &self.target).await
     }
 
@@ -186,7 +191,7 @@ impl RealServer {
         let mut command = Command::new("kubectl");
         command.arg("proxy").arg("--port=0").arg("--kubeconfig").arg(kubeconfig);
         let mut process = Process::start(command, &dir.path().join("kubectl.log"))?;
-        let port = announced(&mut process, &[PROXY_PORT_PREFIX]).await?;
+        let port = wait_for_printed_port(&mut process, &[PROXY_PORT_PREFIX]).await?;
         let target = Target::new(&format!("http://127.0.0.1:{port}"), tls::trusting_any_server()?, None)?;
         wait_ready(&mut process, &target).await?;
         Ok(Self { target, processes: vec![process], setup: None, _dir: dir })

@@ -19,7 +19,7 @@ pub enum TrustError {
     Tls(#[from] Error),
 }
 
-/// Trusts the certificate authorities of a PEM text.
+/// Returns a client configuration that trusts the certificate authorities in `pem`.
 pub fn trusting(pem: &[u8]) -> Result<Arc<ClientConfig>, TrustError> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(pem) {
@@ -30,7 +30,7 @@ pub fn trusting(pem: &[u8]) -> Result<Arc<ClientConfig>, TrustError> {
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))
 }
 
-/// Trusts any server. This is meant for test servers on this machine, whose CA was created a moment ago.
+/// Returns a client configuration that trusts any server. It is meant for local test servers, which generate a new CA when they start.
 pub fn trusting_any_server() -> Result<Arc<ClientConfig>, TrustError> {
     Ok(service_tls::unverified::config()?)
 }

@@ -15,16 +15,17 @@ use service_lab_apiserver::server::Portless;
 use tokio::time::sleep;
 use tower::ServiceExt as _;
 
-use crate::stored::{Stored, settled};
-use crate::{client, lab, lead, service};
+use crate::stored::{Stored, wait_until_consistent};
+use crate::{client, lab, service, start_leader};
 
-/// Patches succeed after this many failures, because a retry loop without a delay would keep the paused clock from advancing.
+/// Patches succeed after this many failures. Without this limit, a controller that retries without a delay would hang the test, because
+/// Tokio's paused clock advances only while all tasks are idle.
 const MAX_FAILURES: usize = 200;
 
 /// Returns a client whose patches of Services fail with this status code, and a counter of those patches.
 fn failing_patches(lab: &Portless, code: u16) -> (Client, Arc<AtomicUsize>) {
     let patches = Arc::new(AtomicUsize::new(0));
-    let (router, counter) = (lab.trusting(), Arc::clone(&patches));
+    let (router, counter) = (crate::unauthenticated_router(lab), Arc::clone(&patches));
     let server = tower::service_fn(move |request: Request<Body>| {
         let is_patch = request.method() == Method::PATCH && request.uri().path().contains("/services/");
         let fails = is_patch && counter.fetch_add(1, Ordering::Relaxed) < MAX_FAILURES;
@@ -54,15 +55,17 @@ fn addresses_of_web(stored: &Stored) -> Vec<String> {
     addresses.map(|address| address.uid().unwrap()).collect()
 }
 
+/// The controller *reclaims* an IPAddress: it patches the IPAddress to keep the address for the Service. The resulting watch event must
+/// not trigger an immediate retry of the failed Service patch.
 #[rstest]
 #[case::server_error(500)]
 #[case::admission_policy(422)]
 #[case::restored_server(409)]
 #[tokio::test(start_paused = true)]
-async fn reclaiming_a_record_does_not_end_the_backoff(#[case] code: u16) {
+async fn reclaiming_an_ip_address_does_not_end_the_backoff(#[case] code: u16) {
     let lab = lab(&["10.96.0.0/28"], "30000-30009");
     let (failing, patches) = failing_patches(&lab, code);
-    let leader = lead(failing);
+    let leader = start_leader(failing);
     create_web(&Api::default_namespaced(client(&lab))).await;
 
     sleep(Duration::from_secs(20)).await;
@@ -72,22 +75,22 @@ async fn reclaiming_a_record_does_not_end_the_backoff(#[case] code: u16) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_address_of_a_deleted_service_is_released_while_its_successor_fails() {
+async fn the_address_of_a_deleted_service_is_released_while_patches_of_the_recreated_service_fail() {
     let lab = lab(&["10.96.0.0/28"], "30000-30009");
     let services: Api<Service> = Api::default_namespaced(client(&lab));
-    let leader = lead(client(&lab));
+    let leader = start_leader(client(&lab));
     create_web(&services).await;
-    let old = addresses_of_web(&settled(&client(&lab)).await);
+    let old = addresses_of_web(&wait_until_consistent(&client(&lab)).await);
     leader.abort();
     services.delete("web", &DeleteParams::default()).await.unwrap();
     create_web(&services).await;
     assert_eq!(addresses_of_web(&Stored::read(&client(&lab)).await), old);
 
     let (failing, patches) = failing_patches(&lab, 500);
-    let leader = lead(failing);
+    let leader = start_leader(failing);
     sleep(Duration::from_secs(5)).await;
-    let left = addresses_of_web(&Stored::read(&client(&lab)).await);
+    let remaining = addresses_of_web(&Stored::read(&client(&lab)).await);
     assert!((1..MAX_FAILURES).contains(&patches.load(Ordering::Relaxed)));
-    assert!(!left.contains(&old[0]), "{left:?}");
+    assert!(!remaining.contains(&old[0]), "{remaining:?}");
     leader.abort();
 }

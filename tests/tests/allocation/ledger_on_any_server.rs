@@ -1,4 +1,6 @@
-//! Tests the ledger of addresses and node ports on the API server that the environment selects: the lab, kube-apiserver or a cluster.
+//! Tests the ledger: the controllers that maintain a *record* (an IPAddress or NodePort object) for each cluster IP and node port.
+//!
+//! The environment selects the API server: the lab (our own API server), kube-apiserver or a cluster.
 
 use serde_json::{Value, json};
 use service_controllers::ledger::IN_USE;
@@ -16,8 +18,8 @@ const AUDITS: &str = "--controllers=ip-address-audit-controller,node-port-audit-
 const LEDGER: &str = "--controllers=ip-address-audit-controller,node-port-audit-controller,node-port-range-controller,service-pool-controller";
 
 /// Starts the ledger's controllers against an API server, with the RBAC permissions of `manifests/ledger`.
-async fn start(more: &[&str]) -> ExternalControllers {
-    let arguments = [&["--leader-elect=false"], more].concat();
+async fn start(extra_flags: &[&str]) -> ExternalControllers {
+    let arguments = [&["--leader-elect=false"], extra_flags].concat();
     ExternalControllers::start(BINARY, Account::Ledger, &[], &arguments).await.unwrap()
 }
 
@@ -56,25 +58,27 @@ async fn records_follow_services_and_are_recreated() {
     let cluster = start(&[LEDGER]).await;
     let namespace = &cluster.server.namespace;
     let (ip, port) = create_node_port_service(&cluster, "web").await;
-    let (entry, address) = (format!("{OWN}/nodeports/{port}"), format!("{IP_ADDRESSES}/{ip}"));
+    let (record, address) = (format!("{OWN}/nodeports/{port}"), format!("{IP_ADDRESSES}/{ip}"));
     let first =
-        cluster.until("the NodePort", &entry, |entry| is_owned_by(entry, namespace, "web")).await.unwrap();
+        cluster.until("the NodePort", &record, |record| is_owned_by(record, namespace, "web")).await.unwrap();
     assert_eq!(first["spec"]["portNames"], json!(["http"]), "{first}");
     let is_new = |old: &Value| {
         let uid = old["metadata"]["uid"].clone();
         move |new: &Value| new["metadata"]["uid"].is_string() && new["metadata"]["uid"] != uid
     };
     // A NodePort or IPAddress object that is deleted while in use is recreated.
-    cluster.send("DELETE", &entry, &Value::Null).await.unwrap();
-    cluster.until("the NodePort again", &entry, is_new(&first)).await.unwrap();
-    let original =
-        cluster.until("the IPAddress", &address, |entry| is_owned_by(entry, namespace, "web")).await.unwrap();
+    cluster.send("DELETE", &record, &Value::Null).await.unwrap();
+    cluster.until("the NodePort again", &record, is_new(&first)).await.unwrap();
+    let original = cluster
+        .until("the IPAddress", &address, |record| is_owned_by(record, namespace, "web"))
+        .await
+        .unwrap();
     cluster.send("DELETE", &address, &Value::Null).await.unwrap();
     let again = cluster.until("the IPAddress again", &address, is_new(&original)).await.unwrap();
     assert!(is_owned_by(&again, namespace, "web"), "{again}");
     let path = format!("{SERVICES}/web");
     cluster.send("PATCH", &path, &json!({"spec": {"type": "ClusterIP"}})).await.unwrap();
-    cluster.until("no NodePort", &entry, is_gone).await.unwrap();
+    cluster.until("no NodePort", &record, is_gone).await.unwrap();
     cluster.send("DELETE", &path, &Value::Null).await.unwrap();
     cluster.until("no IPAddress", &address, is_gone).await.unwrap();
     let (next_ip, next_port) = create_node_port_service(&cluster, "next").await;
@@ -136,37 +140,45 @@ async fn ranges_and_pools_report_their_status() {
     cluster.stop().await.unwrap();
 }
 
-/// Creates the Services and waits for their NodePort objects, then restarts the audit controllers with the flags in `more`. Returns the
+/// Creates the Services and waits for their NodePort objects, then restarts the audit controllers with `extra_flags`. Returns the
 /// controllers and the paths of the NodePort objects.
-async fn restart_with_services(services: &[&str], more: &[&str]) -> (ExternalControllers, Vec<String>) {
+async fn restart_with_services(
+    services: &[&str],
+    extra_flags: &[&str],
+) -> (ExternalControllers, Vec<String>) {
     let cluster = start(&[AUDITS]).await;
     let namespace = &cluster.server.namespace;
-    let mut entries = Vec::new();
+    let mut records = Vec::new();
     for name in services {
-        let entry = format!("{OWN}/nodeports/{}", create_node_port_service(&cluster, name).await.1);
-        cluster.until("the NodePort", &entry, |entry| is_owned_by(entry, namespace, name)).await.unwrap();
-        entries.push(entry);
+        let record = format!("{OWN}/nodeports/{}", create_node_port_service(&cluster, name).await.1);
+        cluster.until("the NodePort", &record, |record| is_owned_by(record, namespace, name)).await.unwrap();
+        records.push(record);
     }
     let server = cluster.kill().await.unwrap();
-    let arguments = [&["--leader-elect=false", AUDITS], more].concat();
-    (ExternalControllers::on(server, BINARY, Account::Ledger, &arguments).await.unwrap(), entries)
+    let arguments = [&["--leader-elect=false", AUDITS], extra_flags].concat();
+    (ExternalControllers::on(server, BINARY, Account::Ledger, &arguments).await.unwrap(), records)
 }
 
 #[tokio::test]
 async fn repair_mode_report_emits_events_and_changes_nothing() {
-    let (cluster, entries) = restart_with_services(&["one", "two"], &["--repair=report"]).await;
+    let (cluster, records) = restart_with_services(&["first", "second"], &["--repair=report"]).await;
     // By the time the second Service has its Event, a duplicate Event for the first would have appeared.
-    for (name, entry) in ["one", "two"].into_iter().zip(&entries) {
-        cluster.send("DELETE", entry, &Value::Null).await.unwrap();
+    for (name, record) in ["first", "second"].into_iter().zip(&records) {
+        cluster.send("DELETE", record, &Value::Null).await.unwrap();
         let is_reported = |list: &Value| has_event(list, "PortNotAllocated", name);
         cluster.until("the Event", EVENTS, is_reported).await.unwrap();
     }
-    for entry in entries {
-        assert_eq!(cluster.server.client.get(&entry).await.unwrap().0, 404, "{entry}");
+    for record in records {
+        assert_eq!(cluster.server.client.get(&record).await.unwrap().0, 404, "{record}");
     }
     let events = cluster.send("GET", EVENTS, &Value::Null).await.unwrap();
-    let of_one = |event: &&Value| has_event(&json!({"items": [event]}), "PortNotAllocated", "one");
-    assert_eq!(events["items"].as_array().unwrap().iter().filter(of_one).count(), 1, "{events}");
+    let is_about_first_service =
+        |event: &&Value| has_event(&json!({"items": [event]}), "PortNotAllocated", "first");
+    assert_eq!(
+        events["items"].as_array().unwrap().iter().filter(is_about_first_service).count(),
+        1,
+        "{events}"
+    );
     let requests = cluster.proxy.requests();
     let writes = requests.iter().filter(|request| !["get", "list", "watch"].contains(&request.verb));
     let others: Vec<_> = writes.filter(|request| request.resource != "events").collect();
@@ -177,13 +189,16 @@ async fn repair_mode_report_emits_events_and_changes_nothing() {
 #[tokio::test]
 async fn repair_mode_off_only_counts_findings() {
     let allow_metrics = "--authorization-always-allow-paths=/metrics,/readyz";
-    let (cluster, entries) = restart_with_services(&["web"], &["--repair=off", allow_metrics]).await;
-    cluster.send("DELETE", &entries[0], &Value::Null).await.unwrap();
+    let (cluster, records) = restart_with_services(&["web"], &["--repair=off", allow_metrics]).await;
+    cluster.send("DELETE", &records[0], &Value::Null).await.unwrap();
     let counted = "service_ledger_findings{reason=\"PortNotAllocated\"} 1";
-    let scrape = async || cluster.ask_controllers("/metrics", None).await.unwrap().1;
+    let scrape = async || cluster.get_from_controllers("/metrics", None).await.unwrap().1;
     eventually("the count", async || scrape().await.contains(counted).then_some(())).await;
-    assert_eq!(cluster.server.client.get(&entries[0]).await.unwrap().0, 404);
-    assert!(!cluster.proxy.requests().iter().any(|request| request.verb == "create"), "no Event either");
+    assert_eq!(cluster.server.client.get(&records[0]).await.unwrap().0, 404);
+    assert!(
+        !cluster.proxy.requests().iter().any(|request| request.verb == "create"),
+        "not even an Event should be created"
+    );
     cluster.stop().await.unwrap();
 }
 
@@ -191,15 +206,15 @@ async fn repair_mode_off_only_counts_findings() {
 async fn records_that_leaked_during_downtime_are_released() {
     let cluster = start(&[AUDITS]).await;
     let (ip, port) = create_node_port_service(&cluster, "web").await;
-    let (entry, address) = (format!("{OWN}/nodeports/{port}"), format!("{IP_ADDRESSES}/{ip}"));
+    let (record, address) = (format!("{OWN}/nodeports/{port}"), format!("{IP_ADDRESSES}/{ip}"));
     let namespace = cluster.server.namespace.clone();
-    cluster.until("the NodePort", &entry, |entry| is_owned_by(entry, &namespace, "web")).await.unwrap();
+    cluster.until("the NodePort", &record, |record| is_owned_by(record, &namespace, "web")).await.unwrap();
     let server = cluster.kill().await.unwrap();
     server.send("DELETE", &format!("{SERVICES}/web"), &Value::Null).await.unwrap();
     let cluster = ExternalControllers::on(server, BINARY, Account::Ledger, &["--leader-elect=false", AUDITS])
         .await
         .unwrap();
-    cluster.until("no NodePort", &entry, is_gone).await.unwrap();
+    cluster.until("no NodePort", &record, is_gone).await.unwrap();
     cluster.until("no IPAddress", &address, is_gone).await.unwrap();
     cluster.stop().await.unwrap();
 }
@@ -209,15 +224,15 @@ async fn a_protected_address_stays_until_its_service_is_deleted() {
     let cluster = start(&[AUDITS, "--protect-addresses"]).await;
     let (ip, _) = create_node_port_service(&cluster, "web").await;
     let address = format!("{IP_ADDRESSES}/{ip}");
-    let has_finalizer = |entry: &Value| entry["metadata"]["finalizers"] == json!([IN_USE]);
+    let has_finalizer = |record: &Value| record["metadata"]["finalizers"] == json!([IN_USE]);
     let original = cluster.until("the finalizer", &address, has_finalizer).await.unwrap();
     cluster.send("DELETE", &address, &Value::Null).await.unwrap();
     let (_, terminating) = cluster.server.client.get(&address).await.unwrap();
     assert_eq!(terminating["metadata"]["uid"], original["metadata"]["uid"], "{terminating}");
     assert!(terminating["metadata"]["deletionTimestamp"].is_string(), "{terminating}");
-    let same = service("other", &json!({"clusterIP": ip, "ports": [{"port": 80}]}));
+    let same_address = service("other", &json!({"clusterIP": ip, "ports": [{"port": 80}]}));
     let services = cluster.server.path("", "services");
-    let (code, message) = cluster.server.client.call("POST", &services, &same).await.unwrap();
+    let (code, message) = cluster.server.client.call("POST", &services, &same_address).await.unwrap();
     assert_eq!(code, 422, "{message}");
     cluster.send("DELETE", &format!("{SERVICES}/web"), &Value::Null).await.unwrap();
     cluster.until("no IPAddress", &address, is_gone).await.unwrap();
@@ -229,13 +244,13 @@ async fn a_protected_address_stays_until_its_service_is_deleted() {
     let cluster = ExternalControllers::on(server, BINARY, Account::Ledger, &["--leader-elect=false", AUDITS])
         .await
         .unwrap();
-    let has_no_finalizer = |entry: &Value| entry["metadata"]["finalizers"].is_null();
+    let has_no_finalizer = |record: &Value| record["metadata"]["finalizers"].is_null();
     cluster.until("no finalizer", &address, has_no_finalizer).await.unwrap();
     cluster.stop().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_range_is_protected_by_its_ports_and_reports_when_it_is_full() {
+async fn a_full_range_gets_an_event_and_its_allocated_ports_block_its_deletion_on_the_lab() {
     let cluster = start(&[LEDGER]).await;
     let (namespace, name) = (&cluster.server.namespace, &cluster.server.namespace);
     // The lab has a NodePortRange for its `--service-node-port-range`, which must not cover the range of this test. Other API servers
@@ -269,11 +284,11 @@ async fn a_range_is_protected_by_its_ports_and_reports_when_it_is_full() {
     cluster.stop().await.unwrap();
 }
 
-/// A ServiceCIDR is created and deleted. The Services with addresses in it block the deletion until they are deleted too.
+/// The deletion of a ServiceCIDR is blocked until every Service with an address in that ServiceCIDR has been deleted.
 #[tokio::test]
 async fn a_service_cidr_names_the_services_that_block_its_deletion() {
-    let more = ["--leader-elect=false", "--controllers=service-cidr-controller"];
-    let cluster = ExternalControllers::start(BINARY, Account::Controllers, &[], &more).await.unwrap();
+    let flags = ["--leader-elect=false", "--controllers=service-cidr-controller"];
+    let cluster = ExternalControllers::start(BINARY, Account::Controllers, &[], &flags).await.unwrap();
     let name = cluster.server.namespace.clone();
     // The range that RFC 2544 reserves for benchmarks does not overlap any cluster's own ranges.
     let cidr = |name: &str, cidr: &str| json!({"apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": {"name": name}, "spec": {"cidrs": [cidr]}});
@@ -311,7 +326,7 @@ async fn a_service_cidr_names_the_services_that_block_its_deletion() {
     assert!(message.contains('2') && message.contains(&format!("{name}/web-1")), "{message}");
     let is_reported = |list: &Value| has_event(list, "ServiceCIDRInUse", &name);
     cluster.until("the Event", "/api/v1/namespaces/default/events", is_reported).await.unwrap();
-    // A ServiceCIDR that lies within another ServiceCIDR that is not being deleted is removed without waiting for any Service.
+    // No Service blocks the deletion of this small ServiceCIDR, because the default ServiceCIDR covers the same addresses.
     let small = format!("{name}-small");
     let whole = cluster.send("GET", &format!("{SERVICE_CIDRS}/kubernetes"), &Value::Null).await.unwrap();
     let (first, _) = whole["spec"]["cidrs"][0].as_str().unwrap().split_once('/').unwrap();

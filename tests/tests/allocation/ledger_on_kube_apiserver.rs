@@ -1,5 +1,5 @@
-//! Tests the ledger against the order in which kube-apiserver makes its writes. Also tests the controllers with Services that older
-//! releases of kube-apiserver stored.
+//! Tests that the ledger (the controllers that audit IPAddress and NodePort objects) copes with the order of kube-apiserver's writes. Also
+//! tests the controllers with Services that were stored by older releases of kube-apiserver.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -36,8 +36,8 @@ async fn start_ledger(server: ApiServer, content_type: &str) -> ExternalControll
     ExternalControllers::on(server, &binary(), Account::Ledger, &flags).await.unwrap()
 }
 
-/// Creates a Service with a port below 30010, which the ledger reports as out of range, and returns that Event. By then, the ledger has
-/// also handled all earlier findings.
+/// Creates a Service with a port below 30010, and returns the Event that reports the port as out of range. By then, the ledger has
+/// also handled every inconsistency that it found earlier.
 async fn wait_for_audit(ledger: &ExternalControllers, port: u16) -> Value {
     let name = format!("marker-{port}");
     let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]});
@@ -91,7 +91,7 @@ async fn a_service_from_before_dual_stack_keeps_its_address() {
         }
         wait_for_audit(&ledger, 30000 + number).await;
         assert_eq!(address_writes(&ledger), [] as [&str; 0], "{content_type}");
-        let (_, metrics) = ledger.ask_controllers("/metrics", None).await.unwrap();
+        let (_, metrics) = ledger.get_from_controllers("/metrics", None).await.unwrap();
         assert!(metrics.contains("service_ledger_services_without_values 0"), "{metrics}");
         server = ledger.kill().await.unwrap();
     }
@@ -108,23 +108,25 @@ async fn a_headless_service_from_before_dual_stack_keeps_its_ipv6_endpoints() {
     server.send("POST", PODS, &pod).await.unwrap();
     let status = json!({"status": {"podIP": "fd00::7", "podIPs": [{"ip": "fd00::7"}]}});
     server.send("PATCH", &format!("{PODS}/web/status"), &status).await.unwrap();
-    let mut run = ExternalControllers::on(server, &binary(), Account::Controllers, &["--leader-elect=false"])
-        .await
-        .unwrap();
+    let mut controllers =
+        ExternalControllers::on(server, &binary(), Account::Controllers, &["--leader-elect=false"])
+            .await
+            .unwrap();
     let object = json!({"apiVersion": "v1", "kind": "Service",
-        "metadata": {"namespace": run.server.namespace, "name": "web", "uid": "web"},
+        "metadata": {"namespace": controllers.server.namespace, "name": "web", "uid": "web"},
         "spec": {"clusterIP": "None", "selector": {"app": "web"}, "ports": [{"port": 80}]}});
-    write_to_etcd(&mut run.server, "/registry/services/specs/{namespace}/web", &object).await;
-    run.until("the slice", SLICES, |list| list.to_string().contains("fd00::7")).await.unwrap();
+    write_to_etcd(&mut controllers.server, "/registry/services/specs/{namespace}/web", &object).await;
+    controllers.until("the slice", SLICES, |list| list.to_string().contains("fd00::7")).await.unwrap();
     let path = format!("{ENDPOINTS}/web");
-    let endpoints = run.until("the Endpoints", &path, |seen| seen["kind"] == "Endpoints").await.unwrap();
+    let endpoints =
+        controllers.until("the Endpoints", &path, |seen| seen["kind"] == "Endpoints").await.unwrap();
     assert_eq!(endpoints["subsets"][0]["notReadyAddresses"][0]["ip"], "fd00::7");
-    run.stop().await.unwrap();
+    controllers.stop().await.unwrap();
 }
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn the_audit_does_not_recreate_records_that_an_update_is_releasing() {
+async fn the_audit_does_not_recreate_ip_addresses_that_an_update_is_releasing() {
     let ledger = start_ledger(start_server().await, "vnd.kubernetes.protobuf").await;
     // kube-apiserver releases the address, then each port, and only then stores the Service.
     let ports: Vec<Value> = (80..90).map(|port| json!({"name": format!("p{port}"), "port": port})).collect();

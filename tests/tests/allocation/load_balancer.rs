@@ -48,7 +48,7 @@ async fn add_pool(server: &ApiServer, name: &str, spec: Value) {
     server.send("POST", &format!("{OWN}/loadbalancerpools"), &pool).await.unwrap();
 }
 
-/// Creates a LoadBalancer Service. Keys of `fields` that contain a slash are annotations, and the others belong to the spec.
+/// Creates a LoadBalancer Service. An entry of `fields` becomes an annotation if its key contains a slash, and a spec field otherwise.
 async fn create(server: &ApiServer, name: &str, fields: Value) {
     let mut service = json!({"metadata": {"name": name},
         "spec": {"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": [{"port": 80}]}});
@@ -92,7 +92,8 @@ fn summary(service: &Value) -> String {
         .join(" ")
 }
 
-async fn until(server: &ApiServer, name: &str, expected: &str) -> Value {
+/// Waits until the [`summary`] of a Service is `expected`, and returns the Service.
+async fn until_summary(server: &ApiServer, name: &str, expected: &str) -> Value {
     server
         .until(expected, &format!("{SERVICES}/{name}"), |service| summary(service) == expected)
         .await
@@ -116,99 +117,99 @@ async fn until_event(server: &ApiServer, path: &str, name: &str, reason: &str) -
 const POOL_EVENTS: &str = "/api/v1/namespaces/default/events";
 
 #[tokio::test]
-async fn cases_1_8_19_a_restart_with_a_full_pool_writes_nothing_and_objects_change_while_it_is_down() {
+async fn a_restart_with_a_full_pool_writes_nothing_and_changes_during_downtime_are_handled() {
     let server = with_pool_crd(ApiServer::start(BINARY).await.unwrap()).await;
     add_pool(&server, "lan", json!({"addresses": ["192.0.2.1-192.0.2.20"]})).await;
     for number in 0..25 {
         create(&server, &format!("s{number}"), json!({})).await;
     }
-    let run = start(server, &[]).await;
+    let controller = start(server, &[]).await;
     let all_have_status =
         |list: &Value| array_items(&list["items"]).all(|service| !summary(service).is_empty());
-    let before = run.until("all conditions", SERVICES, all_have_status).await.unwrap();
+    let before = controller.until("all conditions", SERVICES, all_have_status).await.unwrap();
     let mut states: Vec<String> = array_items(&before["items"]).map(summary).collect();
     states.sort();
     states.dedup();
     assert_eq!((states.len(), states[20].as_str()), (21, "PoolFull"), "{states:?}");
-    assert!(until_event(&run.server, POOL_EVENTS, "lan", "Full").await.contains("20 of 20"));
-    run.until("the usage", &pool_path("lan"), |pool| {
-        pool["status"]["ipv4"] == json!({"used": 20, "free": 0})
-    })
-    .await
-    .unwrap();
+    assert!(until_event(&controller.server, POOL_EVENTS, "lan", "Full").await.contains("20 of 20"));
+    controller
+        .until("the usage", &pool_path("lan"), |pool| {
+            pool["status"]["ipv4"] == json!({"used": 20, "free": 0})
+        })
+        .await
+        .unwrap();
 
-    // The oldest Services are reconciled first.
-    let run = start(run.kill().await.unwrap(), &[]).await;
-    create(&run.server, "z-last", json!({})).await;
-    until(&run.server, "z-last", "PoolFull").await;
+    // The oldest Services are reconciled first. So once this new Service has a status, the restarted controller has handled all others.
+    let controller = start(controller.kill().await.unwrap(), &[]).await;
+    create(&controller.server, "z-last", json!({})).await;
+    until_summary(&controller.server, "z-last", "PoolFull").await;
     let series = r#"service_load_balancer_pool_addresses{kind="LoadBalancerPool",pool="lan",family="IPv4",state="used"} 20"#;
     eventually(series, async || {
-        run.ask_controllers("/metrics", None).await.unwrap().1.contains(series).then_some(())
+        controller.get_from_controllers("/metrics", None).await.unwrap().1.contains(series).then_some(())
     })
     .await;
-    delete(&run.server, &format!("{SERVICES}/z-last")).await;
-    assert_eq!(run.send("GET", SERVICES, &Value::Null).await.unwrap()["items"], before["items"]);
+    delete(&controller.server, &format!("{SERVICES}/z-last")).await;
+    assert_eq!(controller.send("GET", SERVICES, &Value::Null).await.unwrap()["items"], before["items"]);
 
-    let server = run.kill().await.unwrap();
+    let server = controller.kill().await.unwrap();
     let holder =
         array_items(&before["items"]).find(|service| summary(service).ends_with("Assigned")).unwrap();
     delete(&server, &format!("{SERVICES}/{}", holder["metadata"]["name"].as_str().unwrap())).await;
     add_pool(&server, "more", json!({"addresses": ["198.51.100.4/30"]})).await;
-    let run = start(server, &[]).await;
+    let controller = start(server, &[]).await;
     let all_assigned =
         |list: &Value| array_items(&list["items"]).all(|service| summary(service).ends_with("Assigned"));
-    let after = run.until("an address for every Service", SERVICES, all_assigned).await.unwrap();
+    let after = controller.until("an address for every Service", SERVICES, all_assigned).await.unwrap();
     assert_eq!(
         array_items(&after["items"]).map(summary).collect::<std::collections::BTreeSet<_>>().len(),
         24
     );
     let is_old = |service: &&Value| summary(service).ends_with("Assigned") && *service != holder;
     let other = array_items(&before["items"]).find(is_old).unwrap();
-    delete(&run.server, &format!("{SERVICES}/{}", other["metadata"]["name"].as_str().unwrap())).await;
+    delete(&controller.server, &format!("{SERVICES}/{}", other["metadata"]["name"].as_str().unwrap())).await;
     let address = other["status"]["loadBalancer"]["ingress"][0]["ip"].as_str().unwrap();
-    run.until_logged(&["released load balancer address", address, "service deleted"]).await.unwrap();
-    run.stop().await.unwrap();
+    controller.until_logged(&["released load balancer address", address, "service deleted"]).await.unwrap();
+    controller.stop().await.unwrap();
 }
 
 #[tokio::test]
-async fn cases_2_3_17_pools_change_and_services_keep_or_regain_their_addresses() {
-    let run = start(with_pool_crd(ApiServer::start(BINARY).await.unwrap()).await, &[]).await;
-    let server = &run.server;
+async fn services_keep_or_regain_their_addresses_when_pools_change() {
+    let controller = start(with_pool_crd(ApiServer::start(BINARY).await.unwrap()).await, &[]).await;
+    let server = &controller.server;
     create(server, "web", json!({})).await;
-    until(server, "web", "NoPool").await;
+    until_summary(server, "web", "NoPool").await;
     let node = json!({"metadata": {"name": "lb-node"}, "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]}});
     server.send("POST", "/api/v1/nodes", &node).await.unwrap();
-    // Nodes and pools arrive on different watches, so the pool starts with `autoAssign` off, and the test turns it on once the controller
-    // has seen the Node.
+    // Nodes and pools arrive on different watches. So `autoAssign` stays off until the controller has seen the Node.
     let pool = json!({"addresses": ["192.0.2.1"], "coolDownSeconds": 3600, "autoAssign": false});
     add_pool(server, "lan", pool).await;
     until_pool(server, "lan", "Ready", "OverlapsNode").await;
     assert!(until_event(server, POOL_EVENTS, "lan", "OverlapsNode").await.contains("Node lb-node"));
-    let set =
+    let patch_pool =
         async |spec: Value| server.send("PATCH", &pool_path("lan"), &json!({"spec": spec})).await.unwrap();
-    set(json!({"autoAssign": true})).await;
-    until(server, "web", "PoolFull").await;
-    set(json!({"addresses": ["192.0.2.1-192.0.2.2"]})).await;
-    until(server, "web", "192.0.2.2 Assigned").await;
+    patch_pool(json!({"autoAssign": true})).await;
+    until_summary(server, "web", "PoolFull").await;
+    patch_pool(json!({"addresses": ["192.0.2.1-192.0.2.2"]})).await;
+    until_summary(server, "web", "192.0.2.2 Assigned").await;
 
     create(server, "api", json!({})).await;
     delete(server, &format!("{SERVICES}/web")).await;
     let is_cooling = |pool: &Value| pool["status"]["coolingDown"][0]["value"] == "192.0.2.2";
     server.until("the cool-down", &pool_path("lan"), is_cooling).await.unwrap();
-    let run = start(run.kill().await.unwrap(), &[]).await;
-    let server = &run.server;
-    let set =
+    let controller = start(controller.kill().await.unwrap(), &[]).await;
+    let server = &controller.server;
+    let patch_pool =
         async |spec: Value| server.send("PATCH", &pool_path("lan"), &json!({"spec": spec})).await.unwrap();
     create(server, "web", json!({})).await;
-    until(server, "web", "192.0.2.2 Assigned").await;
-    until(server, "api", "PoolFull").await;
-    set(json!({"coolDownSeconds": 2})).await;
+    until_summary(server, "web", "192.0.2.2 Assigned").await;
+    until_summary(server, "api", "PoolFull").await;
+    patch_pool(json!({"coolDownSeconds": 2})).await;
     server.send("PATCH", &format!("{SERVICES}/web"), &json!({"spec": {"type": "ClusterIP"}})).await.unwrap();
-    assert_eq!(until(server, "web", "").await["metadata"]["annotations"], Value::Null);
-    until(server, "api", "192.0.2.2 Assigned").await;
+    assert_eq!(until_summary(server, "web", "").await["metadata"]["annotations"], Value::Null);
+    until_summary(server, "api", "192.0.2.2 Assigned").await;
 
-    set(json!({"addresses": ["192.0.2.8/30"]})).await;
-    until(server, "api", "192.0.2.2 OutsideOfPools").await;
+    patch_pool(json!({"addresses": ["192.0.2.8/30"]})).await;
+    until_summary(server, "api", "192.0.2.2 OutsideOfPools").await;
     until_pool(server, "lan", "Compliant", "OutsideOfPools").await;
     add_pool(server, "other", json!({"addresses": ["192.0.2.11-192.0.2.12"]})).await;
     until_pool(server, "other", "Ready", "OverlapsPool").await;
@@ -216,31 +217,31 @@ async fn cases_2_3_17_pools_change_and_services_keep_or_regain_their_addresses()
     add_pool(server, "inside", json!({"addresses": [cidr]})).await;
     until_pool(server, "inside", "Ready", "OverlapsServiceCIDR").await;
     delete(server, &pool_path("lan")).await;
-    let run = start(run.kill().await.unwrap(), &[]).await;
-    create(&run.server, "new", json!({})).await;
-    until(&run.server, "new", "192.0.2.11 Assigned").await;
-    until(&run.server, "api", "192.0.2.2 OutsideOfPools").await;
-    run.stop().await.unwrap();
+    let controller = start(controller.kill().await.unwrap(), &[]).await;
+    create(&controller.server, "new", json!({})).await;
+    until_summary(&controller.server, "new", "192.0.2.11 Assigned").await;
+    until_summary(&controller.server, "api", "192.0.2.2 OutsideOfPools").await;
+    controller.stop().await.unwrap();
 }
 
 #[tokio::test]
-async fn cases_12_20_sharing_conflicts_and_other_controllers_are_reported() {
+async fn sharing_conflicts_and_other_controllers_are_reported() {
     let server = with_pool_crd(ApiServer::start(BINARY).await.unwrap()).await;
     add_pool(&server, "lan", json!({"addresses": ["192.0.2.1-192.0.2.9"]})).await;
-    create(&server, "classed", json!({"loadBalancerClass": "example.com/other"})).await;
-    let classed = write_ingress(&server, "classed", json!([{"ip": "192.0.2.1"}])).await;
+    create(&server, "other-class", json!({"loadBalancerClass": "example.com/other"})).await;
+    let other_class = write_ingress(&server, "other-class", json!([{"ip": "192.0.2.1"}])).await;
     create(&server, "proxied", json!({})).await;
     let proxied = write_ingress(&server, "proxied", json!([{"ip": "192.0.2.2", "ipMode": "Proxy"}])).await;
-    let run = start(server, &[]).await;
-    let server = &run.server;
+    let controller = start(server, &[]).await;
+    let server = &controller.server;
     let local = |port: u16, app: &str| {
         json!({"metallb.io/allow-shared-ip": "key", "loadBalancerIP": "192.0.2.9", "externalTrafficPolicy": "Local",
             "selector": {"app": app}, "ports": [{"port": port}]})
     };
     create(server, "first", local(80, "a")).await;
-    until(server, "first", "192.0.2.9 Assigned").await;
+    until_summary(server, "first", "192.0.2.9 Assigned").await;
     create(server, "second", local(443, "b")).await;
-    until(server, "second", "SharingConflict").await;
+    until_summary(server, "second", "SharingConflict").await;
     assert!(
         until_event(server, EVENTS, "second", "SharingConflict")
             .await
@@ -250,15 +251,15 @@ async fn cases_12_20_sharing_conflicts_and_other_controllers_are_reported() {
         .send("PATCH", &format!("{SERVICES}/first"), &json!({"spec": {"selector": {"app": "b"}}}))
         .await
         .unwrap();
-    until(server, "second", "192.0.2.9 Assigned").await;
+    until_summary(server, "second", "192.0.2.9 Assigned").await;
 
     create(server, "web", json!({})).await;
-    until(server, "web", "192.0.2.3 Assigned").await;
+    until_summary(server, "web", "192.0.2.3 Assigned").await;
     write_ingress(server, "web", json!([{"ip": "203.0.113.7"}])).await;
-    until(server, "web", "203.0.113.7 OtherController").await;
+    until_summary(server, "web", "203.0.113.7 OtherController").await;
     assert!(until_event(server, EVENTS, "web", "OtherController").await.contains(r#""rival""#));
     write_ingress(server, "web", Value::Null).await;
-    until(server, "web", "192.0.2.3 OtherController").await;
+    until_summary(server, "web", "192.0.2.3 OtherController").await;
     write_ingress(server, "web", Value::Null).await;
     let is_left_alone = |service: &Value| condition(service, ASSIGNED_CONDITION)["status"] == "False";
     let web = server
@@ -268,15 +269,16 @@ async fn cases_12_20_sharing_conflicts_and_other_controllers_are_reported() {
     assert_eq!(summary(&web), "OtherController");
 
     until_event(server, EVENTS, "proxied", "OtherController").await;
-    for (name, before) in [("classed", classed), ("proxied", proxied)] {
+    for (name, before) in [("other-class", other_class), ("proxied", proxied)] {
         assert_eq!(server.send("GET", &format!("{SERVICES}/{name}"), &Value::Null).await.unwrap(), before);
     }
-    let run = start(run.kill().await.unwrap(), &["--load-balancer-class=example.com/other"]).await;
-    until(&run.server, "classed", "192.0.2.1 Assigned").await;
-    run.stop().await.unwrap();
+    let controller =
+        start(controller.kill().await.unwrap(), &["--load-balancer-class=example.com/other"]).await;
+    until_summary(&controller.server, "other-class", "192.0.2.1 Assigned").await;
+    controller.stop().await.unwrap();
 }
 
-/// Sets a Service's `ANNOUNCED_CONDITION`, as an announcer would.
+/// Sets a Service's `ANNOUNCED_CONDITION`, as the announcer on a node would after it tried to announce the address.
 async fn set_announced_condition(server: &ApiServer, name: &str, reason: &str) {
     let path = format!("{SERVICES}/{name}");
     let service = server.send("GET", &path, &Value::Null).await.unwrap();
@@ -296,35 +298,35 @@ async fn only_an_automatic_address_that_never_worked_is_replaced_after_a_conflic
     add_pool(&server, "lan", json!({"addresses": ["192.0.2.1-192.0.2.20"]})).await;
     create(&server, "adopted", json!({})).await;
     write_ingress(&server, "adopted", json!([{"ip": "192.0.2.1"}])).await;
-    let run = start(server, &[]).await;
-    let server = &run.server;
+    let controller = start(server, &[]).await;
+    let server = &controller.server;
     create(server, "requested", json!({"loadBalancerIP": "192.0.2.2"})).await;
-    create(server, "worked", json!({})).await;
+    create(server, "announced", json!({})).await;
     let kept = [
         ("adopted", "192.0.2.1 Assigned"),
         ("requested", "192.0.2.2 Assigned"),
-        ("worked", "192.0.2.3 Assigned"),
+        ("announced", "192.0.2.3 Assigned"),
     ];
     for (name, expected) in kept {
-        until(server, name, expected).await;
+        until_summary(server, name, expected).await;
     }
-    set_announced_condition(server, "worked", "Announced").await;
+    set_announced_condition(server, "announced", "Announced").await;
     for (name, _) in kept {
         set_announced_condition(server, name, "AddressConflict").await;
     }
 
     create(server, "new", json!({})).await;
     for last in 4..=9 {
-        let service = until(server, "new", &format!("192.0.2.{last} Assigned")).await;
+        let service = until_summary(server, "new", &format!("192.0.2.{last} Assigned")).await;
         assert_eq!(condition(&service, ANNOUNCED_CONDITION), &Value::Null);
         set_announced_condition(server, "new", "AddressConflict").await;
     }
     create(server, "next", json!({})).await;
-    until(server, "next", "192.0.2.10 Assigned").await;
+    until_summary(server, "next", "192.0.2.10 Assigned").await;
     for (name, expected) in kept.into_iter().chain([("new", "192.0.2.9 Assigned")]) {
-        until(server, name, expected).await;
+        until_summary(server, name, expected).await;
     }
-    run.stop().await.unwrap();
+    controller.stop().await.unwrap();
 }
 
 #[tokio::test]
@@ -333,8 +335,8 @@ async fn a_requested_address_replaces_foreign_addresses_and_a_hostname_does_not_
     add_pool(&server, "lan", json!({"addresses": ["192.0.2.1-192.0.2.3"], "coolDownSeconds": 600})).await;
     create(&server, "web", json!({})).await;
     write_ingress(&server, "web", json!([{"ip": "192.0.2.11"}, {"ip": "192.0.2.12"}])).await;
-    let run = start(server, &[]).await;
-    let server = &run.server;
+    let controller = start(server, &[]).await;
+    let server = &controller.server;
     assert!(
         until_event(server, EVENTS, "web", "OtherController").await.contains("request an address or a pool")
     );
@@ -343,13 +345,13 @@ async fn a_requested_address_replaces_foreign_addresses_and_a_hostname_does_not_
             .send("PATCH", &format!("{SERVICES}/web"), &json!({"spec": {"loadBalancerIP": address}}))
             .await
             .unwrap();
-        until(server, "web", &format!("{address} Assigned")).await
+        until_summary(server, "web", &format!("{address} Assigned")).await
     };
     request("192.0.2.1").await;
 
-    let name = json!({"hostname": "web.example.org"});
-    write_ingress(server, "web", json!([{"ip": "192.0.2.1"}, name])).await;
-    assert_eq!(request("192.0.2.2").await["status"]["loadBalancer"]["ingress"][1], name);
+    let hostname = json!({"hostname": "web.example.org"});
+    write_ingress(server, "web", json!([{"ip": "192.0.2.1"}, hostname])).await;
+    assert_eq!(request("192.0.2.2").await["status"]["loadBalancer"]["ingress"][1], hostname);
 
     request("192.0.2.3").await;
     let pool = until_pool(server, "lan", "Filling", "Full").await;
@@ -358,11 +360,11 @@ async fn a_requested_address_replaces_foreign_addresses_and_a_hostname_does_not_
         message.contains("1 of 3 IPv4 addresses are used, with 0 reserved and 2 cooling down"),
         "{message}"
     );
-    run.stop().await.unwrap();
+    controller.stop().await.unwrap();
 }
 
 #[tokio::test]
-async fn services_of_metallb_keep_their_addresses_and_its_pools_serve_new_ones() {
+async fn services_of_metallb_keep_their_addresses_and_new_services_use_metallb_pools() {
     let server = ApiServer::start(BINARY).await.unwrap();
     let schema = json!({"openAPIV3Schema": {"type": "object", "properties": {
         "spec": {"type": "object", "x-kubernetes-preserve-unknown-fields": true},
@@ -385,40 +387,41 @@ async fn services_of_metallb_keep_their_addresses_and_its_pools_serve_new_ones()
     write_ingress(&server, "web", json!([{"ip": "192.0.2.1"}])).await;
 
     let flag = format!("--metallb-namespace={}", server.namespace);
-    let run = start(server, &[&flag]).await;
-    until(&run.server, "web", "192.0.2.1 Assigned").await;
-    let pending = until(&run.server, "pending", "192.0.2.2 Assigned").await;
+    let controller = start(server, &[&flag]).await;
+    until_summary(&controller.server, "web", "192.0.2.1 Assigned").await;
+    let pending = until_summary(&controller.server, "pending", "192.0.2.2 Assigned").await;
     assert_eq!(pending["metadata"]["annotations"], json!({"metallb.io/ip-allocated-from-pool": "lan"}));
     let usage = json!({"assignedIPv4": 2, "availableIPv4": 5, "assignedIPv6": 0, "availableIPv6": 0});
-    run.until("the usage", &pool, |pool| pool["status"] == usage).await.unwrap();
-    run.until_logged(&["wrote load balancer status", "pending", "assigned 192.0.2.2 from IPAddressPool lan"])
+    controller.until("the usage", &pool, |pool| pool["status"] == usage).await.unwrap();
+    controller
+        .until_logged(&["wrote load balancer status", "pending", "assigned 192.0.2.2 from IPAddressPool lan"])
         .await
         .unwrap();
-    run.stop().await.unwrap();
+    controller.stop().await.unwrap();
 }
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver 1.30"]
-async fn case_16_dual_stack_from_two_pools_on_kubernetes_1_30() {
+async fn dual_stack_addresses_come_from_two_pools_on_kubernetes_1_30() {
     let mut options = ranges();
     options.service_cidrs.push("fd00:96::/112".to_owned());
     let server =
         with_pool_crd(ApiServer::real(require::variable("KUBE_BIN_1_30").into(), &options).await.unwrap())
             .await;
-    add_pool(&server, "four", json!({"addresses": ["192.0.2.0/24"]})).await;
-    let run = start(server, &[]).await;
-    create(&run.server, "prefers", json!({"ipFamilyPolicy": "PreferDualStack"})).await;
-    until(&run.server, "prefers", "192.0.2.1 Assigned").await;
+    add_pool(&server, "ipv4", json!({"addresses": ["192.0.2.0/24"]})).await;
+    let controller = start(server, &[]).await;
+    create(&controller.server, "prefers-dual-stack", json!({"ipFamilyPolicy": "PreferDualStack"})).await;
+    until_summary(&controller.server, "prefers-dual-stack", "192.0.2.1 Assigned").await;
     create(
-        &run.server,
-        "requires",
+        &controller.server,
+        "requires-dual-stack",
         json!({"ipFamilyPolicy": "RequireDualStack", "metallb.io/loadBalancerIPs": "2001:db8::7"}),
     )
     .await;
-    until(&run.server, "requires", "OutsideOfPools").await;
-    add_pool(&run.server, "six", json!({"addresses": ["2001:db8::/64"]})).await;
-    until(&run.server, "prefers", "192.0.2.1 2001:db8::1 Assigned").await;
-    until(&run.server, "requires", "192.0.2.2 2001:db8::7 Assigned").await;
+    until_summary(&controller.server, "requires-dual-stack", "OutsideOfPools").await;
+    add_pool(&controller.server, "ipv6", json!({"addresses": ["2001:db8::/64"]})).await;
+    until_summary(&controller.server, "prefers-dual-stack", "192.0.2.1 2001:db8::1 Assigned").await;
+    until_summary(&controller.server, "requires-dual-stack", "192.0.2.2 2001:db8::7 Assigned").await;
     let invalid = json!({"spec": {"addresses": ["the office"]}});
-    assert_eq!(run.server.client.call("PATCH", &pool_path("six"), &invalid).await.unwrap().0, 422);
+    assert_eq!(controller.server.client.call("PATCH", &pool_path("ipv6"), &invalid).await.unwrap().0, 422);
 }

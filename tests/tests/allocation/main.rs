@@ -1,5 +1,7 @@
-//! Tests that service-allocation-controller allocates and releases the IP addresses and node ports of Services on an API server that does
-//! not allocate. This must also hold when the leader is killed at any write, or when two replicas lead concurrently.
+//! Tests that service-allocation-controller allocates and releases the IP addresses and node ports of Services when the API server does not
+//! do so itself. This must also work if the leader is killed at any write, or if two replicas lead concurrently.
+//!
+//! In these tests, a *value* is a cluster IP or a node port, and the *lab* is our own API server.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -38,7 +40,7 @@ use service_controllers::controller::Controller;
 use service_controllers::leadership::Leadership;
 use service_controllers::readiness::Readiness;
 use service_controllers::report::metrics::Metrics;
-use service_controllers::report::reconcile::Told;
+use service_controllers::report::reconcile::Listeners;
 use service_lab_apiserver::registry::Allocation;
 use service_lab_apiserver::server::{LabConfig, Portless};
 use tokio::sync::Notify;
@@ -47,7 +49,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
-use stored::{Stored, settled};
+use stored::{Stored, wait_until_consistent};
 
 /// Opens an in-process lab API server that does not allocate cluster IPs or node ports itself.
 fn lab(cidrs: &[&str], ports: &str) -> Portless {
@@ -61,7 +63,12 @@ fn lab(cidrs: &[&str], ports: &str) -> Portless {
 }
 
 fn client(lab: &Portless) -> Client {
-    Client::new(lab.trusting(), "default")
+    Client::new(unauthenticated_router(lab), "default")
+}
+
+/// Returns the lab's API as a tower service that needs no token.
+fn unauthenticated_router(lab: &Portless) -> axum::Router {
+    Portless::trusting(lab)
 }
 
 fn settings() -> Settings {
@@ -77,12 +84,13 @@ fn settings() -> Settings {
         repair: Repair::default(),
         protect: false,
         gauges: Gauges::default(),
-        told: Told::default(),
+        told: Listeners::default(),
         failures: Arc::default(),
     }
 }
 
-fn lead(client: Client) -> JoinHandle<()> {
+/// Starts the allocation controller as the leader, without an election.
+fn start_leader(client: Client) -> JoinHandle<()> {
     tokio::spawn(allocation::start(client, settings(), CancellationToken::new()))
 }
 
@@ -93,21 +101,21 @@ fn service(name: &str, spec: &Value) -> Service {
 #[tokio::test]
 async fn every_type_of_service_gets_and_releases_its_values() {
     let lab = lab(&["10.96.0.0/24", "fd00:10:96::/112"], "30000-30019");
-    let (client, leader) = (client(&lab), lead(client(&lab)));
+    let (client, leader) = (client(&lab), start_leader(client(&lab)));
     let services: Api<Service> = Api::namespaced(client.clone(), "default");
     let ports =
         json!([{"name": "a", "port": 53, "protocol": "TCP"}, {"name": "b", "port": 53, "protocol": "UDP"}]);
     for (name, spec) in [
         ("plain", json!({"ports": [{"port": 80}]})),
         ("dual", json!({"ports": [{"port": 80}], "ipFamilyPolicy": "RequireDualStack"})),
-        ("second", json!({"ports": [{"port": 80}], "ipFamilies": ["IPv6"]})),
-        ("asks", json!({"ports": [{"port": 80}], "clusterIP": "10.96.0.77"})),
+        ("ipv6", json!({"ports": [{"port": 80}], "ipFamilies": ["IPv6"]})),
+        ("requested-ip", json!({"ports": [{"port": 80}], "clusterIP": "10.96.0.77"})),
         ("headless", json!({"ports": [{"port": 80}], "clusterIP": "None"})),
         ("external", json!({"type": "ExternalName", "externalName": "example.com"})),
         ("dns", json!({"type": "NodePort", "ports": ports})),
         ("local", json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"port": 80}]})),
         (
-            "none",
+            "no-node-ports",
             json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": [{"port": 80}]}),
         ),
     ] {
@@ -122,13 +130,13 @@ async fn every_type_of_service_gets_and_releases_its_values() {
     .await
     .unwrap();
     let spec = async |name: &str| services.get(name).await.unwrap().spec.unwrap();
-    until(&services, "none", |s| s.spec.as_ref().unwrap().cluster_ip.is_some()).await;
+    until(&services, "no-node-ports", |s| s.spec.as_ref().unwrap().cluster_ip.is_some()).await;
     assert_eq!(spec("dual").await.cluster_ips.unwrap().len(), 2);
-    assert!(spec("second").await.cluster_ip.unwrap().starts_with("fd00:"));
-    assert_eq!(spec("asks").await.cluster_ip.unwrap(), "10.96.0.77");
+    assert!(spec("ipv6").await.cluster_ip.unwrap().starts_with("fd00:"));
+    assert_eq!(spec("requested-ip").await.cluster_ip.unwrap(), "10.96.0.77");
     let dns = spec("dns").await.ports.unwrap();
-    assert_eq!(dns[0].node_port, dns[1].node_port, "one number serves both protocols");
-    assert!(spec("none").await.ports.unwrap()[0].node_port.is_none());
+    assert_eq!(dns[0].node_port, dns[1].node_port, "TCP and UDP should share one node port");
+    assert!(spec("no-node-ports").await.ports.unwrap()[0].node_port.is_none());
 
     // After these updates, some Services need new addresses or node ports, and other Services release the ones that they have.
     let patch = async |name: &str, spec: Value| {
@@ -140,20 +148,22 @@ async fn every_type_of_service_gets_and_releases_its_values() {
     patch("local", json!({"type": "ClusterIP", "externalTrafficPolicy": null})).await;
     patch("external", json!({"type": "ClusterIP", "externalName": null, "ports": [{"port": 80}]})).await;
     patch(
-        "asks",
+        "requested-ip",
         json!({"type": "ExternalName", "externalName": "example.com", "clusterIP": null, "clusterIPs": null}),
     )
     .await;
     until(&services, "plain", |s| s.spec.as_ref().unwrap().ports.as_ref().unwrap()[0].node_port.is_some())
         .await;
-    let stored = settled(&client).await;
+    let stored = wait_until_consistent(&client).await;
     assert!(!stored.addresses.iter().any(|address| address.metadata.name.as_deref() == Some("10.96.0.77")));
-    for name in ["plain", "dual", "second", "dns", "local", "none", "external", "asks", "headless"] {
+    for name in
+        ["plain", "dual", "ipv6", "dns", "local", "no-node-ports", "external", "requested-ip", "headless"]
+    {
         services.delete(name, &DeleteParams::default()).await.unwrap();
     }
-    let left = settled(&client).await;
+    let remaining = wait_until_consistent(&client).await;
     assert_eq!(
-        (left.addresses.len(), left.ports.len()),
+        (remaining.addresses.len(), remaining.ports.len()),
         (1, 0),
         "only the address of default/kubernetes is left"
     );
@@ -173,30 +183,37 @@ async fn until(services: &Api<Service>, name: &str, is_expected: impl Fn(&Servic
 #[tokio::test]
 async fn a_request_for_an_allocated_value_is_rejected() {
     let lab = lab(&["10.96.0.0/28"], "30000-30001");
-    let (client, leader) = (client(&lab), lead(client(&lab)));
+    let (client, leader) = (client(&lab), start_leader(client(&lab)));
     let services: Api<Service> = Api::namespaced(client.clone(), "default");
-    let node = |port: i32| json!({"type": "NodePort", "clusterIP": "10.96.0.5", "ports": [{"port": 80, "nodePort": port}]});
-    services.create(&PostParams::default(), &service("a", &node(30001))).await.unwrap();
-    let error =
-        services.create(&PostParams::default(), &service("b", &node(30000))).await.unwrap_err().to_string();
+    let node_port_spec = |port: i32| json!({"type": "NodePort", "clusterIP": "10.96.0.5", "ports": [{"port": 80, "nodePort": port}]});
+    services.create(&PostParams::default(), &service("a", &node_port_spec(30001))).await.unwrap();
+    let error = services
+        .create(&PostParams::default(), &service("b", &node_port_spec(30000)))
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("failed to allocate IP 10.96.0.5: provided IP is already allocated"), "{error}");
-    let port = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30001}]});
-    let error = services.create(&PostParams::default(), &service("b", &port)).await.unwrap_err().to_string();
+    let same_port = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30001}]});
+    let error =
+        services.create(&PostParams::default(), &service("b", &same_port)).await.unwrap_err().to_string();
     assert!(error.contains("provided port is already allocated"), "{error}");
-    settled(&client).await;
+    wait_until_consistent(&client).await;
     leader.abort();
 }
 
 #[tokio::test]
 async fn a_full_range_is_reported_and_recovers_after_a_release() {
     let lab = lab(&["10.96.0.0/29"], "30000-30001");
-    let (client, leader) = (client(&lab), lead(client(&lab)));
+    let (client, leader) = (client(&lab), start_leader(client(&lab)));
     let services: Api<Service> = Api::namespaced(client.clone(), "default");
-    let node = json!({"type": "NodePort", "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81}]});
-    services.create(&PostParams::default(), &service("has", &node)).await.unwrap();
-    until(&services, "has", |s| s.spec.as_ref().unwrap().ports.as_ref().unwrap()[1].node_port.is_some())
-        .await;
-    services.create(&PostParams::default(), &service("ports", &node)).await.unwrap();
+    let node_port_spec =
+        json!({"type": "NodePort", "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81}]});
+    services.create(&PostParams::default(), &service("holds-all-ports", &node_port_spec)).await.unwrap();
+    until(&services, "holds-all-ports", |s| {
+        s.spec.as_ref().unwrap().ports.as_ref().unwrap()[1].node_port.is_some()
+    })
+    .await;
+    services.create(&PostParams::default(), &service("lacks-ports", &node_port_spec)).await.unwrap();
     let event_about = async |name: &str| {
         let events = Api::<Event>::all(client.clone());
         for _ in 0..2000 {
@@ -209,7 +226,7 @@ async fn a_full_range_is_reported_and_recovers_after_a_release() {
         }
         panic!("no Event is about {name}");
     };
-    let (reason, message) = event_about("ports").await;
+    let (reason, message) = event_about("lacks-ports").await;
     assert_eq!(reason, "PortRangeFull");
     assert!(message.contains("range is full") && message.contains("30000-30001"), "{message}");
     for name in ["a", "b", "c", "d"] {
@@ -222,48 +239,49 @@ async fn a_full_range_is_reported_and_recovers_after_a_release() {
         until(&services, name, |s| s.spec.as_ref().unwrap().cluster_ip.is_some()).await;
     }
     services
-        .create(&PostParams::default(), &service("none", &json!({"ports": [{"port": 80}]})))
+        .create(&PostParams::default(), &service("lacks-address", &json!({"ports": [{"port": 80}]})))
         .await
         .unwrap();
-    let (reason, message) = event_about("none").await;
+    let (reason, message) = event_about("lacks-address").await;
     assert_eq!(reason, "ServiceCIDRFull");
     assert!(message.contains("10.96.0.0/29 (ServiceCIDR kubernetes) has 6 of 6"), "{message}");
-    services.delete("has", &DeleteParams::default()).await.unwrap();
+    services.delete("holds-all-ports", &DeleteParams::default()).await.unwrap();
     services.delete("a", &DeleteParams::default()).await.unwrap();
-    settled(&client).await;
+    wait_until_consistent(&client).await;
     leader.abort();
 }
 
 /// Stops a leader at one of its writes: either before the API server receives the write, or before the leader receives the response.
 struct KillSwitch {
-    left: AtomicUsize,
+    /// How many more writes succeed before the leader is stopped.
+    writes_left: AtomicUsize,
     after_write: bool,
     triggered: Notify,
 }
 
 impl KillSwitch {
     fn new(writes: usize, after_write: bool) -> Arc<Self> {
-        Arc::new(Self { left: AtomicUsize::new(writes), after_write, triggered: Notify::new() })
+        Arc::new(Self { writes_left: AtomicUsize::new(writes), after_write, triggered: Notify::new() })
     }
 
     fn client(self: &Arc<Self>, lab: &Portless) -> Client {
-        let (kill_switch, router) = (Arc::clone(self), lab.trusting());
+        let (kill_switch, router) = (Arc::clone(self), unauthenticated_router(lab));
         let service = tower::service_fn(move |request: Request<Body>| {
             let (kill_switch, router) = (Arc::clone(&kill_switch), router.clone());
             async move {
-                let writes = request.method() != Method::GET;
-                let left = || {
+                let is_write = request.method() != Method::GET;
+                let count_down = || {
                     kill_switch
-                        .left
+                        .writes_left
                         .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
                 };
-                let last = writes && left().unwrap_or(0) == 0;
-                if last && !kill_switch.after_write {
+                let should_stop = is_write && count_down().unwrap_or(0) == 0;
+                if should_stop && !kill_switch.after_write {
                     kill_switch.triggered.notify_one();
                     std::future::pending::<()>().await;
                 }
                 let response = router.oneshot(request).await;
-                if last {
+                if should_stop {
                     kill_switch.triggered.notify_one();
                     std::future::pending::<()>().await;
                 }
@@ -275,14 +293,15 @@ impl KillSwitch {
 }
 
 /// Makes one random change as a user would. Rejections are ignored.
-async fn change(services: &Api<Service>, rng: &mut StdRng) {
+async fn make_random_change(services: &Api<Service>, rng: &mut StdRng) {
     let name = format!("s{}", rng.random_range(0..9));
-    let node = json!({"type": "NodePort", "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81}]});
+    let node_port_spec =
+        json!({"type": "NodePort", "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81}]});
     match rng.random_range(0..6) {
         0 => drop(
             services.create(&PostParams::default(), &service(&name, &json!({"ports": [{"port": 80}]}))).await,
         ),
-        1 => drop(services.create(&PostParams::default(), &service(&name, &node)).await),
+        1 => drop(services.create(&PostParams::default(), &service(&name, &node_port_spec)).await),
         2 => drop(services.delete(&name, &DeleteParams::default()).await),
         3 => {
             let ip = format!("10.96.0.{}", rng.random_range(2..15));
@@ -300,8 +319,8 @@ async fn change(services: &Api<Service>, rng: &mut StdRng) {
     }
 }
 
-/// Asserts that every Event names the range that was full, or the Service that holds a requested address or port. An Event about any other
-/// error fails the test.
+/// Asserts that every Event names its cause: either a full range, or the Service that already holds a requested address or port. The test
+/// fails if an Event reports any other error.
 async fn assert_events_name_their_cause(client: &Client) {
     for event in Api::<Event>::all(client.clone()).list(&ListParams::default()).await.unwrap() {
         let (reason, message) = (event.reason.unwrap_or_default(), event.message.unwrap_or_default());
@@ -324,39 +343,40 @@ async fn run_takeovers() -> Duration {
     let mut rng = StdRng::seed_from_u64(seed);
     let services: Api<Service> = Api::namespaced(client.clone(), "default");
     let stop = CancellationToken::new();
-    let (users, load_stop, mut load_rng) = (services.clone(), stop.clone(), StdRng::seed_from_u64(seed ^ 1));
+    let (load_services, load_stop, mut load_rng) =
+        (services.clone(), stop.clone(), StdRng::seed_from_u64(seed ^ 1));
     let load = tokio::spawn(async move {
         while !load_stop.is_cancelled() {
-            change(&users, &mut load_rng).await;
+            make_random_change(&load_services, &mut load_rng).await;
             tokio::task::yield_now().await;
         }
     });
     // Each leader starts before the previous one has stopped, as can happen when a Lease changes hands.
-    let mut before: Option<JoinHandle<()>> = None;
-    let mut seen = BTreeSet::new();
+    let mut previous_leader: Option<JoinHandle<()>> = None;
+    let mut seen_addresses = BTreeSet::new();
     for _ in 0..100 {
         let kill_switch = KillSwitch::new(rng.random_range(0..12), rng.random());
-        let leader = lead(kill_switch.client(&lab));
+        let leader = start_leader(kill_switch.client(&lab));
         kill_switch.triggered.notified().await;
-        if let Some(before) = before.replace(leader) {
-            before.abort();
+        if let Some(previous) = previous_leader.replace(leader) {
+            previous.abort();
         }
         let stored = Stored::read(&client).await;
         assert_eq!(stored.duplicates(), [] as [&str; 0]);
-        seen.extend(stored.addresses.iter().map(kube::ResourceExt::name_any));
+        seen_addresses.extend(stored.addresses.iter().map(kube::ResourceExt::name_any));
     }
     stop.cancel();
     load.await.unwrap();
-    before.unwrap().abort();
-    let end = Instant::now();
-    let last = lead(client.clone());
-    let stored = settled(&client).await;
-    let took = end.elapsed();
+    previous_leader.unwrap().abort();
+    let load_ended_at = Instant::now();
+    let last = start_leader(client.clone());
+    let stored = wait_until_consistent(&client).await;
+    let took = load_ended_at.elapsed();
     assert_events_name_their_cause(&client).await;
     println!(
         "{} Services at the end, {} addresses in all, settled after {took:?}",
         stored.services.len(),
-        seen.len()
+        seen_addresses.len()
     );
     last.abort();
     took
@@ -376,24 +396,25 @@ async fn after_a_hundred_takeovers_no_service_waits_two_seconds_for_its_values()
 
 /// Takes Services through a lifecycle that needs every kind of write: their addresses and node ports are allocated, changed and released.
 async fn run_lifecycle(services: &Api<Service>) {
-    let node = json!({"type": "NodePort", "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81}]});
+    let node_port_spec =
+        json!({"type": "NodePort", "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81}]});
     let dual = json!({"ports": [{"port": 80}], "ipFamilyPolicy": "RequireDualStack"});
-    for (name, spec) in [("node", &node), ("dual", &dual), ("gone", &node)] {
+    for (name, spec) in [("node-port", &node_port_spec), ("dual", &dual), ("deleted", &node_port_spec)] {
         services.create(&PostParams::default(), &service(name, spec)).await.unwrap();
     }
-    let has = async |name: &str, is_expected: fn(&ServiceSpec) -> bool| {
+    let until_spec = async |name: &str, is_expected: fn(&ServiceSpec) -> bool| {
         until(services, name, |s| is_expected(s.spec.as_ref().unwrap())).await;
     };
-    has("node", |s| s.ports.as_ref().unwrap().iter().all(|port| port.node_port.is_some())).await;
-    has("dual", |s| s.cluster_ips.as_ref().is_some_and(|ips| ips.len() == 2)).await;
-    has("gone", |s| s.cluster_ip.is_some()).await;
+    until_spec("node-port", |s| s.ports.as_ref().unwrap().iter().all(|port| port.node_port.is_some())).await;
+    until_spec("dual", |s| s.cluster_ips.as_ref().is_some_and(|ips| ips.len() == 2)).await;
+    until_spec("deleted", |s| s.cluster_ip.is_some()).await;
     for (name, spec) in
-        [("node", json!({"type": "ClusterIP"})), ("dual", json!({"ipFamilyPolicy": "SingleStack"}))]
+        [("node-port", json!({"type": "ClusterIP"})), ("dual", json!({"ipFamilyPolicy": "SingleStack"}))]
     {
         let patch = Patch::Merge(json!({"spec": spec}));
         services.patch(name, &PatchParams::default(), &patch).await.unwrap();
     }
-    services.delete("gone", &DeleteParams::default()).await.unwrap();
+    services.delete("deleted", &DeleteParams::default()).await.unwrap();
 }
 
 /// The leader is killed at each of its writes in turn, both before the API server receives the write and before the leader receives the
@@ -402,7 +423,7 @@ async fn run_lifecycle(services: &Api<Service>) {
 async fn a_crash_at_any_write_is_repaired_by_the_next_leader() {
     let mut writes = 0;
     for after_write in [false, true] {
-        for at in 0.. {
+        for write_index in 0.. {
             let lab = lab(&["10.96.0.0/28", "fd00:10:96::/124"], "30000-30009");
             let client = client(&lab);
             let services: Api<Service> = Api::namespaced(client.clone(), "default");
@@ -411,11 +432,11 @@ async fn a_crash_at_any_write_is_repaired_by_the_next_leader() {
                     let services = services.clone();
                     tokio::spawn(async move { run_lifecycle(&services).await })
                 },
-                KillSwitch::new(at, after_write),
+                KillSwitch::new(write_index, after_write),
             );
-            let first = lead(kill_switch.client(&lab));
-            let (mut lifecycle, settled_first) = (lifecycle, async {
-                settled(&client).await;
+            let first = start_leader(kill_switch.client(&lab));
+            let (mut lifecycle, becomes_consistent) = (lifecycle, async {
+                wait_until_consistent(&client).await;
             });
             let triggered = tokio::select! {
                 () = kill_switch.triggered.notified() => true,
@@ -423,7 +444,7 @@ async fn a_crash_at_any_write_is_repaired_by_the_next_leader() {
                     lifecycle_result.unwrap();
                     tokio::select! {
                         () = kill_switch.triggered.notified() => true,
-                        () = settled_first => false,
+                        () = becomes_consistent => false,
                     }
                 }
             };
@@ -433,12 +454,12 @@ async fn a_crash_at_any_write_is_repaired_by_the_next_leader() {
                 break;
             }
             writes += 1;
-            assert_eq!(Stored::read(&client).await.duplicates(), [] as [&str; 0], "write {at}");
-            let next = lead(client.clone());
+            assert_eq!(Stored::read(&client).await.duplicates(), [] as [&str; 0], "write {write_index}");
+            let next = start_leader(client.clone());
             if !lifecycle.is_finished() {
                 lifecycle.await.unwrap();
             }
-            settled(&client).await;
+            wait_until_consistent(&client).await;
             next.abort();
         }
     }
@@ -451,17 +472,17 @@ async fn a_crash_at_any_write_is_repaired_by_the_next_leader() {
 async fn two_concurrent_leaders_allocate_no_value_twice() {
     let lab = lab(&["10.96.0.0/28"], "30000-30019");
     let client = client(&lab);
-    let leaders = [lead(client.clone()), lead(client.clone())];
+    let leaders = [start_leader(client.clone()), start_leader(client.clone())];
     let seed = rand::rng().random();
     println!("seed {seed}");
     let mut rng = StdRng::seed_from_u64(seed);
     let services: Api<Service> = Api::namespaced(client.clone(), "default");
     for i in 0..300 {
-        change(&services, &mut rng).await;
+        make_random_change(&services, &mut rng).await;
         if i % 10 == 0 {
             assert_eq!(Stored::read(&client).await.duplicates(), [] as [&str; 0]);
         }
     }
-    settled(&client).await;
+    wait_until_consistent(&client).await;
     leaders.iter().for_each(JoinHandle::abort);
 }

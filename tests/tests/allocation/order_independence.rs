@@ -25,7 +25,7 @@ use crate::stored::Stored;
 
 /// How long to wait for the controllers to settle: longer than every grace period and retry delay. The clock is paused, so the wait takes
 /// no real time.
-const SETTLE: Duration = Duration::from_mins(3);
+const SETTLE_TIME: Duration = Duration::from_mins(3);
 
 /// Starts the controllers under test.
 type Spawn = fn(Client, CancellationToken);
@@ -69,9 +69,9 @@ fn cidr_backup() -> Vec<(String, Value)> {
     let cidrs = [
         ("outer", json!(["10.97.0.0/16"])),
         ("inner", json!(["10.97.1.0/24"])),
-        ("twin", json!(["10.97.1.0/24"])),
+        ("same-as-inner", json!(["10.97.1.0/24"])),
         ("dual", json!(["10.97.2.0/24", "fd00:97::/112"])),
-        ("apart", json!(["10.98.0.0/24"])),
+        ("disjoint", json!(["10.98.0.0/24"])),
     ]
     .map(|(name, cidrs)| {
         (SERVICE_CIDRS.to_owned(), json!({"metadata": {"name": name}, "spec": {"cidrs": cidrs}}))
@@ -143,8 +143,8 @@ async fn send(client: &Client, method: Method, path: &str, body: &Value) {
     }
 }
 
-/// Creates an object. Like kube-apiserver, the lab rejects a Service whose address or port already has a restored IPAddress or NodePort
-/// object, so such an object is deleted first.
+/// Creates an object. Like kube-apiserver, the lab (our own API server) rejects a Service whose address or port already has a restored
+/// IPAddress or NodePort object. So this function deletes such an object first.
 async fn create(client: &Client, path: &str, object: &Value) {
     let spec = &object["spec"];
     if let Some(address) = spec["clusterIP"].as_str() {
@@ -164,11 +164,16 @@ pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
     service_tests::faults::seeds::seeds_in("ORDER_SEEDS", default)
 }
 
-/// Delivers each object twice in a random order, with pauses, relists and restarts in between.
+/// Replaces each object twice in a random order, with pauses, relists and restarts in between.
 ///
-/// A delivery deletes the object, and recreates it under a new UID with the probability `recreate`. At the end, this asserts that freshly
-/// started controllers write nothing, and returns the lab.
-async fn deliver(seed: u64, spawn: Spawn, objects: &[(String, Value)], recreate: f64) -> Server {
+/// Each replacement deletes the object. `recreate_probability` is the chance that the object is then recreated under a new UID. At the end,
+/// this function asserts that freshly started controllers write nothing. Returns the API server.
+async fn replace_in_random_order(
+    seed: u64,
+    spawn: Spawn,
+    objects: &[(String, Value)],
+    recreate_probability: f64,
+) -> Server {
     let mut rng = StdRng::seed_from_u64(seed);
     let service_cidrs = vec!["10.96.0.0/24".parse().unwrap()];
     let lab = Server::new(
@@ -181,7 +186,7 @@ async fn deliver(seed: u64, spawn: Spawn, objects: &[(String, Value)], recreate:
     for (path, object) in &objects {
         let name = object["metadata"]["name"].as_str().unwrap();
         send(&client, Method::DELETE, &format!("{path}/{name}"), &json!({})).await;
-        if rng.random_bool(recreate) {
+        if rng.random_bool(recreate_probability) {
             create(&client, path, object).await;
         }
         match rng.random_range(0..16) {
@@ -201,10 +206,10 @@ async fn deliver(seed: u64, spawn: Spawn, objects: &[(String, Value)], recreate:
             _ => {}
         }
     }
-    sleep(SETTLE).await;
+    sleep(SETTLE_TIME).await;
     drop(running);
     let fresh = start(&lab, spawn);
-    sleep(SETTLE).await;
+    sleep(SETTLE_TIME).await;
     assert_eq!(*fresh.connection.writes.lock(), [""; 0], "seed {seed}");
     lab
 }
@@ -212,7 +217,7 @@ async fn deliver(seed: u64, spawn: Spawn, objects: &[(String, Value)], recreate:
 #[tokio::test(start_paused = true)]
 async fn any_order_converges_to_the_state_of_a_fresh_controller() {
     for seed in seeds(8) {
-        let lab = deliver(seed, spawn_ledger, &backup(), 1.0).await;
+        let lab = replace_in_random_order(seed, spawn_ledger, &backup(), 1.0).await;
         assert_eq!(Stored::read(&lab.client()).await.violations(), [""; 0], "seed {seed}");
     }
 }
@@ -221,7 +226,7 @@ async fn any_order_converges_to_the_state_of_a_fresh_controller() {
 async fn any_order_of_service_cidrs_converges_to_the_state_of_a_fresh_controller() {
     let mut blocked = 0;
     for seed in seeds(32) {
-        let lab = deliver(seed, spawn_cidrs, &cidr_backup(), 0.8).await;
+        let lab = replace_in_random_order(seed, spawn_cidrs, &cidr_backup(), 0.8).await;
         let list: Value =
             lab.client().request(Request::get(SERVICE_CIDRS).body(Vec::new()).unwrap()).await.unwrap();
         for cidr in list["items"].as_array().unwrap() {
@@ -232,5 +237,5 @@ async fn any_order_of_service_cidrs_converges_to_the_state_of_a_fresh_controller
             blocked += usize::from(terminating);
         }
     }
-    assert!(blocked > 0, "no order left a ServiceCIDR that addresses block");
+    assert!(blocked > 0, "no seed ended with a ServiceCIDR whose deletion is blocked by addresses");
 }

@@ -23,33 +23,33 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tower::{BoxError, ServiceExt as _};
 
-use crate::stored::{Stored, settled};
-use crate::{lab, lead, service};
+use crate::stored::{Stored, wait_until_consistent};
+use crate::{lab, service, start_leader};
 
-/// The point at which the leader is paused.
+/// The point at which the leader (the running allocation controller) is paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PausePoint {
     /// Before the NodePort object is created.
-    BeforeRecord,
+    BeforeCreate,
     /// After the NodePort object is created, but before the response arrives.
-    RecordResponse,
+    AfterCreate,
     /// Before the patch that writes the address and the node port to the Service.
     BeforePatch,
     /// After that patch is stored, but before the response arrives.
-    PatchResponse,
+    AfterPatch,
 }
 
 impl PausePoint {
     fn applies_to(self, request: &Request<Body>) -> bool {
         let (method, part) = match self {
-            Self::BeforeRecord | Self::RecordResponse => (Method::POST, "/nodeports"),
-            Self::BeforePatch | Self::PatchResponse => (Method::PATCH, "/services/web"),
+            Self::BeforeCreate | Self::AfterCreate => (Method::POST, "/nodeports"),
+            Self::BeforePatch | Self::AfterPatch => (Method::PATCH, "/services/web"),
         };
         *request.method() == method && request.uri().path().ends_with(part)
     }
 
-    fn is_before(self) -> bool {
-        matches!(self, Self::BeforeRecord | Self::BeforePatch)
+    fn is_before_request(self) -> bool {
+        matches!(self, Self::BeforeCreate | Self::BeforePatch)
     }
 }
 
@@ -62,10 +62,10 @@ enum Change {
     Replacement,
 }
 
-/// Intercepts the requests between the leader and the lab.
+/// Intercepts the requests between the leader and the API server.
 struct Gate {
     pause_point: PausePoint,
-    used: AtomicBool,
+    has_paused: AtomicBool,
     /// Cancelled when the leader is paused.
     reached: CancellationToken,
     /// Cancelled to let the leader continue.
@@ -76,18 +76,18 @@ struct Gate {
 
 impl Gate {
     fn client(self: &Arc<Self>, lab: &Portless) -> Client {
-        let (gate, router) = (Arc::clone(self), lab.trusting());
+        let (gate, router) = (Arc::clone(self), crate::unauthenticated_router(lab));
         let service = tower::service_fn(move |request: Request<Body>| {
             let (gate, router) = (Arc::clone(&gate), router.clone());
             async move {
                 let should_pause =
-                    gate.pause_point.applies_to(&request) && !gate.used.swap(true, Ordering::SeqCst);
+                    gate.pause_point.applies_to(&request) && !gate.has_paused.swap(true, Ordering::SeqCst);
                 let is_watch = request.uri().query().is_some_and(|query| query.contains("watch=true"));
-                if should_pause && gate.pause_point.is_before() {
+                if should_pause && gate.pause_point.is_before_request() {
                     gate.hold().await;
                 }
                 let response = router.oneshot(request).await.map_err(BoxError::from)?;
-                if should_pause && !gate.pause_point.is_before() {
+                if should_pause && !gate.pause_point.is_before_request() {
                     gate.hold().await;
                 }
                 let response = response.map(|body| body.map_err(BoxError::from).boxed_unsync());
@@ -156,41 +156,43 @@ async fn until_idle() {
 
 #[rstest]
 #[tokio::test(start_paused = true)]
-async fn an_unused_value_is_released_immediately(
+async fn an_unused_address_or_port_is_released_immediately(
     #[values(
-        PausePoint::BeforeRecord,
-        PausePoint::RecordResponse,
+        PausePoint::BeforeCreate,
+        PausePoint::AfterCreate,
         PausePoint::BeforePatch,
-        PausePoint::PatchResponse
+        PausePoint::AfterPatch
     )]
     pause_point: PausePoint,
     #[values(Change::Type, Change::Deletion, Change::Replacement)] user_change: Change,
-    #[values(false, true)] watch_is_first: bool,
+    #[values(false, true)] watches_resume_first: bool,
 ) {
     let lab = lab(&["10.96.0.0/28"], "30000-30009");
-    let client = Client::new(lab.trusting(), "default");
+    let client = crate::client(&lab);
     let services: Api<Service> = Api::namespaced(client.clone(), "default");
     let gate = Arc::new(Gate {
         pause_point,
-        used: AtomicBool::new(false),
+        has_paused: AtomicBool::new(false),
         reached: CancellationToken::new(),
         open: CancellationToken::new(),
         resume_watches: CancellationToken::new(),
     });
-    let leader = lead(gate.client(&lab));
+    let leader = start_leader(gate.client(&lab));
     let web = service("web", &json!({"type": "NodePort", "ports": [{"port": 80}]}));
     services.create(&PostParams::default(), &web).await.unwrap();
     gate.reached.cancelled().await;
     change(&services, user_change).await;
-    for resume in
-        if watch_is_first { [&gate.resume_watches, &gate.open] } else { [&gate.open, &gate.resume_watches] }
-    {
+    for resume in if watches_resume_first {
+        [&gate.resume_watches, &gate.open]
+    } else {
+        [&gate.open, &gate.resume_watches]
+    } {
         resume.cancel();
         until_idle().await;
     }
-    let begun = Instant::now();
-    let stored: Stored = settled(&client).await;
-    assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());
+    let started = Instant::now();
+    let stored: Stored = wait_until_consistent(&client).await;
+    assert!(started.elapsed() < Duration::from_secs(1), "{:?}", started.elapsed());
     assert_eq!(stored.ports.len(), 0);
     // The leader's cache matches the stored state, so it recreates none of the released objects later.
     tokio::time::sleep(Duration::from_mins(2)).await;

@@ -1,5 +1,5 @@
-//! Tests cases in which the API server rejects an address or port that the allocation controller chose. Also tests a choice about which an
-//! allocating API server would have warned the client.
+//! Tests cases in which the API server rejects an address or port that the allocation controller chose. Also tests that the controller
+//! emits an Event if a node port is reserved for a Service with several ports, and it is unclear which port should get the reservation.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -17,8 +17,8 @@ use service_lab_apiserver::server::Portless;
 use tokio::time::sleep;
 use tower::ServiceExt as _;
 
-use crate::stored::{Stored, settled};
-use crate::{client, lab, lead, service};
+use crate::stored::{Stored, wait_until_consistent};
+use crate::{client, lab, service, start_leader};
 
 /// Creates a pool for all Services, with the node ports from 30000 to `last_port`.
 async fn create_pool(client: &Client, last_port: u16, mut spec: Value) {
@@ -39,7 +39,7 @@ async fn create(client: &Client, name: &str, ports: Value) {
 
 /// Returns the first node port of the Service `web`, once every Service is fully allocated and no IPAddress or NodePort object has leaked.
 async fn settled_node_port(client: &Client) -> i32 {
-    settled(client).await;
+    wait_until_consistent(client).await;
     services(client).get("web").await.unwrap().spec.unwrap().ports.unwrap()[0].node_port.unwrap()
 }
 
@@ -56,7 +56,7 @@ async fn assert_warning(client: &Client, reason: &str, text: &str) {
 
 /// Returns a client whose patches of Services are denied if `denies` returns true for the body of the patch.
 fn with_admission(lab: &Portless, denies: impl Fn(&Value) -> bool + Clone + Send + 'static) -> Client {
-    let router = lab.trusting();
+    let router = crate::unauthenticated_router(lab);
     let server = tower::service_fn(move |request: Request<Body>| {
         let (router, denies) = (router.clone(), denies.clone());
         async move {
@@ -89,7 +89,7 @@ async fn the_controller_chooses_another_port_after_a_rejection_for_a_cool_down(
     create(&client, "old", ports.collect()).await;
     services(&client).delete("old", &DeleteParams::default()).await.unwrap();
 
-    let leader = lead(client.clone());
+    let leader = start_leader(client.clone());
     create(&client, "web", json!([{"port": 80}])).await;
     assert!(expected.contains(&settled_node_port(&client).await));
     // The warning is certain only if the pool has no usable port. Otherwise the controller may choose the usable port at the first attempt.
@@ -104,7 +104,7 @@ async fn the_controller_falls_back_if_a_denial_names_no_address_or_port() {
     let lab = lab(&["10.96.0.0/24"], "30000-30009");
     let client = client(&lab);
     create_pool(&client, 30000, json!({})).await;
-    let leader = lead(with_admission(&lab, |patch| patch["spec"]["ports"][0]["nodePort"] == 30000));
+    let leader = start_leader(with_admission(&lab, |patch| patch["spec"]["ports"][0]["nodePort"] == 30000));
     create(&client, "web", json!([{"port": 80}])).await;
 
     assert_ne!(settled_node_port(&client).await, 30000);
@@ -113,15 +113,15 @@ async fn the_controller_falls_back_if_a_denial_names_no_address_or_port() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_denial_of_every_patch_backs_off_and_keeps_the_choice() {
+async fn the_controller_backs_off_and_keeps_its_chosen_port_if_every_patch_is_denied() {
     let lab = lab(&["10.96.0.0/24"], "30000-30009");
     let client = client(&lab);
     create_pool(&client, 30000, json!({})).await;
-    let (is_lifted, attempts) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-    let (lifted, counter) = (Arc::clone(&is_lifted), Arc::clone(&attempts));
-    let leader = lead(with_admission(&lab, move |patch| {
+    let (allows_patches, attempts) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let (is_allowed, counter) = (Arc::clone(&allows_patches), Arc::clone(&attempts));
+    let leader = start_leader(with_admission(&lab, move |patch| {
         counter.fetch_add(usize::from(patch["spec"].is_object()), Ordering::Relaxed);
-        !lifted.load(Ordering::Relaxed)
+        !is_allowed.load(Ordering::Relaxed)
     }));
     create(&client, "web", json!([{"port": 80}])).await;
 
@@ -131,7 +131,7 @@ async fn a_denial_of_every_patch_backs_off_and_keeps_the_choice() {
     assert_eq!(Stored::read(&client).await.ports.len(), 1);
     assert_warning(&client, "AllocationRejected", "denied by policy").await;
 
-    is_lifted.store(true, Ordering::Relaxed);
+    allows_patches.store(true, Ordering::Relaxed);
     assert_eq!(settled_node_port(&client).await, 30000);
     leader.abort();
 }
@@ -142,7 +142,7 @@ async fn a_reserved_node_port_that_is_assigned_by_position_gets_a_warning() {
     let client = client(&lab);
     let reservations = json!([{"namespace": "default", "name": "web", "nodePort": 30003}]);
     create_pool(&client, 30005, json!({"reservations": reservations})).await;
-    let leader = lead(client.clone());
+    let leader = start_leader(client.clone());
     create(&client, "web", json!([{"name": "a", "port": 80}, {"name": "b", "port": 81}])).await;
 
     assert_eq!(settled_node_port(&client).await, 30003);

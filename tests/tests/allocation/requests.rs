@@ -1,5 +1,5 @@
-//! A Service requests an address and a node port whose IPAddress and NodePort objects still name another Service, although that other
-//! Service does not use them.
+//! Tests a Service that requests a specific address and node port. No other Service uses them, but their IPAddress and NodePort objects
+//! still name another Service as the owner.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,16 +16,16 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt as _;
 
-use crate::stored::{Stored, settled};
-use crate::{client, lab, lead, service};
+use crate::stored::{Stored, wait_until_consistent};
+use crate::{client, lab, service, start_leader};
 
 /// A duration that is shorter than any of the controller's retry timers. The clock is paused, so time passes only while every task waits.
-const WITHOUT_A_RETRY: Duration = Duration::from_millis(500);
+const SHORTER_THAN_A_RETRY: Duration = Duration::from_millis(500);
 
 /// Returns a client and a semaphore. The client's requests with this HTTP method wait until the semaphore is closed.
 fn gated_client(lab: &Portless, method: Method) -> (Client, Arc<Semaphore>) {
     let gate = Arc::new(Semaphore::new(0));
-    let (router, held) = (lab.trusting(), Arc::clone(&gate));
+    let (router, held) = (crate::unauthenticated_router(lab), Arc::clone(&gate));
     let server = tower::service_fn(move |request: Request<Body>| {
         let (router, held, is_held) = (router.clone(), Arc::clone(&held), request.method() == method);
         async move {
@@ -57,14 +57,14 @@ fn recorded_for(stored: &Stored, name: &str) -> (String, u16) {
 /// Creates a Service that requests the address and node port recorded for `holder`, and lets the controller's blocked writes through.
 /// Checks that the new Service gets both, and that no Event is emitted.
 async fn request_values_of(holder: &str, client: &Client, gate: &Semaphore) {
-    sleep(WITHOUT_A_RETRY).await;
+    sleep(SHORTER_THAN_A_RETRY).await;
     let (address, port) = recorded_for(&Stored::read(client).await, holder);
     let spec = json!({"type": "NodePort", "clusterIP": address, "ports": [{"port": 80, "nodePort": port}]});
     create(client, "requester", &spec).await;
     sleep(Duration::from_millis(100)).await;
     gate.close();
 
-    let stored = timeout(WITHOUT_A_RETRY, settled(client)).await.unwrap();
+    let stored = timeout(SHORTER_THAN_A_RETRY, wait_until_consistent(client)).await.unwrap();
     assert_eq!(recorded_for(&stored, "requester"), (address, port));
     sleep(Duration::from_secs(15)).await;
     let events = Api::<Event>::all(client.clone()).list(&ListParams::default()).await.unwrap();
@@ -75,9 +75,9 @@ async fn request_values_of(holder: &str, client: &Client, gate: &Semaphore) {
 async fn an_explicit_request_wins_over_an_automatic_choice_not_yet_written_to_its_service() {
     let lab = lab(&["10.96.0.0/24"], "30000-30009");
     let (slow, gate) = gated_client(&lab, Method::PATCH);
-    let (client, leader) = (client(&lab), lead(slow));
-    create(&client, "loser", &spec_with_automatic_allocation()).await;
-    request_values_of("loser", &client, &gate).await;
+    let (client, leader) = (client(&lab), start_leader(slow));
+    create(&client, "automatic", &spec_with_automatic_allocation()).await;
+    request_values_of("automatic", &client, &gate).await;
     leader.abort();
 }
 
@@ -88,9 +88,9 @@ async fn an_explicit_request_wins_over_an_automatic_choice_not_yet_written_to_it
 async fn a_request_gets_the_values_of_a_deleted_service(#[case] is_recreated: bool) {
     let lab = lab(&["10.96.0.0/24"], "30000-30009");
     let (slow, gate) = gated_client(&lab, Method::DELETE);
-    let (client, leader) = (client(&lab), lead(slow));
+    let (client, leader) = (client(&lab), start_leader(slow));
     create(&client, "old", &spec_with_automatic_allocation()).await;
-    settled(&client).await;
+    wait_until_consistent(&client).await;
     Api::<Service>::default_namespaced(client.clone()).delete("old", &DeleteParams::default()).await.unwrap();
     if is_recreated {
         create(&client, "old", &json!({"clusterIP": "None"})).await;

@@ -43,7 +43,7 @@ impl Stored {
     pub(crate) fn violations(&self) -> Vec<String> {
         let mut violations: Vec<String> =
             self.duplicates().into_iter().map(|v| format!("{v} is allocated twice")).collect();
-        let mut wanted: BTreeMap<String, String> = BTreeMap::new();
+        let mut used_by: BTreeMap<String, String> = BTreeMap::new();
         for service in &self.services {
             let (name, spec) = (service.name_any(), service.spec.as_ref().unwrap());
             let claim = Claim::of(service);
@@ -58,24 +58,27 @@ impl Stored {
             }
             let addresses = claim.addresses.iter().map(ToString::to_string);
             for value in addresses.chain(claim.ports.iter().map(|(port, _)| port.to_string())) {
-                wanted.insert(value, name.clone());
+                used_by.insert(value, name.clone());
             }
         }
         let addresses = self.addresses.iter().map(|a| (a.name_any(), a.spec.parent_ref.name.clone()));
         let ports = self.ports.iter().map(|p| (p.name_any(), p.spec.parent_ref.name.clone()));
-        let entries: BTreeMap<String, String> = addresses.chain(ports).collect();
-        for (value, name) in wanted.iter().filter(|(value, name)| entries.get(*value) != Some(name)) {
-            violations.push(format!("{value} of {name} has no record"));
+        let recorded_for: BTreeMap<String, String> = addresses.chain(ports).collect();
+        for (value, name) in used_by.iter().filter(|(value, name)| recorded_for.get(*value) != Some(name)) {
+            violations
+                .push(format!("{value} of Service {name} has no matching IPAddress or NodePort object"));
         }
-        for (value, name) in entries.iter().filter(|(value, name)| wanted.get(*value) != Some(name)) {
-            violations.push(format!("the record {value} of {name} leaked"));
+        for (value, name) in recorded_for.iter().filter(|(value, name)| used_by.get(*value) != Some(name)) {
+            violations.push(format!(
+                "{value} has leaked: it is allocated to Service {name}, which does not use it"
+            ));
         }
         violations
     }
 }
 
 /// Waits until the stored objects are consistent, and returns them.
-pub(crate) async fn settled(client: &Client) -> Stored {
+pub(crate) async fn wait_until_consistent(client: &Client) -> Stored {
     let mut last = Vec::new();
     for _ in 0..2000 {
         let stored = Stored::read(client).await;

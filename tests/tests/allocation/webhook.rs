@@ -1,4 +1,5 @@
-//! Tests the `webhook` command against a lab: the webhook watches the lab's objects, serves HTTPS and shuts down gracefully.
+//! Tests the `webhook` command against a lab (our own API server). The webhook must watch the lab's objects, serve HTTPS and shut down
+//! gracefully.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ struct Webhook {
 }
 
 /// Starts a webhook that watches the lab, and waits until it is ready.
-async fn webhook(lab: &Lab, extra_flags: &[&str]) -> Webhook {
+async fn start_webhook(lab: &Lab, extra_flags: &[&str]) -> Webhook {
     let dir = tempfile::tempdir().unwrap();
     let kubeconfig = dir.path().join("kubeconfig");
     std::fs::write(&kubeconfig, kubeconfig_text(&lab.server.target.url())).unwrap();
@@ -59,7 +60,7 @@ async fn send_review(webhook: &Webhook, uid: &str) -> Value {
 #[tokio::test]
 async fn the_webhook_applies_a_pool_that_is_created_while_it_runs() {
     let lab = Lab::start(BINARY, &["10.96.0.0/24"], "30000-30009").await.unwrap();
-    let webhook = webhook(&lab, &[]).await;
+    let webhook = start_webhook(&lab, &[]).await;
     assert_eq!(send_review(&webhook, "before").await, json!({"uid": "before", "allowed": true}));
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool",
         "metadata": {"name": "gold"}, "spec": {"addresses": ["10.96.0.128/28"]}});
@@ -81,24 +82,24 @@ async fn the_webhook_applies_a_pool_that_is_created_while_it_runs() {
 #[tokio::test]
 async fn a_client_that_distrusts_the_certificate_is_logged_once() {
     let lab = Lab::start(BINARY, &["10.96.0.0/24"], "30000-30009").await.unwrap();
-    let webhook = webhook(&lab, &[]).await;
+    let webhook = start_webhook(&lab, &[]).await;
     let target = Target::new(&webhook.url, tls::trusting(b"").unwrap(), None).unwrap();
     for _ in 0..2 {
         let review = json!({"kind": "AdmissionReview"});
         Client::new(target.clone()).call("POST", "/mutate", &review).await.unwrap_err();
     }
-    let logged =
+    let log_count =
         || webhook.process.output().matches("a client does not trust the webhook's certificate").count();
-    while logged() == 0 {
+    while log_count() == 0 {
         sleep(Duration::from_millis(5)).await;
     }
     assert_eq!(
-        send_review(&webhook, "others").await["allowed"],
+        send_review(&webhook, "trusting-client").await["allowed"],
         true,
         "a client that trusts the certificate gets a response"
     );
     let output = webhook.process.output();
-    assert_eq!(logged(), 1, "{output}");
+    assert_eq!(log_count(), 1, "{output}");
     assert!(output.contains("alert=UnknownCA") && output.contains("see caBundle"), "{output}");
     webhook.process.terminate().await.unwrap();
     lab.stop().await.unwrap();
@@ -107,7 +108,7 @@ async fn a_client_that_distrusts_the_certificate_is_logged_once() {
 #[tokio::test]
 async fn the_webhook_serves_new_connections_during_the_shutdown_delay() {
     let lab = Lab::start(BINARY, &["10.96.0.0/24"], "30000-30009").await.unwrap();
-    let webhook = webhook(&lab, &["--shutdown-delay-duration=1h"]).await;
+    let webhook = start_webhook(&lab, &["--shutdown-delay-duration=1h"]).await;
     webhook.process.signal("TERM").await.unwrap();
     eventually("the signal", async || webhook.process.output().contains("stopping").then_some(())).await;
     assert_eq!(send_review(&webhook, "late").await["allowed"], true);

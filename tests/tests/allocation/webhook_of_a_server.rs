@@ -1,7 +1,7 @@
 //! Tests the webhook with an API server that calls it.
 //!
-//! The tests cover the webhook configurations and the role in `manifests/webhook`. They also check that the addresses and ports that the
-//! webhook chooses are recorded, and that Services can be created while the webhook is unavailable.
+//! The tests cover the webhook configurations and the role in `manifests/webhook`. They also check that the API server stores the addresses
+//! and ports chosen by the webhook, and that Services can be created while the webhook is unavailable.
 //!
 //! Only a local kube-apiserver (`KUBEBUILDER_ASSETS`) can call a webhook on this machine.
 
@@ -30,7 +30,7 @@ const CONFIGURATION: &str = include_str!("../../../manifests/webhook/configurati
 const POOL: &str = "10.96.16.0/28";
 
 /// Starts an API server that can call webhooks on this machine.
-async fn server() -> ApiServer {
+async fn start_server() -> ApiServer {
     let server = ApiServer::start(BINARY).await.unwrap();
     assert_eq!(server.cannot_call_webhooks(), None, "this test needs KUBEBUILDER_ASSETS");
     // For an ExternalName Service, the API server takes the host from the Service and the port from the webhook configuration.
@@ -78,8 +78,8 @@ async fn configure(server: &ApiServer, webhook: &Webhook) {
         paths.push(server.apply(&object).await.unwrap());
     }
     for path in paths {
-        let trusted = |seen: &Value| seen["webhooks"][0]["clientConfig"]["caBundle"].is_string();
-        server.until("the webhook's CA bundle", &path, trusted).await.unwrap();
+        let has_ca_bundle = |seen: &Value| seen["webhooks"][0]["clientConfig"]["caBundle"].is_string();
+        server.until("the webhook's CA bundle", &path, has_ca_bundle).await.unwrap();
     }
 }
 
@@ -106,11 +106,11 @@ async fn create(server: &ApiServer, name: &str, spec: &Value, query: &str) -> (u
 /// seen the pool. Each trial Service is deleted again.
 async fn until_pool_applies(server: &ApiServer, namespace: &str) {
     let path = format!("/api/v1/namespaces/{namespace}/services");
-    let trial_service = service("tries", &json!({"ports": [{"port": 80}]}));
+    let trial_service = service("trial", &json!({"ports": [{"port": 80}]}));
     eventually("an address of the pool", async || {
         let (code, created) = server.client.call("POST", &path, &trial_service).await.unwrap();
         assert_eq!(code, 201, "{created}");
-        server.send("DELETE", &format!("{path}/tries"), &Value::Null).await.unwrap();
+        server.send("DELETE", &format!("{path}/trial"), &Value::Null).await.unwrap();
         is_in_pool(&created).then_some(())
     })
     .await;
@@ -119,11 +119,11 @@ async fn until_pool_applies(server: &ApiServer, namespace: &str) {
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn chosen_values_are_recorded_and_pool_violations_are_rejected() {
-    let server = server().await;
+    let server = start_server().await;
     create_pool(
         &server,
         &json!({"addresses": [POOL], "nodePorts": [{"firstPort": 31000, "lastPort": 31009}], "fallback": "Forbidden",
-            "reservations": [{"address": "10.96.16.5", "namespace": "shop", "name": "till"}]}),
+            "reservations": [{"address": "10.96.16.5", "namespace": "shop", "name": "checkout"}]}),
     )
     .await;
     let webhook = Webhook::start(&server, Account::Webhook, &[]).await;
@@ -144,14 +144,14 @@ async fn chosen_values_are_recorded_and_pool_violations_are_rejected() {
     let updated = server.send("PATCH", &format!("{SERVICES}/web"), &update).await.unwrap();
     let port = updated["spec"]["ports"][0]["nodePort"].as_i64().unwrap();
     assert!((31000..=31009).contains(&port), "{updated}");
-    // The webhook rejects an address that is reserved for another Service, and later a Service for which the pool has no address.
+    // The webhook rejects an address that is reserved for another Service.
     let (code, rejected) =
         create(&server, "other", &json!({"clusterIP": "10.96.16.5", "ports": [{"port": 80}]}), "").await;
     assert_eq!(code, 403, "{rejected}");
     let message = rejected["message"].as_str().unwrap();
-    assert!(message.contains("denied the request") && message.contains("shop/till"), "{message}");
-    // The pool has 16 addresses: `web` has one, and one is reserved. An address from a dry run or a deleted Service stays held for a few
-    // seconds, so each create is retried.
+    assert!(message.contains("denied the request") && message.contains("shop/checkout"), "{message}");
+    // The pool has 16 addresses: `web` has one, and one is reserved. An address from a dry run or a deleted Service stays unavailable for a
+    // few seconds, so each create is retried.
     for number in 0..14 {
         eventually("an address", async || {
             let (code, created) = create(&server, &format!("s{number}"), &plain, "").await;
@@ -159,14 +159,16 @@ async fn chosen_values_are_recorded_and_pool_violations_are_rejected() {
         })
         .await;
     }
-    let (code, rejected) = create(&server, "more", &plain, "").await;
+    let (code, rejected) = create(&server, "one-too-many", &plain, "").await;
     assert_eq!(code, 403, "{rejected}");
     let requests = webhook.proxy.requests();
     let rules = Account::Webhook.rules().unwrap();
     let rejected: Vec<&RequestAttributes> = requests.iter().filter(|request| !rules.allow(request)).collect();
     assert!(rejected.is_empty(), "the role does not allow {rejected:#?}");
-    let used: BTreeSet<String> =
-        requests.iter().map(|a| format_permission(a.verb, &a.group, &a.resource)).collect();
+    let used: BTreeSet<String> = requests
+        .iter()
+        .map(|request| format_permission(request.verb, &request.group, &request.resource))
+        .collect();
     let unused: Vec<String> = rules.all().into_iter().filter(|rule| !used.contains(rule)).collect();
     // Some permissions stay unused in this test. The webhook creates its Lease with a patch, reads namespaces only for a namespaceSelector,
     // and gets an IPAddress only if no Service has that address.
@@ -176,7 +178,7 @@ async fn chosen_values_are_recorded_and_pool_violations_are_rejected() {
             expected.iter().any(|resource| rule.ends_with(resource))
                 || *rule == format_permission("get", "networking.k8s.io", "ipaddresses")
         }),
-        "unused: {unused:?}"
+        "the role grants permissions that the webhook did not use: {unused:?}"
     );
     webhook.process.terminate().await.unwrap();
     server.stop().await.unwrap();
@@ -185,14 +187,14 @@ async fn chosen_values_are_recorded_and_pool_violations_are_rejected() {
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn the_api_server_allocates_while_the_webhook_is_unreachable_or_untrusted() {
-    let server = server().await;
+    let server = start_server().await;
     create_pool(&server, &json!({"addresses": [POOL]})).await;
     let webhook = Webhook::start(&server, Account::Webhook, &[]).await;
     configure(&server, &webhook).await;
     until_pool_applies(&server, &server.namespace).await;
     webhook.process.kill().await.unwrap();
     let plain = json!({"ports": [{"port": 80}]});
-    let (code, created) = create(&server, "away", &plain, "").await;
+    let (code, created) = create(&server, "while-unreachable", &plain, "").await;
     assert_eq!((code, is_in_pool(&created)), (201, false), "{created}");
     // This webhook's certificate comes from a CA that the API server does not trust.
     let dir = tempfile::tempdir().unwrap();
@@ -201,16 +203,16 @@ async fn the_api_server_allocates_while_the_webhook_is_unreachable_or_untrusted(
     let files = [file("tls-cert-file", "ca.crt"), file("tls-private-key-file", "ca.key")];
     let untrusted_webhook = Webhook::start(&server, Account::Webhook, &[&files[0], &files[1]]).await;
     configure(&server, &untrusted_webhook).await;
-    let (code, created) = create(&server, "distrusted", &plain, "").await;
+    let (code, created) = create(&server, "while-untrusted", &plain, "").await;
     assert_eq!((code, is_in_pool(&created)), (201, false), "{created}");
     untrusted_webhook.process.terminate().await.unwrap();
-    // The webhook returns, with another CA and on another port.
+    // Start the webhook again, with another CA and on another port.
     let webhook = Webhook::start(&server, Account::Webhook, &[]).await;
     configure(&server, &webhook).await;
     until_pool_applies(&server, &server.namespace).await;
     // Neither the API server nor the webhook changes an address that was allocated in the meantime.
     let labels = json!({"metadata": {"labels": {"a": "b"}}});
-    let kept = server.send("PATCH", &format!("{SERVICES}/away"), &labels).await.unwrap();
+    let kept = server.send("PATCH", &format!("{SERVICES}/while-unreachable"), &labels).await.unwrap();
     assert!(!is_in_pool(&kept), "{kept}");
     webhook.process.terminate().await.unwrap();
     server.stop().await.unwrap();

@@ -1,4 +1,4 @@
-//! Tests the controllers as a static pod, installed as the guide describes.
+//! Tests the controllers in a static pod. The test installs that pod by following the guide `docs/on-a-cluster.md`.
 
 use crate::harness::{Cluster, commands};
 
@@ -25,7 +25,7 @@ fn install(cluster: &Cluster, heading: &str, file: &str, manifest: &str) {
 
 /// Needs a cluster in which no other endpoint controllers run.
 pub(crate) fn the_static_pod_publishes_endpoints(cluster: &Cluster) {
-    cluster.follow("Run on a control plane node");
+    cluster.run_guide_section("Run on a control plane node");
     install(cluster, "The static pod", "static-pod-kubeadm.yaml", KUBEADM_MANIFEST);
 
     cluster.sh(CREATE_SERVICE);

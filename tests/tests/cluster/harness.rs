@@ -1,4 +1,4 @@
-//! A real cluster that has the image under test, and a shell for it.
+//! Starts a real cluster, loads the image under test into it, and runs shell scripts against it.
 
 use std::{
     path::Path,
@@ -22,9 +22,9 @@ spec:
   addresses: [10.96.200.0/24]
   nodePorts: [{firstPort: 32000, lastPort: 32099}]
 END";
-/// Lets one cluster run at a time, and holds the number of the current cluster. The number gives each cluster its own name, so that the
-/// remains of one cluster cannot fail the next test.
-static ONE_AT_A_TIME: Mutex<u32> = Mutex::new(0);
+/// The number of the current cluster. The mutex lets only one cluster run at a time. The number gives each cluster its own name, so that
+/// leftovers from one cluster cannot break the next test.
+static CLUSTER_NUMBER: Mutex<u32> = Mutex::new(0);
 
 /// A cluster with the nodes `n1` (control plane) and `n2`, without kube-proxy. Dropping this value removes the cluster.
 pub(crate) struct Cluster {
@@ -42,24 +42,26 @@ impl Cluster {
 
     /// Starts a cluster whose kube-controller-manager has this `--controllers` value.
     pub(crate) fn start_with_controllers(controllers: &str) -> Self {
-        let mut number = ONE_AT_A_TIME.lock();
+        let mut number = CLUSTER_NUMBER.lock();
         *number += 1;
         let cluster = Self { number, checkout: tempfile::tempdir().unwrap(), started: Instant::now() };
         let checkout = cluster.checkout.path();
-        succeed(
+        run_successfully(
             Command::new("cp").args(["-a", "manifests", "charts", "hack"]).arg(checkout).current_dir(ROOT),
         );
         std::os::unix::fs::symlink(BINARY, checkout.join("service-controller-manager")).unwrap();
         let build = checkout.join("hack/image/build.sh");
         thread::scope(|scope| {
             scope.spawn(|| {
-                succeed(Command::new(build).arg(checkout.join("image.tar")).env("SCM_BINARY", BINARY))
+                run_successfully(
+                    Command::new(build).arg(checkout.join("image.tar")).env("SCM_BINARY", BINARY),
+                )
             });
-            succeed(cluster.command(&["up"]).env("CONTROLLERS", controllers));
+            run_successfully(cluster.command(&["up"]).env("CONTROLLERS", controllers));
         });
-        // A kind cluster may already have the image that the Dockerfile builds, under the same tag.
+        // A kind cluster may already have an image from the Dockerfile under the same tag. `SCM_TEST_KEEP_IMAGE` keeps that image.
         if std::env::var_os("SCM_TEST_KEEP_IMAGE").is_none() {
-            cluster.driver(&["load", "image.tar"]);
+            cluster.run_cluster_script(&["load", "image.tar"]);
         }
         cluster
     }
@@ -85,21 +87,21 @@ impl Cluster {
     }
 
     /// Runs a command of `cluster.sh`.
-    pub(crate) fn driver(&self, arguments: &[&str]) {
+    pub(crate) fn run_cluster_script(&self, arguments: &[&str]) {
         self.log(&arguments.join(" "));
-        succeed(&mut self.command(arguments));
+        run_successfully(&mut self.command(arguments));
     }
 
     /// Runs a script on a node and returns its standard output.
     pub(crate) fn on_node(&self, node: &str, script: &str) -> String {
         self.log(script);
-        succeed(self.command(&["exec", "sh", "-ec", script]).env("NODE", node))
+        run_successfully(self.command(&["exec", "sh", "-ec", script]).env("NODE", node))
     }
 
     /// Runs a script as the cluster's administrator and returns its standard output.
     pub(crate) fn sh(&self, script: &str) -> String {
         self.log(script);
-        succeed(&mut self.shell(script))
+        run_successfully(&mut self.shell(script))
     }
 
     /// Runs a script, and returns whether it succeeded and everything it printed.
@@ -123,12 +125,12 @@ impl Cluster {
     }
 
     /// Runs the commands under a heading of `docs/on-a-cluster.md`.
-    pub(crate) fn follow(&self, heading: &str) -> String {
+    pub(crate) fn run_guide_section(&self, heading: &str) -> String {
         self.sh(&commands("on-a-cluster.md", heading))
     }
 
     pub(crate) fn install_controllers(&self) {
-        self.follow("The controllers");
+        self.run_guide_section("The controllers");
     }
 
     /// Creates the Deployment and the NodePort Service `default/web`.
@@ -137,7 +139,7 @@ impl Cluster {
     }
 
     /// Replaces the pods of `default/web` and waits until the old ones are gone.
-    pub(crate) fn roll_web(&self) {
+    pub(crate) fn replace_web_pods(&self) {
         self.sh("kubectl rollout restart deployment/web; kubectl rollout status deployment/web");
         self.until("kubectl get pods -l app=web -o name | wc -l", "3");
     }
@@ -154,7 +156,7 @@ impl Cluster {
     }
 
     /// Creates the ServicePool `lifecycle` for the namespace `default`, and waits until the webhook applies it.
-    pub(crate) fn await_pool(&self) {
+    pub(crate) fn create_pool_and_wait(&self) {
         self.sh(CREATE_POOL);
         // The webhook fails open, so only an address from the pool proves that the API server has called it.
         self.until(
@@ -163,7 +165,7 @@ impl Cluster {
         );
     }
 
-    /// Asserts that a Service's address and port are from the pool, and that the ledger records the port.
+    /// Asserts that a Service's address and port are from the pool, and that the port has a NodePort object.
     pub(crate) fn assert_in_pool(&self, service: &str) {
         let allocated = self
             .sh(&format!("kubectl get service {service} -o jsonpath='{{.spec.clusterIP}} {{..nodePort}}'"));
@@ -198,7 +200,7 @@ impl Drop for Cluster {
             eprintln!("{}\nThe cluster's logs are in {}", self.try_sh(overview).1, logs.display());
             let _ = self.command(&["down"]).output();
         } else {
-            self.driver(&["down"]);
+            self.run_cluster_script(&["down"]);
         }
     }
 }
@@ -209,7 +211,7 @@ pub(crate) struct Traffic<'a>(&'a Cluster);
 impl Traffic<'_> {
     /// The log lines of the requests that have failed so far.
     pub(crate) fn failures(&self) -> Vec<String> {
-        // A request that is hanging now must be counted too.
+        // Wait for one more log line, so that the request in flight is also counted if it hangs.
         let sent = self.0.sh("kubectl logs traffic").lines().count();
         let log = self.0.retry("one more request", || {
             let (succeeded, log) = self.0.try_sh("kubectl logs traffic --timestamps");
@@ -234,7 +236,7 @@ impl Traffic<'_> {
     }
 }
 
-/// Returns the shell commands of a documentation page between `heading`, which may be of any level, and the next heading.
+/// Returns the shell commands in one section of a documentation page. The section starts at `heading` and ends at the next heading.
 pub(crate) fn commands(page: &str, heading: &str) -> String {
     let page = guide::page(page);
     let section = page.split_once(&format!("## {heading}\n")).expect(heading).1.split("\n##").next().unwrap();
@@ -247,7 +249,7 @@ fn printed(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-fn succeed(command: &mut Command) -> String {
+fn run_successfully(command: &mut Command) -> String {
     let output = command.output().unwrap();
     assert!(output.status.success(), "{command:?}: {}\n{}", output.status, printed(&output));
     String::from_utf8_lossy(&output.stdout).trim().to_owned()

@@ -1,4 +1,4 @@
-//! A cluster without kube-proxy or upstream's endpoint controllers, from installation to removal.
+//! Tests our components from installation to removal, on a cluster without kube-proxy or upstream's endpoint controllers.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ spec: {firstPort: 32000, lastPort: 32099}
 END";
 const ADD_COMPONENTS: &str = "helm upgrade service-controller-manager charts/service-controller-manager --namespace kube-system \
     --reuse-values --set 'loadBalancer.enabled=true,endpointHealth.enabled=true,endpointHealth.cidrs={198.51.100.1/32}'";
-/// A slice whose endpoint is the nodes' gateway, which does not respond to pods.
+/// Creates an EndpointSlice that fails its health check. The endpoint is the nodes' gateway, which does not respond to pods.
 const CREATE_DEAD_ENDPOINT: &str = r#"kubectl apply -f - <<END
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
@@ -38,9 +38,9 @@ const CONTROLLERS: &str = "app.kubernetes.io/name=service-controller-manager";
 fn installs_carries_traffic_survives_power_cuts_and_uninstalls() {
     let cluster = Cluster::start();
     rejects_the_placeholder(&cluster);
-    cluster.follow("The node proxy");
+    cluster.run_guide_section("The node proxy");
     cluster.install_controllers();
-    cluster.follow("The ledger and the webhook");
+    cluster.run_guide_section("The ledger and the webhook");
     spreads_replicas(&cluster);
     allocates_from_a_pool(&cluster);
     verify::passes_with_the_webhook_allocating(&cluster, || carries_traffic_through_a_rollout(&cluster));
@@ -53,10 +53,10 @@ fn installs_carries_traffic_survives_power_cuts_and_uninstalls() {
 #[ignore = "needs root and hack/install-tools.sh, or a kind cluster"]
 fn the_kind_guide_works_on_a_helm_installation() {
     let cluster = Cluster::start();
-    cluster.follow("Start a new cluster");
+    cluster.run_guide_section("Start a new cluster");
     cluster.sh(ADD_COMPONENTS);
     cluster.assert_conntrack_timeouts("n2");
-    cluster.await_pool();
+    cluster.create_pool_and_wait();
     verify::passes_with_all_components(&cluster, || {
         cluster.deploy_web();
         cluster.await_node_port("web");
@@ -71,11 +71,11 @@ fn the_kind_guide_works_on_a_helm_installation() {
     guide::follow(guide::section(&guide::page("log.md"), "On a cluster"), |command| cluster.try_sh(command));
     cluster.sh("kubectl -n kube-system rollout status deployments,daemonsets");
     serves_metrics(&cluster);
-    scrapes::have_the_series_of_the_alert_tests(&cluster);
+    scrapes::assert_alert_test_series_exist(&cluster);
     runs_outside_the_cluster(&cluster);
 
-    cluster.await_pool();
-    scrapes::show_failed_webhook_calls(&cluster);
+    cluster.create_pool_and_wait();
+    scrapes::assert_failed_webhook_calls_are_counted(&cluster);
     cluster.sh("helm uninstall service-controller-manager --namespace kube-system --wait");
     assert_eq!(
         cluster.sh("kubectl get servicepool lifecycle -o jsonpath='{.spec.addresses[0]}'"),
@@ -107,6 +107,7 @@ fn runs_outside_the_cluster(cluster: &Cluster) {
     assert_eq!(cluster.sh("stat -c %a scm.kubeconfig"), "600");
 }
 
+/// The proxy's manifest has a placeholder for the API server's address. If the placeholder remains, the proxy must log how to replace it.
 fn rejects_the_placeholder(cluster: &Cluster) {
     cluster.sh("kubectl apply -k manifests/proxy");
     let log = cluster.until("kubectl -n kube-system logs daemonset/service-node-proxy", "error");
@@ -124,7 +125,7 @@ fn spreads_replicas(cluster: &Cluster) {
 }
 
 fn allocates_from_a_pool(cluster: &Cluster) {
-    cluster.await_pool();
+    cluster.create_pool_and_wait();
     cluster.sh(CREATE_RANGE);
     cluster
         .sh("kubectl wait --for=condition=Ready --timeout=2m servicepool/lifecycle nodeportrange/lifecycle");
@@ -135,9 +136,9 @@ fn allocates_from_a_pool(cluster: &Cluster) {
 fn carries_traffic_through_a_rollout(cluster: &Cluster) {
     cluster.await_node_port("web");
     let traffic = cluster.start_traffic();
-    cluster.roll_web();
+    cluster.replace_web_pods();
     traffic.assert_no_failures();
-    let report = cluster.follow("Check the installation");
+    let report = cluster.run_guide_section("Check the installation");
     assert!(report.contains("manager: service-controller-manager"), "{report}");
     assert!(
         !report.contains("manager: kube-controller-manager") && !report.contains("still runs"),
@@ -145,7 +146,7 @@ fn carries_traffic_through_a_rollout(cluster: &Cluster) {
     );
 }
 
-/// Makes a replica on a worker the leader, and returns that node.
+/// Ensures that the controllers' leader runs on a worker node, and returns the name of that node.
 fn move_leader_to_a_worker(cluster: &Cluster) -> String {
     let script = r#"kubectl -n kube-system wait deployment/service-controller-manager --for=jsonpath='{.status.readyReplicas}'=2 >/dev/null
         holder=$(kubectl -n kube-system get lease service-controller-manager -o jsonpath='{.spec.holderIdentity}')
@@ -158,19 +159,19 @@ fn move_leader_to_a_worker(cluster: &Cluster) -> String {
 /// After a power cut, the components on the worker receive no FIN or RST, so they must notice their dead connections themselves.
 fn survives_a_control_plane_power_cut(cluster: &Cluster) {
     move_leader_to_a_worker(cluster);
-    cluster.driver(&["stop", "n1"]);
-    cluster.driver(&["start", "n1"]);
+    cluster.run_cluster_script(&["stop", "n1"]);
+    cluster.run_cluster_script(&["start", "n1"]);
     cluster.until("kubectl get --raw /readyz --request-timeout=3s", "ok");
     cluster.sh("kubectl expose deployment web --name=after-power-cut --type=NodePort --port=8080");
     cluster.await_node_port("after-power-cut");
     cluster.await_node_port("web");
     cluster.until("kubectl get nodeports", "after-power-cut");
-    cluster.await_pool();
+    cluster.create_pool_and_wait();
 }
 
 fn survives_the_loss_of_the_leaders_node(cluster: &Cluster) {
     let node = move_leader_to_a_worker(cluster);
-    cluster.driver(&["stop", &node]);
+    cluster.run_cluster_script(&["stop", &node]);
     // Mark the node's pods as unready. The node lifecycle controller would do this too, but only after its grace period.
     cluster.sh(&format!(
         r#"kubectl get pods -l app=web --field-selector spec.nodeName={node} -o name |
@@ -181,21 +182,21 @@ fn survives_the_loss_of_the_leaders_node(cluster: &Cluster) {
         &format!("kubectl get endpointslices -l kubernetes.io/service-name=web -o jsonpath='{readiness}'"),
         "false",
     );
-    cluster.driver(&["start", &node]);
+    cluster.run_cluster_script(&["start", &node]);
 }
 
 fn uninstalls_without_losing_data(cluster: &Cluster) {
     let data = "kubectl get servicepools,nodeportranges,nodeports,services \
         -o custom-columns=:.metadata.uid,:.metadata.deletionTimestamp,:.spec";
     let before = cluster.sh(data);
-    cluster.follow("Uninstall");
+    cluster.run_guide_section("Uninstall");
     assert_eq!(cluster.sh(data), before);
 
-    cluster.follow("Delete the data");
-    let left = cluster
+    cluster.run_guide_section("Delete the data");
+    let remaining = cluster
         .sh("kubectl get -A -o name crds,leases,deployments,daemonsets,statefulsets,services,secrets,pdb,\
         networkpolicies,clusterroles,roles,mutatingwebhookconfigurations,validatingwebhookconfigurations");
     let ours: Vec<&str> =
-        left.lines().filter(|name| name.contains("/service-") || name.contains(".service-")).collect();
+        remaining.lines().filter(|name| name.contains("/service-") || name.contains(".service-")).collect();
     assert!(ours.is_empty(), "left behind: {ours:?}");
 }

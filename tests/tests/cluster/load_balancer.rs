@@ -1,4 +1,4 @@
-//! Test steps for the load balancer. Requests come from the nodes' network, but from outside the nodes.
+//! Test steps for the load balancer. The client is in the same network as the nodes, but is not itself a node.
 
 use crate::harness::Cluster;
 
@@ -14,7 +14,7 @@ pub(crate) const ADDRESS: &str =
 const ANNOUNCED: &str =
     r#"kubectl get service public -o jsonpath='{.status.conditions[?(@.reason=="Announced")].message}'"#;
 const NEVER_CONNECTED: &str = "time_connect=0.000000";
-const ANNOUNCERS: &str = "kubectl -n kube-system rollout status daemonset/service-announcer";
+const WAIT_FOR_ANNOUNCERS: &str = "kubectl -n kube-system rollout status daemonset/service-announcer";
 
 /// Creates the pool `lan` and the Service `public` for the Deployment `web`, and waits until the Service responds.
 pub(crate) fn expose(cluster: &Cluster) {
@@ -30,28 +30,33 @@ pub(crate) fn await_response(cluster: &Cluster) {
 }
 
 /// Returns the node that announces the address of the Service `public`, according to the Service's `Announced` condition.
-pub(crate) fn holder(cluster: &Cluster) -> String {
+pub(crate) fn announcing_node(cluster: &Cluster) -> String {
     let names = "kubectl get nodes --no-headers -o custom-columns=:.metadata.name";
     cluster.until(&format!("{ANNOUNCED} | grep -owFf <({names})"), "").trim().to_owned()
 }
 
 /// Tests the load balancer without the other components. Leaves `manifests/load-balancer` installed.
 ///
-/// Needs the Deployment `web`. Every pod must have a controller, because a node is drained.
+/// Needs the Deployment `web`. This step drains a node, so every pod must be managed by a controller.
 pub(crate) fn works_alone(cluster: &Cluster) {
     let values = include_str!("../../../charts/service-controller-manager/load-balancer-only.yaml");
     cluster.sh("kubectl label nodes --all node.kubernetes.io/exclude-from-external-load-balancers-");
     cluster.sh(values[values.find("helm install").unwrap()..].lines().next().unwrap());
     expose(cluster);
 
-    let holder = holder(cluster);
-    let lost =
-        failures(cluster, &format!("kubectl drain {holder} --ignore-daemonsets; kubectl uncordon {holder}"));
+    let node = announcing_node(cluster);
+    let lost = failed_requests_during(
+        cluster,
+        &format!("kubectl drain {node} --ignore-daemonsets; kubectl uncordon {node}"),
+    );
     // Moving the address to another node resets established connections. The client has one connection at a time, so at most one request
     // may fail.
     assert!(lost.len() <= 1 && !lost.concat().starts_with(NEVER_CONNECTED), "{lost:#?}");
     let restart = "kubectl -n kube-system rollout restart daemonset/service-announcer";
-    assert_eq!(failures(cluster, &format!("{ANNOUNCERS}; {restart}; {ANNOUNCERS}")), [""; 0]);
+    assert_eq!(
+        failed_requests_during(cluster, &format!("{WAIT_FOR_ANNOUNCERS}; {restart}; {WAIT_FOR_ANNOUNCERS}")),
+        [""; 0]
+    );
 
     let data = "kubectl get loadbalancerpool/lan service/public -o jsonpath='{..metadata.uid} {..ingress}'";
     let before = cluster.sh(data);
@@ -61,9 +66,9 @@ pub(crate) fn works_alone(cluster: &Cluster) {
     assert_eq!(cluster.sh(data), before);
 }
 
-/// Returns the requests that fail while `script` runs. Each request starts with an ARP request, so the client's ARP cache cannot hide that
-/// no node responds to ARP.
-fn failures(cluster: &Cluster, script: &str) -> Vec<String> {
+/// Returns the requests that fail while `script` runs. The client clears its ARP cache before each request, so a request also fails
+/// if no node responds to ARP.
+fn failed_requests_during(cluster: &Cluster, script: &str) -> Vec<String> {
     let log = cluster.sh(&format!(
         r#"ip=$({ADDRESS}); rm -f finished
         until [ -e finished ]; do

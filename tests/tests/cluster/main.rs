@@ -1,4 +1,4 @@
-//! The built image on a real cluster, installed by the commands in the documentation.
+//! Tests the built image on a real cluster. The tests install it with the commands in the documentation.
 //!
 //! Each test starts its own cluster with `hack/cluster/cluster.sh`. To use a disposable kind cluster instead, set
 //! `SCM_TEST_KIND_CLUSTER` to its name. A failed test saves the cluster's logs and prints their location.

@@ -1,10 +1,10 @@
-//! Tests a stock kubeadm cluster under traffic: the guide's migration, its rollback, and the components that users try out before they
-//! migrate.
+//! Tests the migration of a stock kubeadm cluster to our components under traffic, as the guide `docs/on-a-cluster.md` describes it. Also
+//! tests the rollback, and the components that users try out before they migrate.
 
 use crate::{
     harness::{Cluster, commands},
     load_balancer,
-    upgrade::{self, PROXIES, UPGRADE},
+    upgrade::{self, PROXY_SELECTOR, UPGRADE},
     verify,
 };
 
@@ -12,13 +12,15 @@ const GUIDE: &str = "on-a-cluster.md";
 const NODES: [&str; 2] = ["n1", "n2"];
 const SECOND_ADDRESS: &str = "198.51.100.112";
 const STOCK_CONTROLLERS: &str = "*,bootstrapsigner,tokencleaner";
-const DISABLED: &str = "-endpointslice-controller,-endpoints-controller,-endpointslice-mirroring-controller";
-/// Forwards only the traffic of the node's own pods, so a node port with a remote endpoint depends on the proxy's rules.
+const DISABLED_CONTROLLERS: &str =
+    "-endpointslice-controller,-endpoints-controller,-endpointslice-mirroring-controller";
+/// A firewall that forwards only the traffic of the node's own pods. A node port with an endpoint on another node then works only if the
+/// proxy adds rules that allow this traffic.
 const FIREWALL: &str = "iptables -A FORWARD -i veth+ -j ACCEPT; iptables -A FORWARD -o veth+ -j ACCEPT; iptables -P FORWARD DROP";
 
 #[test]
 #[ignore = "needs root and the tools of hack/install-tools.sh"]
-fn traffic_survives_the_move_upgrades_a_reboot_and_the_way_back() {
+fn traffic_survives_the_migration_upgrades_a_reboot_and_the_rollback() {
     let cluster = Cluster::start_with_controllers(STOCK_CONTROLLERS);
     verify::passes_without_flags(&cluster, || serves_web_with_kube_proxy(&cluster));
     let traffic = cluster.start_traffic();
@@ -29,7 +31,7 @@ fn traffic_survives_the_move_upgrades_a_reboot_and_the_way_back() {
         "cannot run iptables-save",
     );
     upgrade::changes_a_flag(&cluster);
-    cluster.roll_web();
+    cluster.replace_web_pods();
     await_every_address(&cluster, "pooled");
     traffic.assert_no_failures();
 
@@ -46,22 +48,23 @@ fn traffic_survives_single_components_and_a_failed_installation() {
     let traffic = cluster.start_traffic();
     shadows_upstream(&cluster);
     fails_and_rolls_back_in_another_namespace(&cluster);
-    // The failed release has left its CRDs, and the guide promises that the migration can be abandoned after any step.
-    cluster.follow("1. Install the chart");
-    cluster.follow("3. Uninstall the chart");
+    // Install the chart while the CRDs of the failed Helm release still exist. Then uninstall it immediately, because the guide promises
+    // that the migration can be abandoned after any step.
+    cluster.run_guide_section("1. Install the chart");
+    cluster.run_guide_section("3. Uninstall the chart");
     traffic.assert_no_failures();
 
     runs_from_kustomize_and_cleans_up(&cluster);
 }
 
 fn serves_web_with_kube_proxy(cluster: &Cluster) {
-    run_the_workers_boot_script(cluster);
-    cluster.driver(&["kube-proxy", "iptables"]);
+    add_second_address_and_firewall(cluster);
+    cluster.run_cluster_script(&["kube-proxy", "iptables"]);
     cluster.deploy_web();
     await_every_address(cluster, "web");
 }
 
-fn run_the_workers_boot_script(cluster: &Cluster) {
+fn add_second_address_and_firewall(cluster: &Cluster) {
     cluster.on_node("n2", &format!("ip address add {SECOND_ADDRESS}/24 dev eth0; {FIREWALL}"));
 }
 
@@ -69,7 +72,7 @@ fn on_every_node(cluster: &Cluster, script: &str) -> String {
     NODES.map(|node| cluster.on_node(node, script)).join("\n")
 }
 
-/// Waits for the node port on every address that kube-proxy's default mode serves.
+/// Waits until the node port responds on every address that kube-proxy would serve by default, including the loopback address.
 fn await_every_address(cluster: &Cluster, service: &str) {
     cluster.await_node_port(service);
     let port = cluster.sh(&format!("kubectl get service {service} -o jsonpath='{{..nodePort}}'"));
@@ -83,17 +86,19 @@ fn await_every_address(cluster: &Cluster, service: &str) {
 fn assert_kube_proxy_serves(cluster: &Cluster) {
     let tables = on_every_node(cluster, "nft list tables");
     assert!(tables.contains("ip nat") && !tables.contains("proxy"), "{tables}");
-    cluster.roll_web();
+    cluster.replace_web_pods();
     await_every_address(cluster, "web");
     on_every_node(cluster, "curl -fsS --retry 20 --retry-all-errors --retry-delay 1 127.0.0.1:10256/healthz");
 }
 
+/// Waits until both of our proxies are standing by because kube-proxy still serves their nodes.
 fn await_waiting_proxies(cluster: &Cluster, namespace: &str) {
-    let script =
-        format!("kubectl -n {namespace} logs {PROXIES} --tail=-1 | grep -c 'another proxy serves this node'");
+    let script = format!(
+        "kubectl -n {namespace} logs {PROXY_SELECTOR} --tail=-1 | grep -c 'another proxy serves this node'"
+    );
     cluster.until(&script, "2");
     let ready = cluster.sh(&format!(
-        "kubectl -n {namespace} get pods {PROXIES} -o jsonpath='{{..containerStatuses[0].ready}}'"
+        "kubectl -n {namespace} get pods {PROXY_SELECTOR} -o jsonpath='{{..containerStatuses[0].ready}}'"
     ));
     assert_eq!(ready, "false false");
 }
@@ -106,7 +111,7 @@ fn await_controller_manager(cluster: &Cluster, controllers: &str) {
 
 fn shadows_upstream(cluster: &Cluster) {
     cluster.sh("sed -i s/--shadow-grace=30s/--shadow-grace=8s/ manifests/shadow/deployment.yaml");
-    cluster.follow("Try shadow mode first");
+    cluster.run_guide_section("Try shadow mode first");
     cluster.sh("while [ $SECONDS -lt 12 ]; do
         kubectl set env deployment/web REVISION=$SECONDS; kubectl rollout status deployment/web
     done");
@@ -120,11 +125,11 @@ fn fails_and_rolls_back_in_another_namespace(cluster: &Cluster) {
     cluster.sh(&format!(
         "{upgrade} --create-namespace --set controllers.replicas=1,ledger.replicas=1,webhook.replicas=1"
     ));
-    cluster.await_pool();
+    cluster.create_pool_and_wait();
     cluster.sh("kubectl expose deployment web --name=early --type=NodePort --port=8080");
     cluster.assert_in_pool("early");
 
-    // The proxy waits for kube-proxy, and the only controller's replacement cannot start.
+    // This upgrade fails for two reasons: our proxy waits for kube-proxy to stop, and no node matches the new controller pod.
     let failing =
         "--reuse-values --timeout=20s --set proxy.enabled=true,controllers.nodeSelector.node=absent";
     let (succeeded, output) = cluster.try_sh(&format!("{upgrade} {failing}"));
@@ -137,7 +142,7 @@ fn fails_and_rolls_back_in_another_namespace(cluster: &Cluster) {
     assert_eq!(cluster.sh(ready), "1");
 
     cluster.sh("helm rollback service-controller-manager --namespace netplane --wait");
-    cluster.sh(&format!("kubectl -n netplane wait --for=delete pods {PROXIES} --timeout=2m"));
+    cluster.sh(&format!("kubectl -n netplane wait --for=delete pods {PROXY_SELECTOR} --timeout=2m"));
     cluster.sh("helm uninstall service-controller-manager --namespace netplane");
     assert_kube_proxy_serves(cluster);
     cluster.until("kubectl -n netplane get pods", "No resources");
@@ -146,22 +151,23 @@ fn fails_and_rolls_back_in_another_namespace(cluster: &Cluster) {
 fn migrates(cluster: &Cluster) {
     // Give this timeout a value other than kube-proxy's, as on a node where kube-proxy never ran.
     cluster.on_node("n2", "echo 60 >/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait");
-    cluster.follow("1. Install the chart");
+    cluster.run_guide_section("1. Install the chart");
     await_waiting_proxies(cluster, "kube-system");
-    let log = cluster.until("kubectl -n kube-system logs deployment/service-controller-manager", DISABLED);
+    let log = cluster
+        .until("kubectl -n kube-system logs deployment/service-controller-manager", DISABLED_CONTROLLERS);
     assert_eq!(log.matches("kube-controller-manager still runs").count(), 1, "{log}");
 
-    cluster.follow("2. Stop kube-proxy");
+    cluster.run_guide_section("2. Stop kube-proxy");
     cluster.on_node("n1", &commands(GUIDE, "3. Disable upstream's endpoint controllers"));
-    await_controller_manager(cluster, &format!(",{DISABLED}"));
+    await_controller_manager(cluster, &format!(",{DISABLED_CONTROLLERS}"));
 
     cluster.assert_conntrack_timeouts("n2");
     assert!(!on_every_node(cluster, "iptables-save").contains("KUBE-SVC"));
     assert!(
         cluster.on_node("n2", "nft list ruleset").contains("10.244.0.0/20"),
-        "the pod range of kube-proxy"
+        "the proxy should use the pod range from kube-proxy's configuration"
     );
-    cluster.await_pool();
+    cluster.create_pool_and_wait();
     cluster.sh("kubectl expose deployment web --name=pooled --type=NodePort --port=8080");
     cluster.assert_in_pool("pooled");
     await_every_address(cluster, "pooled");
@@ -174,14 +180,14 @@ fn survives_a_reboot(cluster: &Cluster) {
     cluster.sh("pod=$(kubectl get pods -l app=web --field-selector spec.nodeName=n1 -o jsonpath='{.items[0].metadata.name}')
         kubectl label pod $pod node=n1; kubectl expose pod $pod --name=remote --type=NodePort --port=8080");
     await_every_address(cluster, "remote");
-    cluster.driver(&["stop", "n2"]);
-    cluster.driver(&["start", "n2"]);
-    run_the_workers_boot_script(cluster);
+    cluster.run_cluster_script(&["stop", "n2"]);
+    cluster.run_cluster_script(&["start", "n2"]);
+    add_second_address_and_firewall(cluster);
     await_every_address(cluster, "remote");
     cluster.assert_conntrack_timeouts("n2");
 
     // Replace the pods, because the worker's pods may still have their status from before the reboot.
-    cluster.roll_web();
+    cluster.replace_web_pods();
     await_every_address(cluster, "web");
     cluster.sh("kubectl -n kube-system rollout status daemonset/service-node-proxy");
 }
@@ -192,18 +198,20 @@ fn reverts_the_migration(cluster: &Cluster) {
     await_controller_manager(cluster, "");
     assert_eq!(traffic.failures(), [""; 0]);
 
-    // kube-proxy deletes our nftables table when it starts. That costs one request, which fails only after the table is back. Either
-    // conntrack tracks the request's SYN without NAT, or the request is in flight on a node that has no other NAT chain. The SYN's
-    // conntrack entry stays for two minutes, and fails a second request if the client happens to reuse that source port.
-    cluster.follow("2. Start kube-proxy");
+    // kube-proxy deletes our nftables table when it starts, so up to two requests may fail:
+    //
+    // 1. The request that is in flight. Either conntrack records the request's SYN without NAT, or the node is left without any NAT chain.
+    //    The failure appears only after the table has been restored.
+    // 2. A later request that happens to reuse the same source port, because the SYN's conntrack entry stays for two minutes.
+    cluster.run_guide_section("2. Start kube-proxy");
     let lost = traffic.stop();
     assert!(lost.len() <= 2, "{lost:#?}");
 
     // The new client has another address, so the stale conntrack entry cannot match its requests.
     let traffic = cluster.start_traffic();
-    cluster.follow("3. Uninstall the chart");
+    cluster.run_guide_section("3. Uninstall the chart");
     cluster.sh("kubectl -n kube-system rollout status daemonset/kube-proxy");
-    assert_eq!(cluster.sh(&format!("kubectl -n kube-system get pods {PROXIES} -o name")), "");
+    assert_eq!(cluster.sh(&format!("kubectl -n kube-system get pods {PROXY_SELECTOR} -o name")), "");
     assert_kube_proxy_serves(cluster);
     assert_eq!(traffic.failures(), [""; 0]);
 }
@@ -212,7 +220,7 @@ fn runs_from_kustomize_and_cleans_up(cluster: &Cluster) {
     cluster.sh("kubectl -n kube-system get configmap kube-proxy -o yaml |
         sed 's/healthzBindAddress: .*/healthzBindAddress: 127.0.0.1:10256/' | kubectl replace -f -");
     cluster.sh("kubectl apply -k manifests/proxy-kubeadm");
-    cluster.follow("2. Stop kube-proxy");
+    cluster.run_guide_section("2. Stop kube-proxy");
     await_every_address(cluster, "web");
     load_balancer::await_response(cluster);
     cluster.sh("kubectl delete -k manifests/load-balancer; kubectl get loadbalancerpool lan");

@@ -13,7 +13,8 @@ const PROBE: &str = "service-controller-manager probe --image busybox:local";
 /// How many probes run concurrently. Additional probes would only wait for the CPU.
 const CONCURRENCY: usize = 4;
 
-/// For each case: the arguments of `probe`, the code of the only problem that it must report, and a part of that problem's message.
+/// Each case has the arguments of `probe`, the expected problem code, and a part of the expected message. `probe` must report exactly that
+/// problem. An empty code means that the Service is healthy.
 const CAUSES: [(&str, &str, &str); 17] = [
     ("shop/closed", "NotListening", "or the process listens only on loopback; --inspect-backend"),
     ("shop/closed --inspect-backend", "NotListening", "127.0.0.1:8082"),
@@ -23,7 +24,7 @@ const CAUSES: [(&str, &str, &str); 17] = [
     (
         "lax/firewall --host-network",
         "TrafficDropped",
-        "drops the traffic. The endpoint's own node reaches it",
+        "drops the traffic. The endpoint's own node reaches the endpoint",
     ),
     ("shop/cross-node", "CrossNodeTrafficFails", "from n1 to n2, from n2 to n1"),
     ("shop/missing", "ProxyMissingOrStale", "the proxy on n2 is missing or stale"),
@@ -55,9 +56,9 @@ const ERRORS: [(&str, &str); 7] = [
 
 #[test]
 #[ignore = "needs root and the tools of hack/install-tools.sh"]
-fn each_planted_cause_comes_first_and_nothing_is_left_behind() {
+fn probe_reports_each_injected_fault_as_the_only_problem_and_removes_its_objects() {
     let cluster = &Cluster::start_with_controllers("*");
-    cluster.driver(&["kube-proxy", "iptables"]);
+    cluster.run_cluster_script(&["kube-proxy", "iptables"]);
     cluster.sh("hack/cluster/probe/plant.sh");
     cluster.sh(r#"for user in viewer minimal; do
         kubectl config view --raw -o json |

@@ -1,11 +1,13 @@
-//! Upgrades and rollbacks of the chart under traffic, on a cluster that never had kube-proxy.
+//! Tests upgrades and rollbacks of the chart under traffic, on a cluster that never had kube-proxy.
 
 use crate::harness::{Cluster, commands};
 
-pub(crate) const PROXIES: &str = "-l app.kubernetes.io/name=service-node-proxy";
+pub(crate) const PROXY_SELECTOR: &str = "-l app.kubernetes.io/name=service-node-proxy";
 pub(crate) const UPGRADE: &str =
     "helm upgrade --install service-controller-manager charts/service-controller-manager";
+/// Before an upgrade, the chart checks the proxy's new image and flags. This is the name of that check.
 const CHECK: &str = "service-node-proxy-check-image-and-flags";
+/// The proxy flag that the upgrades add and remove.
 const FLAG: &str = "--sync-period=20s";
 const REQUIRE_LABEL: &str = r#"kubectl apply -f - <<END
 apiVersion: admissionregistration.k8s.io/v1
@@ -35,7 +37,7 @@ fn traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node() {
     cluster.sh(REQUIRE_LABEL);
     let install = commands("on-a-cluster.md", "Start a new cluster");
     cluster.sh(&format!("{} --set commonLabels.team=network", install.trim_end()));
-    // The workload avoids the node that will fail.
+    // Pin the workload to `n1`, because the test later breaks `n2`.
     cluster.sh(r"sed -i -E 's|^( *)automountServiceAccountToken.*|&\n\1nodeSelector: {kubernetes.io/hostname: n1}|' hack/cluster/{web,traffic}.yaml");
     cluster.deploy_web();
     let traffic = cluster.start_traffic();
@@ -52,7 +54,7 @@ fn traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node() {
         rejects_bad_values_and_rolls_back(&cluster);
         upgrades_the_working_node(&cluster);
         // Replace the pods, because stale rules would keep working until the endpoints change.
-        cluster.roll_web();
+        cluster.replace_web_pods();
     });
     await_proxies_with_the_flag(&cluster, "n1 n2");
     removes_the_flag_with_kubectl(&cluster);
@@ -61,16 +63,16 @@ fn traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node() {
     hands_over_to_a_new_kube_proxy(&cluster);
 }
 
-fn upgrade(flags: &str) -> String {
+fn upgrade_command(flags: &str) -> String {
     format!("{UPGRADE} --namespace kube-system --reuse-values {flags}")
 }
 
-/// Runs an upgrade that the chart's check of the proxy must stop before anything changes.
+/// Asserts that an upgrade fails the chart's check of the proxy, and changes no workload.
 pub(crate) fn assert_rejected(cluster: &Cluster, flags: &str, expected: &str) {
     let generations =
         "kubectl -n kube-system get daemonsets,deployments -o jsonpath='{..metadata.generation}'";
     let before = cluster.sh(generations);
-    let (succeeded, output) = cluster.try_sh(&upgrade(flags));
+    let (succeeded, output) = cluster.try_sh(&upgrade_command(flags));
     assert!(!succeeded && output.contains(expected), "{flags}: {output}");
     assert_eq!(cluster.sh(generations), before);
 }
@@ -78,7 +80,7 @@ pub(crate) fn assert_rejected(cluster: &Cluster, flags: &str, expected: &str) {
 pub(crate) fn changes_a_flag(cluster: &Cluster) {
     // The autoscaler's taint makes the proxy's /healthz fail on that node, which must not hold up the rollout on the other nodes.
     cluster.sh("kubectl taint node n2 ToBeDeletedByClusterAutoscaler=1:NoSchedule");
-    cluster.sh(&upgrade(&format!("--wait --set proxy.extraArgs={{{FLAG}}}")));
+    cluster.sh(&upgrade_command(&format!("--wait --set proxy.extraArgs={{{FLAG}}}")));
     await_proxies_with_the_flag(cluster, "n1 n2");
     cluster.sh("kubectl taint node n2 ToBeDeletedByClusterAutoscaler-");
 }
@@ -86,7 +88,7 @@ pub(crate) fn changes_a_flag(cluster: &Cluster) {
 /// Waits until exactly these nodes have a ready proxy with [`FLAG`].
 fn await_proxies_with_the_flag(cluster: &Cluster, nodes: &str) {
     let script = format!(
-        r#"kubectl -n kube-system get pods {PROXIES} -o json | jq '[.items[] | select(.status.containerStatuses[0].ready) |
+        r#"kubectl -n kube-system get pods {PROXY_SELECTOR} -o json | jq '[.items[] | select(.status.containerStatuses[0].ready) |
             .spec | select(any(.containers[0].args[]; . == "{FLAG}")).nodeName] | sort | join(" ")'"#
     );
     cluster.until(&script, &format!("\"{nodes}\""));
@@ -127,7 +129,7 @@ fn rejects_bad_values_and_rolls_back(cluster: &Cluster) {
 
 fn upgrades_the_working_node(cluster: &Cluster) {
     let values = format!("proxy.extraArgs={{{FLAG}}},proxy.updateStrategy.rollingUpdate.maxUnavailable=2");
-    cluster.sh(&upgrade(&format!("--set {values}")));
+    cluster.sh(&upgrade_command(&format!("--set {values}")));
     await_proxies_with_the_flag(cluster, "n1");
 }
 
@@ -144,11 +146,11 @@ fn hands_over_to_a_new_kube_proxy(cluster: &Cluster) {
     let (succeeded, output) = cluster.try_sh(&format!("{UPGRADE} --namespace kube-system --reset-values"));
     assert!(!succeeded && output.contains("start kube-proxy first"), "{output}");
 
-    // This runs kubeadm's kube-proxy phase, which the guide's step requires first.
-    cluster.driver(&["kube-proxy", "iptables"]);
-    cluster.follow("2. Start kube-proxy");
-    cluster.sh(&upgrade("--set proxy.enabled=false"));
-    cluster.until(&format!("kubectl -n kube-system get pods {PROXIES}"), "No resources");
-    cluster.roll_web();
+    // This runs kubeadm's kube-proxy phase, which the guide requires before the next step.
+    cluster.run_cluster_script(&["kube-proxy", "iptables"]);
+    cluster.run_guide_section("2. Start kube-proxy");
+    cluster.sh(&upgrade_command("--set proxy.enabled=false"));
+    cluster.until(&format!("kubectl -n kube-system get pods {PROXY_SELECTOR}"), "No resources");
+    cluster.replace_web_pods();
     cluster.await_node_port("web");
 }

@@ -1,5 +1,5 @@
-//! Runs of the `verify` command. The command mostly waits, and must be safe on a cluster that is in use, so each run is concurrent with
-//! other steps of its test.
+//! Test steps that run the `verify` command. The command spends most of its time waiting, and it must be safe on a cluster that is in use.
+//! So each function takes a closure `meanwhile` with other test steps, and calls it while `verify` runs.
 
 use std::thread;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::harness::Cluster;
 
-/// Makes the webhook choose every cluster IP and node port in the scratch namespace.
+/// Makes the webhook choose every cluster IP and node port in the temporary namespace of `verify`.
 const CREATE_POOL: &str = "kubectl apply -f - <<END
 apiVersion: service-control-plane.io/v1alpha1
 kind: ServicePool
@@ -24,8 +24,8 @@ const ALWAYS_SKIPPED: [&str; 3] = ["dual-stack", "service-cidr", "slice-split"];
 
 /// Needs a cluster with none of our components.
 pub(crate) fn passes_without_flags(cluster: &Cluster, meanwhile: impl FnOnce()) {
-    // The nodes cannot pull images, so their local BusyBox image is tagged as the default image of `verify`. containerd looks that image up
-    // without its tag.
+    // The nodes cannot pull images, so give their local BusyBox image the name of the image that `verify` uses by default. `sed` removes
+    // the tag from that name, because containerd looks up the image without its tag.
     let image = cluster
         .sh(r"service-controller-manager verify --help | grep -oE '\S+@sha256:\w+' | sed 's/:[^:]*@/@/'");
     for node in ["n1", "n2"] {
@@ -43,7 +43,7 @@ pub(crate) fn passes_without_flags(cluster: &Cluster, meanwhile: impl FnOnce()) 
         "zone-hints",
         "pool",
     ]);
-    report.assert_actors("kube-apiserver", "kube-controller-manager");
+    report.assert_allocator_and_writer("kube-apiserver", "kube-controller-manager");
 }
 
 /// Needs the controllers, the ledger and the webhook.
@@ -51,7 +51,7 @@ pub(crate) fn passes_with_the_webhook_allocating(cluster: &Cluster, meanwhile: i
     cluster.sh(CREATE_POOL);
     let report = Report::of_run(cluster, "--image busybox:local --pools", meanwhile);
     report.assert_skips(&["load-balancer", "endpoint-health", "zone-hints"]);
-    report.assert_actors("the webhook", "service-controller-manager");
+    report.assert_allocator_and_writer("the webhook", "service-controller-manager");
 }
 
 /// Needs the chart with every component enabled.
@@ -73,7 +73,7 @@ pub(crate) fn passes_with_all_components(cluster: &Cluster, meanwhile: impl FnOn
         report.assert_detail("components", &format!("kube-system/service-{name}:"));
     }
     report.assert_detail("pool", "the webhook filled");
-    report.assert_actors("the webhook", "service-controller-manager");
+    report.assert_allocator_and_writer("the webhook", "service-controller-manager");
 }
 
 /// The JSON output of a run that exited with status 0.
@@ -104,7 +104,7 @@ impl Report {
         assert!(self.detail(name).contains(expected), "{name} lacks {expected:?}: {:#}", self.0);
     }
 
-    /// Asserts that these steps were skipped, and that the others passed.
+    /// Asserts that the steps in `skipped` and `ALWAYS_SKIPPED` were skipped, and that all other steps passed.
     fn assert_skips(&self, skipped: &[&str]) {
         for step in self.steps() {
             let is_skipped = skipped.iter().chain(&ALWAYS_SKIPPED).any(|name| step["name"] == *name);
@@ -113,7 +113,7 @@ impl Report {
     }
 
     /// Asserts which component allocated the cluster IPs and the node ports, and which wrote the slices.
-    fn assert_actors(&self, allocator: &str, writer: &str) {
+    fn assert_allocator_and_writer(&self, allocator: &str, writer: &str) {
         let lines = self.detail("ranges").lines();
         let allocators: Vec<&str> =
             lines.filter_map(|line| Some(line.split_once("allocated by ")?.1)).collect();

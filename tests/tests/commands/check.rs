@@ -1,4 +1,4 @@
-//! `check` as a process, and the input handling that it shares with `explain` and `simulate`.
+//! Tests the `check` command, and the input handling that it shares with `explain` and `simulate`.
 
 use std::fs;
 
@@ -33,7 +33,7 @@ spec:
       containers: [{name: c, image: x, ports: [{containerPort: 80}]}]
 ";
 
-/// Runs a command in a directory that has `manifests` in the file `web.yaml`. Returns the exit status and all output.
+/// Writes `manifests` to `web.yaml` in a new directory, and runs the command there. Returns the exit status and all output.
 pub(super) async fn run(command: &str, manifests: &str, kubeconfig: &str) -> (i32, String) {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("web.yaml"), manifests).unwrap();
@@ -48,18 +48,19 @@ pub(super) async fn run(command: &str, manifests: &str, kubeconfig: &str) -> (i3
     (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
+// Each pair is an edit of `WEB`: the text to find, and its replacement.
 const UNCHANGED: [&str; 2] = ["", ""];
-const TYPO: [&str; 2] = ["selector: {app: web}", "selector: {app: wbe}"];
+const SELECTOR_TYPO: [&str; 2] = ["selector: {app: web}", "selector: {app: wbe}"];
 const WRONG_PORT: [&str; 2] = ["- port: 80", "- port: 81"];
 const NO_SERVICE: [&str; 2] = ["kind: Service", "kind: Secret"];
-const ESCAPE: [&str; 2] = ["selector: {app: web}", "selector: {app: \"\\e[31mred\\nsecond\"}"];
+const CONTROL_CHARACTERS: [&str; 2] = ["selector: {app: web}", "selector: {app: \"\\e[31mred\\nsecond\"}"];
 
 #[rstest]
 #[case("check", ["- port: 80", "- port: 81"], 0, "Checked 1 Service: 1 warning.")]
 #[case("check", UNCHANGED, 0, "Checked 1 Service: no problems found.")]
-#[case("check", TYPO, 1, "Problem NoPods: Service default/web (web.yaml:5)")]
-#[case("check -n shop -o json", TYPO, 1, "\"namespace\": \"shop\"")]
-#[case("check --fail-on never", TYPO, 0, "1 problem")]
+#[case("check", SELECTOR_TYPO, 1, "Problem NoPods: Service default/web (web.yaml:5)")]
+#[case("check -n shop -o json", SELECTOR_TYPO, 1, "\"namespace\": \"shop\"")]
+#[case("check --fail-on never", SELECTOR_TYPO, 0, "1 problem")]
 #[case("check", WRONG_PORT, 0, "1 warning")]
 #[case("check --fail-on warning", WRONG_PORT, 1, "1 warning")]
 #[case("check", ["- port: 80", "- port: 80\n    targetport: 80"], 1, "UnknownField: Service default/web (web.yaml:8)")]
@@ -70,14 +71,14 @@ const ESCAPE: [&str; 2] = ["selector: {app: web}", "selector: {app: \"\\e[31mred
 #[case("check", ["replicas: 1", "replicas: '2'"], 2, "web.yaml:13: Deployment \"web\": spec.replicas: invalid type: string \"2\", expected a non-negative integer")]
 #[case("check", ["{containerPort: 80}", "80"], 2, "containers[0].ports[0]: invalid type: integer `80`, expected a map")]
 #[case("check", ["- port: 80", "- port: 80.0"], 0, "no problems")]
-#[case("check", [TYPO[0], "selector: {matchLabels: {app: web}}"], 2, "a Service has no matchLabels")]
+#[case("check", [SELECTOR_TYPO[0], "selector: {matchLabels: {app: web}}"], 2, "a Service has no matchLabels")]
 #[case("check", NO_SERVICE, 2, "no Services found; add their manifests")]
 #[case("check -n shop", NO_SERVICE, 2, "no Services found; add their manifests")]
 #[case("check --allow-empty", NO_SERVICE, 0, "No Services were checked.")]
 #[case("check --allow-empty", [WEB, ""], 0, "No Services were checked.")]
-#[case("check --ignore NoPods:default/web", TYPO, 0, "1 silenced finding")]
+#[case("check --ignore NoPods:default/web", SELECTOR_TYPO, 0, "1 silenced finding")]
 #[case("check", ["kind: Deployment", "kind: ControllerRevision"], 0, "Not checked: 1 selector.")]
-#[case("check", [TYPO[0], "selector: {version: 1.0}"], 2, "put it in quotes: \"1.0\"")]
+#[case("check", [SELECTOR_TYPO[0], "selector: {version: 1.0}"], 2, "put it in quotes: \"1.0\"")]
 #[case("check", ["labels: {app: web}", "labels: {app: yes}"], 2, "put it in quotes: \"yes\"")]
 #[case("explain svc web", UNCHANGED, 0, "service-controller-manager probe default/web\n\n")]
 #[case(
@@ -87,24 +88,24 @@ const ESCAPE: [&str; 2] = ["selector: {app: web}", "selector: {app: \"\\e[31mred
     "Fix: Run replicas on at least two nodes"
 )]
 #[case("check", [WEB, ""], 2, "no Kubernetes objects")]
-#[case("check", ESCAPE, 1, "[31mred")]
-#[case("explain svc web", ESCAPE, 0, "[31mred")]
-#[case("simulate", ESCAPE, 0, "[31mred")]
+#[case("check", CONTROL_CHARACTERS, 1, "[31mred")]
+#[case("explain svc web", CONTROL_CHARACTERS, 0, "[31mred")]
+#[case("simulate", CONTROL_CHARACTERS, 0, "[31mred")]
 #[case(
     "explain svc web",
     UNCHANGED,
     0,
     "default/web: ClusterIP, IPv4, selector app=web\n  Verdict: no problems"
 )]
-#[case("explain svc -A", TYPO, 0, "Verdict: broken (NoPods)")]
-#[case("explain svc -n shop -o json", TYPO, 0, "\"fix\": ")]
+#[case("explain svc -A", SELECTOR_TYPO, 0, "Verdict: broken (NoPods)")]
+#[case("explain svc -n shop -o json", SELECTOR_TYPO, 0, "\"fix\": ")]
 #[case("explain node-port 30080", NO_SERVICE, 0, "Unknown: the input has no Services.")]
 #[case("explain ip 10.0.0.1 -o json", UNCHANGED, 0, "\"holding\": \"Unknown\"")]
-#[case("explain web", TYPO, 0, "Verdict: broken (NoPods)")]
+#[case("explain web", SELECTOR_TYPO, 0, "Verdict: broken (NoPods)")]
 #[case("ranges", ["apps/v1\nkind: Deployment", "service-control-plane.io/v1alpha1\nkind: NODEPORTRANGE"], 0, "Did you mean kind NodePortRange with apiVersion service-control-plane.io/v1alpha1?\n")]
 #[case("simulate -n shop", UNCHANGED, 0, "Create EndpointSlice shop/web-")]
-#[case("simulate", TYPO, 0, "Problem NoPods")]
-#[case("simulate --fail-on problem", TYPO, 1, "Problem NoPods")]
+#[case("simulate", SELECTOR_TYPO, 0, "Problem NoPods")]
+#[case("simulate --fail-on problem", SELECTOR_TYPO, 1, "Problem NoPods")]
 #[case("simulate", ["replicas: 1", "replicas: 2000000"], 1, "limit of 100000 simulated pods")]
 #[tokio::test]
 async fn each_command_reports_the_expected_result_for_edited_manifests(
@@ -158,7 +159,7 @@ async fn check_covers_a_live_cluster_and_proposed_changes_to_it() {
     cluster.send("POST", SERVICES, &broken).await.unwrap();
 
     let (namespace, kubeconfig) = (&cluster.server.namespace, cluster.server.kubeconfig());
-    let change = "check -f web.yaml --from-server";
+    let check_change = "check -f web.yaml --from-server";
     let ingress = |port: u16| {
         json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"name": "edge"},
             "spec": {"defaultBackend": {"service": {"name": "web", "port": {"number": port}}}}})
@@ -169,16 +170,16 @@ async fn check_covers_a_live_cluster_and_proposed_changes_to_it() {
         "spec": {"nodePorts": [{"firstPort": 31000, "lastPort": 31099}], "fallback": "Forbidden"}});
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}});
     for (command, manifest, status, expected) in [
-        (change, ingress(80), 0, "Checked 1 Service: no problems found"),
-        (change, ingress(81), 1, "Problem IngressPortMissing"),
-        (change, client, 0, "Checked 1 Service: 1 warning.\n"),
-        (change, secret, 2, "no Services found that the manifests define or affect"),
-        (change, pool, 0, &format!("Warning OutsidePool: Service {namespace}/web")),
+        (check_change, ingress(80), 0, "Checked 1 Service: no problems found"),
+        (check_change, ingress(81), 1, "Problem IngressPortMissing"),
+        (check_change, client, 0, "Checked 1 Service: 1 warning.\n"),
+        (check_change, secret, 2, "no Services found that the manifests define or affect"),
+        (check_change, pool, 0, &format!("Warning OutsidePool: Service {namespace}/web")),
         ("check", Value::Null, 1, "Checked 2 Services: 1 problem"),
         ("check -A", Value::Null, 1, &format!("Problem NoPods: Service {namespace}/broken\n")),
-        (change, service("web", "web"), 0, "Checked 1 Service: no problems"),
-        (change, service("web", "oops"), 1, "Problem RemovesAllEndpoints"),
-        (change, service("second", "web"), 1, &format!("Service {namespace}/web uses 30081")),
+        (check_change, service("web", "web"), 0, "Checked 1 Service: no problems"),
+        (check_change, service("web", "oops"), 1, "Problem RemovesAllEndpoints"),
+        (check_change, service("second", "web"), 1, &format!("Service {namespace}/web uses 30081")),
         ("simulate --from-server --with web.yaml", service("web", "oops"), 0, "- 10.1.0.1 p"),
     ] {
         let (code, text) =

@@ -1,4 +1,4 @@
-//! `check` as one CI step for a repository: damaged files, exclusions, kustomizations and SARIF.
+//! Tests `check` on a whole repository, as a CI job runs it: damaged files, exclusions, kustomizations and SARIF.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
@@ -9,8 +9,9 @@ use service_tests::{cli::user::has, require};
 use super::check::WEB;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-const TEMPLATE: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: {{ name }}\n";
-const LABELS: &str = "resources: [web.yaml]\nlabels: [{pairs: {app: web}, includeSelectors: true}]";
+const UNRENDERED_TEMPLATE: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: {{ name }}\n";
+const LABELING_KUSTOMIZATION: &str =
+    "resources: [web.yaml]\nlabels: [{pairs: {app: web}, includeSelectors: true}]";
 
 struct Repository(tempfile::TempDir);
 
@@ -57,7 +58,8 @@ fn unlabeled() -> String {
 
 #[test]
 fn check_continues_after_a_damaged_file_but_does_not_pass() {
-    let repository = Repository::with(&[("a/map.yaml", TEMPLATE), ("README.md", ""), ("web.yaml", WEB)]);
+    let repository =
+        Repository::with(&[("a/map.yaml", UNRENDERED_TEMPLATE), ("README.md", ""), ("web.yaml", WEB)]);
     let text = repository.check("-f .", 2);
     has(&text, &["Not read: ./a/map.yaml:4: ", "Checked 1 Service", "Not checked: 1 unread path."]);
     assert!(!text.contains("no problems found"), "{text}");
@@ -68,7 +70,8 @@ fn check_continues_after_a_damaged_file_but_does_not_pass() {
         );
     }
     has(
-        &Repository::with(&[("a.yaml", TEMPLATE), ("web.yaml", &web_with_selector_typo())]).check("-f .", 1),
+        &Repository::with(&[("a.yaml", UNRENDERED_TEMPLATE), ("web.yaml", &web_with_selector_typo())])
+            .check("-f .", 1),
         &["NoPods", "Not read"],
     );
 }
@@ -114,7 +117,7 @@ fn explain_and_simulate_name_the_definition_that_they_ignored() {
 }
 
 #[test]
-fn an_ignored_definition_of_another_kind_is_named_too() {
+fn explain_and_simulate_name_an_ignored_definition_of_any_kind() {
     let (_, workload) = WEB.split_once("---").unwrap();
     let exported = workload.replace("{name: web}", "{name: other, uid: a}").replace("80", "NUMBER");
     let manifest = |version: &str, kind: &str, content: &str| {
@@ -183,7 +186,7 @@ fn simulate_fails_if_the_input_has_only_a_duplicated_workload() {
 }
 
 #[test]
-fn a_service_without_pods_in_its_directory_fails_only_if_a_workload_elsewhere_nearly_matches() {
+fn check_reports_no_pods_only_if_a_workload_in_another_directory_nearly_matches() {
     let (service, workload) = WEB.split_once("---").unwrap();
     for (port, status, words) in
         [("port: 4222", 0, "Not checked: 1 selector."), ("port: 80", 1, "Problem NoPods")]
@@ -196,7 +199,10 @@ fn a_service_without_pods_in_its_directory_fails_only_if_a_workload_elsewhere_ne
 
 #[test]
 fn a_kustomization_is_not_mistaken_for_manifests() {
-    let repository = Repository::with(&[("app/kustomization.yaml", LABELS), ("app/web.yaml", &unlabeled())]);
+    let repository = Repository::with(&[
+        ("app/kustomization.yaml", LABELING_KUSTOMIZATION),
+        ("app/web.yaml", &unlabeled()),
+    ]);
     for path in [".", "app", "app/kustomization.yaml"] {
         let text = repository.check(&format!("--allow-empty -f {path}"), 2);
         assert!(text.contains("kubectl kustomize") && !text.contains("Problem"), "{text}");
@@ -212,7 +218,7 @@ fn overlays_are_rendered_and_checked_separately() {
     require::programs(&["kubectl"]);
     let patch = "resources: [../base]\npatches: [{target: {kind: Service}, patch: '- {op: add, path: /spec/selector/app, value: wbe}'}]";
     let repository = Repository::with(&[
-        ("base/kustomization.yaml", LABELS),
+        ("base/kustomization.yaml", LABELING_KUSTOMIZATION),
         ("base/web.yaml", &unlabeled()),
         ("-dev/kustomization.yaml", "resources: [../base]"),
         ("prod/kustomization.yaml", patch),
@@ -242,8 +248,10 @@ fn check_with_both_f_and_k_needs_no_kustomization() {
         output_without_findings("1 Service")
     );
     has(&Repository::with(&[("web.yaml", WEB)]).check("-k .", 2), &["no kustomization found"]);
-    let chart =
-        Repository::with(&[("Chart.yaml", "apiVersion: v2\nname: web"), ("templates/a.yaml", TEMPLATE)]);
+    let chart = Repository::with(&[
+        ("Chart.yaml", "apiVersion: v2\nname: web"),
+        ("templates/a.yaml", UNRENDERED_TEMPLATE),
+    ]);
     has(&chart.check("-f . -k .", 2), &["Not read: ./Chart.yaml", "helm template"]);
     chart.check("-f . -k . --allow-empty", 0);
 }
@@ -308,7 +316,7 @@ fn kustomizations_and_their_charts_are_checked_together() {
 #[test]
 fn sarif_locates_findings_and_unread_files() {
     let repository =
-        Repository::with(&[("a.yaml", TEMPLATE), ("my app/web.yaml", &web_with_selector_typo())]);
+        Repository::with(&[("a.yaml", UNRENDERED_TEMPLATE), ("my app/web.yaml", &web_with_selector_typo())]);
     let log: Value = serde_json::from_str(&repository.check("-f . -o sarif", 1)).unwrap();
     let (run, location) = (
         &log["runs"][0],

@@ -1,5 +1,5 @@
-//! Tests how the kubeconfig and the environment affect the first request of `run`. One loopback listener acts as the API server and the
-//! proxy.
+//! Tests how the kubeconfig and the environment affect the first request of `run`. One loopback listener acts as both the API server
+//! and the HTTP proxy.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -20,7 +20,8 @@ async fn read_head(stream: &mut TcpStream) -> String {
     head
 }
 
-/// Returns the HTTP head of the first request, and the log. If the client sends `CONNECT` first, the result starts with that head.
+/// Starts `run`. Returns the head (request line and headers) of its first request, and the log of the process. If `run` opens a proxy
+/// tunnel, the head of the `CONNECT` request is followed by the head of the first request through the tunnel.
 ///
 /// In the arguments, `LISTENER` stands for the listener's URL.
 async fn first_request(cluster: Value, user: Value, variables: &[(&str, &str)]) -> (String, String) {

@@ -26,7 +26,7 @@ async fn finished_demo(command: Command, dir: &Path) -> Process {
     lab
 }
 
-/// The commands in a text: on a line of their own, at the end of a sentence, or in backticks.
+/// Returns the commands that `text` suggests. A command is on a line of its own, follows a colon, or is in backticks.
 fn suggestions(text: &str) -> Vec<String> {
     let in_backticks = text.split('`').skip(1).step_by(2);
     let at_line_ends =
@@ -52,7 +52,7 @@ async fn every_suggestion_works_in_another_terminal() {
     let export = printed.lines().map(str::trim).find(|line| line.starts_with("export ")).unwrap();
 
     let mut pending = suggestions(&printed);
-    assert_eq!(pending.len(), 4, "a table and three things to try: {pending:?}");
+    assert_eq!(pending.len(), 4, "the demo should print four commands: {pending:?}");
     let services = ["hello", "hello-headless", "hello-lb", "hello-np", "legacy-api", "registry"];
     pending.extend(services.map(|name| format!("{PROGRAM} explain service demo/{name}")));
     let mut done = BTreeSet::new();
@@ -65,7 +65,7 @@ async fn every_suggestion_works_in_another_terminal() {
         let output =
             shell.env("PATH", &path).env("HOME", dir.path()).current_dir("/").output().await.unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        // `check` finds the Service that is broken on purpose.
+        // `check -A` exits with status 1, because the demo includes a deliberately broken Service.
         let expected = i32::from(command == format!("{PROGRAM} check -A"));
         assert_eq!(output.status.code(), Some(expected), "{command}: {text}");
         assert!(!text.contains("AddressNotAnnounced"), "{command}: {text}");
@@ -93,8 +93,8 @@ async fn the_demo_converges_and_errors_suggest_a_next_step() {
     let row = output.lines().find(|line| line.contains(" LoadBalancer ")).unwrap();
     assert!(row.contains(" 192.168.10.200 ") && !output.contains("pending"), "{output}");
     assert!(output.contains("192.168.10.200 from the LoadBalancerPool demo"), "{output}");
-    assert!(output.lines().count() <= 72, "the demo fits two screens: {output}");
-    let (_, last) = output.split_once("Seconds later").unwrap();
+    assert!(output.lines().count() <= 72, "the demo's output should fit on two screens: {output}");
+    let (_, ending) = output.split_once("Seconds later").unwrap();
     has(
         &output,
         &[
@@ -109,12 +109,15 @@ async fn the_demo_converges_and_errors_suggest_a_next_step() {
     for line in excerpt.lines() {
         assert!(guide::shows(&output, line), "the README has {line:?}, but the demo printed: {output}");
     }
-    let pod_rows: Vec<&str> = last.lines().filter(|line| line.starts_with("hello-")).collect();
+    let pod_rows: Vec<&str> = ending.lines().filter(|line| line.starts_with("hello-")).collect();
     let terminated = pod_rows.iter().filter(|row| row.contains('▒')).count();
-    assert_eq!((pod_rows.len(), terminated), (4, 1), "one of three pods is replaced: {last}");
-    assert!(pod_rows.iter().all(|row| !row.contains('?')), "{last}");
-    assert!(last.contains(" verify\n"), "{last}");
-    assert!(last.contains(" explain service demo/broken\n") && last.contains("Web UI: https://"), "{last}");
+    assert_eq!((pod_rows.len(), terminated), (4, 1), "the demo should replace one of three pods: {ending}");
+    assert!(pod_rows.iter().all(|row| !row.contains('?')), "{ending}");
+    assert!(ending.contains(" verify\n"), "{ending}");
+    assert!(
+        ending.contains(" explain service demo/broken\n") && ending.contains("Web UI: https://"),
+        "{ending}"
+    );
 
     let kubeconfig = kube::config::Kubeconfig::read_from(dir.path().join("kc")).unwrap();
     let pods: kube::Api<k8s_openapi::api::core::v1::Pod> =
@@ -147,7 +150,7 @@ async fn the_demo_converges_and_errors_suggest_a_next_step() {
 }
 
 #[tokio::test]
-async fn a_lab_restarted_from_its_data_directory_keeps_its_nodes_without_the_nodes_flag() {
+async fn a_restarted_lab_restores_its_nodes_from_the_data_directory() {
     use k8s_openapi::api::core::v1::{Node, Pod};
 
     let dir = tempfile::tempdir().unwrap();

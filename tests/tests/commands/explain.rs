@@ -67,15 +67,15 @@ async fn start() -> ExternalControllers {
     let shop = json!({"metadata": {"name": "shop", "labels": {"team": "a"}}, "spec": {"type": "NodePort", "clusterIP": "10.96.0.9", "ports": [
         {"name": "http", "port": 80, "targetPort": "web", "nodePort": 30080}], "selector": {"app": "shop", "tier": "front"}}});
     cluster.send("POST", SERVICES, &shop).await.unwrap();
-    let has_two = |list: &Value| {
+    let has_two_endpoints = |list: &Value| {
         let slices = list["items"].as_array().into_iter().flatten();
         slices.filter_map(|slice| slice["endpoints"].as_array()).any(|endpoints| endpoints.len() == 2)
     };
-    cluster.until("two endpoints", SLICES, has_two).await.unwrap();
+    cluster.until("two endpoints", SLICES, has_two_endpoints).await.unwrap();
     let is_published = |object: &Value| object["subsets"][0]["notReadyAddresses"].is_array();
     cluster.until("Endpoints", &format!("{ENDPOINTS}/shop"), is_published).await.unwrap();
-    let is_expected = |entry: &Value| entry["spec"]["parentRef"]["name"] == "shop";
-    cluster.until("the NodePort", &format!("{OWN}/nodeports/30080"), is_expected).await.unwrap();
+    let belongs_to_shop = |entry: &Value| entry["spec"]["parentRef"]["name"] == "shop";
+    cluster.until("the NodePort", &format!("{OWN}/nodeports/30080"), belongs_to_shop).await.unwrap();
     cluster
 }
 

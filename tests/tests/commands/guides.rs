@@ -1,4 +1,4 @@
-//! Runs the guides that need no cluster, exactly as written. Each test has its own network namespace, because the guides use default ports.
+//! Runs the commands of the guides that need no cluster. Each test has its own network namespace, because the guides use default ports.
 
 use std::{
     fs::{self, File},
@@ -8,7 +8,8 @@ use std::{
 use service_tests::{cli::guide, require};
 use tempfile::TempDir;
 
-/// Simulates a user's terminals. Variables persist from one command to the next, and starting a lab stops the previous lab.
+/// Simulates a user's terminals. Variables persist from one command to the next. Starting a lab (the product's built-in API server) stops
+/// the previous lab.
 struct Terminal {
     home: TempDir,
     servers: Vec<Child>,
@@ -94,11 +95,11 @@ fn the_commands_of_the_readme_work_in_order() {
 
 #[test]
 #[ignore = "needs root, kubectl, helm and curl"]
-fn the_lab_guide_and_the_pages_that_continue_it() {
+fn the_commands_of_the_lab_log_and_install_guides_work() {
     let mut terminal = Terminal::open();
     terminal.follow(&guide::page("lab.md"));
 
-    // Skip the section "On a cluster", which the cluster tests run.
+    // Skip the section "On a cluster". The tests that have a cluster run it.
     let log = guide::page("log.md");
     terminal.follow(&log.replace(guide::section(&log, "On a cluster"), ""));
 

@@ -14,8 +14,8 @@ metadata: {name: web, namespace: shop}
 spec: {type: NodePort, clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], ports: [{port: 80, nodePort: 31150, protocol: TCP}]}
 ";
 
-/// Runs a command line with a file of this content as its last argument, under a memory limit of 1 GB. Returns whether it succeeded, its
-/// standard output and its standard error.
+/// Writes `content` to a file, and runs the program with the arguments in `line`, followed by the file's path. Memory is limited to 1 GB.
+/// Returns whether the command succeeded, its standard output and its standard error.
 fn run(line: &str, content: impl AsRef<[u8]>) -> (bool, String, String) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, content).unwrap();
@@ -28,7 +28,7 @@ fn run(line: &str, content: impl AsRef<[u8]>) -> (bool, String, String) {
     )
 }
 
-fn ok(line: &str, content: impl AsRef<[u8]>) -> String {
+fn stdout_of(line: &str, content: impl AsRef<[u8]>) -> String {
     let (success, out, err) = run(line, content);
     assert!(success, "{line}: {err}");
     out
@@ -62,19 +62,22 @@ With 10.100.0.0/16: 0/256 of the lower band and 0/65278 of the upper band are us
 With 10.100.0.0/16: 1 would be out of range: shop/web (10.96.0.9).
 ";
     for copies in [1, 2] {
-        has(&ok("ranges --if-cidr 10.100.0.0/16 -f", [CIDR, WEB].concat().repeat(copies)), &[expected]);
+        has(
+            &stdout_of("ranges --if-cidr 10.100.0.0/16 -f", [CIDR, WEB].concat().repeat(copies)),
+            &[expected],
+        );
     }
-    has(&ok("ranges -o yaml --filename", CIDR), &["serviceCIDRs:\n"]);
-    has(&ok("ranges -f", CIDR.replace("main", r#""\e[31m""#)), &["\\u{1b}[31m"]);
+    has(&stdout_of("ranges -o yaml --filename", CIDR), &["serviceCIDRs:\n"]);
+    has(&stdout_of("ranges -f", CIDR.replace("main", r#""\e[31m""#)), &["\\u{1b}[31m"]);
 }
 
 #[test]
 fn ranges_draws_no_conclusion_from_missing_data() {
     for services in [String::new(), WEB.replace("10.96.0.9", "'***HIDDEN***'")] {
-        let text = ok("ranges --if-cidr 10.200.0.0/16 -f", [CIDR, &services].concat());
+        let text = stdout_of("ranges --if-cidr 10.200.0.0/16 -f", [CIDR, &services].concat());
         has(&text, &["?/238", "the effect on Services is unknown"]);
     }
-    let report: Value = serde_json::from_str(&ok("ranges -o json -f", WEB)).unwrap();
+    let report: Value = serde_json::from_str(&stdout_of("ranges -o json -f", WEB)).unwrap();
     assert_eq!(
         (&report["outside"]["count"], &report["unknown"]),
         (&json!(0), &json!(["IPAddress", "ServiceCIDR"]))
@@ -85,19 +88,22 @@ fn ranges_draws_no_conclusion_from_missing_data() {
 fn ranges_reads_a_cluster_ip_without_cluster_ips() {
     let manifest = "apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {clusterIP: 10.96.0.50, ports: [{port: 80}]}\n";
     let report: Value =
-        serde_json::from_str(&ok("ranges --if-cidr 10.1.0.0/16 -o json -f", manifest)).unwrap();
+        serde_json::from_str(&stdout_of("ranges --if-cidr 10.1.0.0/16 -o json -f", manifest)).unwrap();
     assert_eq!(report["outlook"][0]["moves"]["count"], 1);
 }
 
 #[test]
-fn ranges_keeps_the_default_range_alongside_an_excluded_range_and_reports_violations() {
+fn ranges_reports_a_node_port_only_if_it_is_in_an_excluded_range() {
     let report = |first: u16| -> Value {
         let range = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
             "metadata": {"name": "x"}, "spec": {"firstPort": first, "lastPort": first + 99, "role": "Excluded"}});
-        serde_json::from_str(&ok("ranges -o json -f", format!("{range}\n{CIDR}{WEB}"))).unwrap()
+        serde_json::from_str(&stdout_of("ranges -o json -f", format!("{range}\n{CIDR}{WEB}"))).unwrap()
     };
-    let clear = report(30100);
-    assert_eq!((&clear["outside"]["count"], &clear["violations"]["count"]), (&json!(0), &json!(0)));
+    let without_overlap = report(30100);
+    assert_eq!(
+        (&without_overlap["outside"]["count"], &without_overlap["violations"]["count"]),
+        (&json!(0), &json!(0))
+    );
     assert_eq!(report(31100)["violations"]["first"][0]["service"], "shop/web");
 }
 
@@ -110,7 +116,7 @@ fn proxy_checks_api_groups_and_reports_missing_kinds() {
     assert!(success && rules.contains("10.96.0.9") && warnings.contains("no EndpointSlices"), "{warnings}");
     let knative =
         "--- {apiVersion: serving.knative.dev/v1, kind: Service, metadata: {name: web, namespace: shop}}\n";
-    assert_eq!(ok(command, dump + knative), rules);
+    assert_eq!(stdout_of(command, dump + knative), rules);
 }
 
 #[test]
@@ -121,17 +127,18 @@ fn logs_reads_utf16_takes_short_names_and_escapes_control_characters() {
     let log: Vec<u8> =
         format!("\u{feff}{line}\r\n\u{1b}c\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for command in ["logs", "logs --object svc/web -n shop", "logs --controller endpointslice"] {
-        let text = ok(command, &log);
+        let text = stdout_of(command, &log);
         assert!(
             text.contains("RED\\nsecond") && !text.contains(['\u{1b}', '\u{9b}', '\r']),
             "{command}: {text}"
         );
     }
-    assert!(ok("logs -o yaml", &log).starts_with("--- {"));
+    assert!(stdout_of("logs -o yaml", &log).starts_with("--- {"));
     has(&run("logs --controller other", &log).2, &["no lines matched", "endpointslice-controller"]);
 }
 
-/// A ready pool with one address that is cooling down, one reserved address and one reserved node port.
+/// A ready pool with one reserved address and one reserved node port. Its other address is cooling down: it was released recently, and
+/// cannot be reused yet.
 const POOL: &str = "---
 apiVersion: service-control-plane.io/v1alpha1
 kind: ServicePool
@@ -148,19 +155,19 @@ status:
   coolingDown: [{value: 10.96.0.129, service: shop/old, since: NOW}]
 ";
 
-fn with_pool() -> String {
+fn dump_with_pool() -> String {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs().to_string();
     [&CIDR.replace("main", "kubernetes"), WEB, &POOL.replace("NOW", &now)].concat()
 }
 
 #[test]
-fn ranges_does_not_count_reserved_or_cooling_down_values_as_free() {
+fn ranges_does_not_count_reserved_or_cooling_down_addresses_and_ports_as_free() {
     let table = "\
 SERVICEPOOL  VALUES     LOWER USED  UPPER USED  RESERVED  COOLING  FREE
 gold         ipv4       0/0         0/2         1         1        0
 gold         nodePorts  0/0         0/4         1         0        3";
-    has(&ok("ranges -f", with_pool()), &[table]);
-    let report: Value = serde_json::from_str(&ok("ranges -o json -f", with_pool())).unwrap();
+    has(&stdout_of("ranges -f", dump_with_pool()), &[table]);
+    let report: Value = serde_json::from_str(&stdout_of("ranges -o json -f", dump_with_pool())).unwrap();
     assert_eq!(report["pools"][0]["kinds"]["ipv4"][1], json!({"used": 0, "free": 0}));
     assert_eq!(
         report["poolValues"][0],
@@ -169,9 +176,9 @@ gold         nodePorts  0/0         0/4         1         0        3";
 }
 
 #[test]
-fn a_preview_of_ranges_names_the_pools_and_reservations_outside_them() {
+fn ranges_names_the_pools_and_reservations_outside_a_proposed_range() {
     has(
-        &ok("ranges --if-cidr 10.200.0.0/16 --if-node-port-range 32002-32767 -f", with_pool()),
+        &stdout_of("ranges --if-cidr 10.200.0.0/16 --if-node-port-range 32002-32767 -f", dump_with_pool()),
         &[
             "10.200.0.0/16 does not contain 10.96.0.128/31 of ServicePool gold, which forbids fallback",
             "10.200.0.0/16 does not contain 10.96.0.128, which ServicePool gold reserves for Service shop/till",
@@ -179,17 +186,19 @@ fn a_preview_of_ranges_names_the_pools_and_reservations_outside_them() {
             "32002-32767 does not contain 32000, which ServicePool gold reserves",
         ],
     );
-    let wider =
-        ok("ranges --if-cidr 10.96.0.0/16,fd00::/112 --if-node-port-range 20000-32767 -f", with_pool());
-    // The pool is reported as full with any ranges, because each of its addresses is reserved or cooling down.
+    let wider = stdout_of(
+        "ranges --if-cidr 10.96.0.0/16,fd00::/112 --if-node-port-range 20000-32767 -f",
+        dump_with_pool(),
+    );
+    // Even with wider ranges, the pool is reported as full, because each of its addresses is reserved or cooling down.
     let about_pool: Vec<_> = wider.lines().filter(|line| line.contains("ServicePool gold")).collect();
     assert!(matches!(about_pool[..], [line] if line.starts_with("ServicePool gold is full")), "{wider}");
 }
 
 #[test]
-fn a_simulation_of_other_ranges_names_the_pools_and_reservations_outside_them() {
+fn simulate_names_the_pools_and_reservations_outside_a_proposed_range() {
     let simulate =
-        |flags: &str| run(&format!("simulate --service-node-port-range {flags} -f"), with_pool()).1;
+        |flags: &str| run(&format!("simulate --service-node-port-range {flags} -f"), dump_with_pool()).1;
     has(
         &simulate("30000-32767 --set servicecidr.kubernetes=10.200.0.0/16"),
         &[
@@ -207,8 +216,11 @@ fn a_simulation_of_other_ranges_names_the_pools_and_reservations_outside_them() 
 }
 
 #[test]
-fn explain_notes_that_a_failed_update_may_hold_an_unused_port_of_a_pool() {
+fn explain_warns_that_an_unused_pool_port_may_still_be_held_after_a_failed_update() {
     for (port, advice) in [(32000, "Only Service shop/till"), (32001, "This port is free")] {
-        has(&ok(&format!("explain nodeport {port} --dump"), with_pool()), &[advice, "up to ten minutes"]);
+        has(
+            &stdout_of(&format!("explain nodeport {port} --dump"), dump_with_pool()),
+            &[advice, "up to ten minutes"],
+        );
     }
 }

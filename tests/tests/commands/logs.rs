@@ -1,4 +1,5 @@
-//! Tests `logs` on several files, on a stream and on other programs' logs. Also tests that it can parse the fatal error of a leader.
+//! Tests the `logs` command on several files, on a stream and on other programs' logs. Also tests that it can parse the fatal error that
+//! a controller logs when it loses its leader election Lease.
 
 use std::{fs, process::Stdio};
 
@@ -56,7 +57,7 @@ const INCIDENT: &str = r#"2026-01-01T14:00:00Z  INFO leading lease="scm" identit
 "#;
 
 #[tokio::test]
-async fn an_object_is_shown_with_the_downtime_of_its_controller() {
+async fn filtering_by_object_keeps_the_lines_about_leader_changes() {
     for object in ["shop/cart", "cart.shop", "cart.shop.svc.cluster.local.:80", "10.96.0.5:80", "cart-1"] {
         let (output, _) = logs(&["--object", object], &[INCIDENT]).await;
         has(&output, &["was lost", "identity=b", "OOMKilled"]);
@@ -124,10 +125,10 @@ async fn files_are_merged_by_time_and_a_stack_trace_stays_with_its_line() {
 }
 
 #[tokio::test]
-async fn an_unreadable_file_is_an_error_but_hides_no_other_file() {
+async fn an_unreadable_file_is_an_error_but_the_other_files_are_printed() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("0.log"), "2026-01-01T13:58:00Z  INFO newest\n").unwrap();
-    // The kubelet has only begun to compress this file.
+    // This file has only the start of a gzip header, as if the kubelet had just begun to compress a log.
     fs::write(directory.path().join("0.log.tmp"), b"\x1f\x8b\x08").unwrap();
     let files = ["removed.log", "0.log.tmp", "0.log"];
     let output = command().args(files).current_dir(&directory).output().await.unwrap();
@@ -162,7 +163,7 @@ async fn resolving_a_selector_warns_about_credentials_without_tls() {
 }
 
 #[tokio::test]
-async fn a_line_of_a_stream_is_printed_while_the_next_is_incomplete() {
+async fn a_streamed_line_is_printed_without_waiting_for_the_next_line() {
     let mut process = command().stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let input = b"2026-01-01T13:58:00Z  INFO first\n2026-01-01T13:58:01Z stderr P 2026\n2026";
     process.stdin.as_mut().unwrap().write_all(input).await.unwrap();

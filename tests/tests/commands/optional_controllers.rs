@@ -54,7 +54,7 @@ async fn the_commands_show_what_the_controllers_report() {
 
     // The flags set no `--health-check-cidrs`, so endpoint-health-controller probes no address.
     let cluster = ExternalControllers::on(server, BINARY, Account::Admin, &FLAGS).await.unwrap();
-    // The reason why no node announces the address depends on whether the server has Nodes, so it is not checked.
+    // No node announces the address. The test does not check the reported reason, which depends on whether the server has Nodes.
     has(
         &until("explain service web", "No node announces").await,
         &["192.0.2.10", "from LoadBalancerPool lan"],
@@ -66,7 +66,7 @@ async fn the_commands_show_what_the_controllers_report() {
     has(&output("check --from-server -f web.yaml").await, &["Problem AddressNotAssigned", "PoolFull"]);
     cluster.send("POST", SERVICES, &service("late", &balancer)).await.unwrap();
     has(&until("check", "PoolFull").await, &["no IPv4 address is free in LoadBalancerPool lan"]);
-    // Parse only the first JSON value, because the output has standard error after the report.
+    // Parse only the first JSON value, because `output` appends the text of standard error to the report.
     let ranges = output("ranges -o json").await;
     let ranges: Value = serde_json::Deserializer::from_str(&ranges).into_iter().next().unwrap().unwrap();
     assert_eq!(ranges["loadBalancerPools"][0]["v4"], json!({"used": 1, "free": 0}));

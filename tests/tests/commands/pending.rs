@@ -1,4 +1,4 @@
-//! `explain`, `check` and `ranges` on a lab whose Services are waiting for an allocator.
+//! Tests `explain`, `check` and `ranges` on a Service that is waiting for a node port. No allocation controller is running to assign it.
 
 use serde_json::json;
 use service_tests::servers::lab::{Lab, SERVICES, service};
@@ -7,7 +7,7 @@ use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 
-/// Runs a command against the lab, and asserts its exit status and parts of its output.
+/// Runs a command against the lab (the product's built-in API server), and asserts its exit status and parts of its output.
 async fn assert_prints(lab: &Lab, command: &str, status: i32, expected: &[&str]) {
     let kubeconfig = lab.server.dir.path().join("commands.kubeconfig");
     std::fs::write(&kubeconfig, kubeconfig_text(&lab.server.target.url())).unwrap();
@@ -31,7 +31,7 @@ async fn a_missing_node_port_is_attributed_to_the_allocator_unless_the_range_is_
     assert_prints(&lab, "explain default/web", 0, &["pending (NoNodePort)", "no allocator", flag]).await;
     assert_prints(&lab, "explain nodeportrange/kubernetes", 0, &["has 2 of 2 node ports free"]).await;
 
-    // Node ports that a Service in another namespace holds also count toward a full range.
+    // A Service in another namespace takes both node ports. The commands must then report that the range is full.
     let ports =
         json!([{"name": "a", "port": 80, "nodePort": 30000}, {"name": "b", "port": 81, "nodePort": 30001}]);
     let holder = service("holder", &json!({"type": "NodePort", "clusterIP": "10.96.0.8", "ports": ports}));

@@ -18,7 +18,8 @@ async fn report(arguments: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// Returns the number of used addresses in the default ServiceCIDR's lower band, and the number of Services that block its deletion.
+/// Returns two counts for the default ServiceCIDR: the used addresses in its lower band (the part that is meant for explicitly requested
+/// addresses), and the Services that block its deletion.
 fn used_and_blocking_counts(report: &Value) -> [u64; 2] {
     let all = report["serviceCIDRs"].as_array().unwrap();
     let cidr = all.iter().find(|cidr| cidr["name"] == "kubernetes").unwrap();
@@ -28,7 +29,7 @@ fn used_and_blocking_counts(report: &Value) -> [u64; 2] {
 #[tokio::test]
 async fn ranges_gives_the_same_result_for_a_server_and_its_dump() {
     let server = ApiServer::start(BINARY).await.unwrap();
-    // Unlike the lab, kube-apiserver does not publish its node port range, so the test creates one.
+    // The test creates a NodePortRange, because kube-apiserver does not publish its node port range as an object.
     let range = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
         "metadata": {"name": "more"}, "spec": {"firstPort": 30050, "lastPort": 30149}});
     server.send("POST", &format!("{OWN}/nodeportranges"), &range).await.unwrap();
@@ -58,12 +59,12 @@ async fn ranges_gives_the_same_result_for_a_server_and_its_dump() {
     let dumped = report(&[IF_CIDR_FLAG, "--dump", file.to_str().unwrap()]).await;
     assert_eq!(live, dumped);
     assert_eq!(used_and_blocking_counts(&live), used_and_blocking_counts(&before).map(|count| count + 1));
-    let more = live["nodePortRanges"].as_array().unwrap().iter().find(|range| range["name"] == "more");
-    let more = more.unwrap();
-    let free = |used: u64, free: u64| json!({"used": used, "free": free});
-    assert_eq!((&more["lower"], &more["upper"]), (&free(0, 16), &free(1, 83)));
+    let added_range = live["nodePortRanges"].as_array().unwrap().iter().find(|range| range["name"] == "more");
+    let added_range = added_range.unwrap();
+    let band = |used: u64, free: u64| json!({"used": used, "free": free});
+    assert_eq!((&added_range["lower"], &added_range["upper"]), (&band(0, 16), &band(1, 83)));
     assert_eq!(live["outlook"][0]["moves"]["count"], used_and_blocking_counts(&live)[1]);
-    // Find the server through `KUBECONFIG`, as kubectl does, and limit the blocking Services to one namespace.
+    // Find the server through `KUBECONFIG`, as kubectl does. With `-n`, only the blocking Services of that namespace are counted.
     let report_for_namespace = |namespace: &str| {
         let mut command = Command::new(BINARY);
         command.args(["ranges", "-n", namespace, "--output=json"]).env("KUBECONFIG", &kubeconfig);

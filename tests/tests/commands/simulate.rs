@@ -32,7 +32,7 @@ spec:
     spec: {containers: [{name: c, image: i}]}
 ";
 
-/// Runs `simulate` with `objects` on standard input. Returns its standard output, or its standard error if it fails.
+/// Runs `simulate` with `objects` on standard input. Returns standard output on success, and standard error on failure.
 async fn simulate(objects: &str, arguments: &[&str]) -> Result<String, String> {
     let mut child = Command::new(BINARY)
         .arg("simulate")
@@ -73,12 +73,12 @@ async fn manifests_and_a_drained_node_are_simulated() {
     ] {
         assert!(text.contains(words), "{words:?} is not in\n{text}");
     }
-    let found: Value = serde_json::from_str(
+    let report: Value = serde_json::from_str(
         &simulate(MANIFESTS, &[&arguments[..], &["-o", "json"]].concat()).await.unwrap(),
     )
     .unwrap();
-    assert_eq!((found["kind"].as_str(), found["steps"].as_array().unwrap().len()), (Some("Simulation"), 4));
-    let totals = &found["steps"][0]["totals"];
+    assert_eq!((report["kind"].as_str(), report["steps"].as_array().unwrap().len()), (Some("Simulation"), 4));
+    let totals = &report["steps"][0]["totals"];
     assert_eq!((&totals["byKind"]["EndpointSlice"], &totals["eventsToNodes"]), (&json!(1), &json!(3)));
 }
 
@@ -111,14 +111,14 @@ async fn simulate_predicts_no_writes_for_a_converged_cluster() {
     let shop =
         json!({"metadata": {"name": "shop"}, "spec": {"ports": [{"port": 80}], "selector": {"app": "shop"}}});
     cluster.send("POST", SERVICES, &shop).await.unwrap();
-    let listed = |list: &Value| {
+    let has_ready_endpoint = |list: &Value| {
         let slices = list["items"].as_array().into_iter().flatten();
         slices
             .filter_map(|slice| slice["endpoints"].as_array())
             .flatten()
             .any(|e| e["conditions"]["ready"] == true && e["nodeName"] == "n1")
     };
-    cluster.until("an endpoint", SLICES, listed).await.unwrap();
+    cluster.until("an endpoint", SLICES, has_ready_endpoint).await.unwrap();
     let is_published = |object: &Value| object["subsets"][0]["addresses"].is_array();
     cluster.until("Endpoints", &format!("{ENDPOINTS}/shop"), is_published).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -130,19 +130,19 @@ async fn simulate_predicts_no_writes_for_a_converged_cluster() {
     let before = cluster.send("GET", SLICES, &Value::Null).await.unwrap();
     let edit = format!("service.{shop}=external-name:shop.example");
     let edits = ["--set", &edit];
-    let found = simulate("", &[&arguments[..], &edits].concat()).await.unwrap();
-    let found: Value = serde_json::from_str(&found).unwrap();
-    let of_shop = |step: usize| -> Vec<(String, String)> {
-        let writes = found["steps"][step]["writes"].as_array().unwrap().iter();
+    let report = simulate("", &[&arguments[..], &edits].concat()).await.unwrap();
+    let report: Value = serde_json::from_str(&report).unwrap();
+    let shop_writes_in_step = |step: usize| -> Vec<(String, String)> {
+        let writes = report["steps"][step]["writes"].as_array().unwrap().iter();
         let text = |value: &Value| value.as_str().unwrap().to_owned();
         writes
             .filter(|w| w["service"] == shop.as_str())
             .map(|w| (text(&w["verb"]), text(&w["kind"])))
             .collect()
     };
-    assert_eq!(of_shop(0), [], "{found:#}");
+    assert_eq!(shop_writes_in_step(0), [], "{report:#}");
     let deleted = |kind: &str| ("Delete".to_owned(), kind.to_owned());
-    assert_eq!(of_shop(1), [deleted("EndpointSlice"), deleted("Endpoints")]);
+    assert_eq!(shop_writes_in_step(1), [deleted("EndpointSlice"), deleted("Endpoints")]);
     // The simulation wrote nothing. Only the items are compared, because the list's resource version changes with any write to etcd.
     assert_eq!(cluster.send("GET", SLICES, &Value::Null).await.unwrap()["items"], before["items"]);
     cluster.stop().await.unwrap();

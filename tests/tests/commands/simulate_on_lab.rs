@@ -1,4 +1,6 @@
-//! `simulate` predicts the effects of a seeded sequence of edits. Then kubectl makes the same edits in a lab, and the results are compared.
+//! Compares the predictions of `simulate` with what happens in a lab (the product's built-in API server).
+//!
+//! `simulate` predicts the effects of a random sequence of edits. Then kubectl makes the same edits in the lab.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -7,7 +9,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _}
 use rstest::rstest;
 use serde_json::{Value, json};
 use service_tests::{
-    cli::{kubectl::program, user::Person as Lab},
+    cli::{kubectl::program, user::LabUser},
     eventually::eventually,
     servers::{http::Client, process::clear_settings},
 };
@@ -20,15 +22,18 @@ const LABEL: &str = "app.kubernetes.io/name";
 const WORKLOADS: [(&str, &str); 4] =
     [("Deployment", "web"), ("StatefulSet", "db"), ("DaemonSet", "agent"), ("Pod", "bare")];
 
-/// A Service, an address and a node.
+/// The Service, the IP address and the node of an endpoint.
 type Endpoint = (String, String, String);
 
 #[derive(Debug)]
 struct Edit {
+    /// The edit as an argument of `simulate --set`.
     set: String,
+    /// The same edit as kubectl commands.
     kubectl: Vec<String>,
     /// The number of steps that `simulate` prints for this edit.
     steps: usize,
+    /// The node that this edit drains or deletes.
     retired_node: Option<String>,
 }
 
@@ -67,7 +72,7 @@ fn service_edit(random: &mut StdRng) -> Edit {
     }
 }
 
-/// Generates the edits of a seed. Every fifth edit retires (drains or deletes) a node, so one of the four nodes remains at the end.
+/// Generates random edits from `seed`. Every fifth edit retires (drains or deletes) a node, so one of the four nodes remains at the end.
 fn edits(seed: u64) -> Vec<Edit> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut nodes: Vec<String> = (1..=4).map(|number| format!("k8s-node-{number}")).collect();
@@ -82,7 +87,7 @@ fn edits(seed: u64) -> Vec<Edit> {
     (0..EDITS).map(edit).collect()
 }
 
-fn objects((kind, name): (&str, &str)) -> [Value; 2] {
+fn workload_and_service((kind, name): (&str, &str)) -> [Value; 2] {
     let labels = json!({LABEL: name});
     let delays = json!({"lab.service-controller-manager.io/start-after": "0s", "lab.service-controller-manager.io/ends-after": "0s"});
     let pod = json!({"metadata": {"labels": labels, "annotations": delays}, "spec": {"containers": [{"name": "c", "image": "x"}]}});
@@ -107,7 +112,7 @@ fn objects((kind, name): (&str, &str)) -> [Value; 2] {
     [workload, service]
 }
 
-fn each(list: &Value) -> impl Iterator<Item = &Value> {
+fn elements(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
@@ -115,12 +120,12 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap().to_owned()
 }
 
-async fn report(lab: &Lab, arguments: &[String]) -> Value {
+async fn json_report(user: &LabUser, arguments: &[String]) -> Value {
     let mut command = Command::new(BINARY);
     clear_settings(&mut command)
         .args(arguments)
         .args(["-o=json", "--kubeconfig"])
-        .arg(&lab.kubectl.kubeconfig);
+        .arg(&user.kubectl.kubeconfig);
     let output = command.output().await.unwrap();
     serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
 }
@@ -128,14 +133,15 @@ async fn report(lab: &Lab, arguments: &[String]) -> Value {
 async fn ready_endpoints(client: &Client) -> Vec<Endpoint> {
     let (_, slices) = client.get("/apis/discovery.k8s.io/v1/endpointslices").await.unwrap();
     let mut found = Vec::new();
-    for slice in each(&slices["items"]) {
+    for slice in elements(&slices["items"]) {
         let service = format!("default/{}", text(&slice["metadata"]["labels"]["kubernetes.io/service-name"]));
-        let ready = each(&slice["endpoints"]).filter(|candidate| {
-            candidate["nodeName"].is_string() && candidate["conditions"]["ready"] == true
-        });
-        found.extend(ready.map(|candidate| {
-            (service.clone(), text(&candidate["addresses"][0]), text(&candidate["nodeName"]))
-        }));
+        let ready = elements(&slice["endpoints"])
+            .filter(|endpoint| endpoint["nodeName"].is_string() && endpoint["conditions"]["ready"] == true);
+        found.extend(
+            ready.map(|endpoint| {
+                (service.clone(), text(&endpoint["addresses"][0]), text(&endpoint["nodeName"]))
+            }),
+        );
     }
     found
 }
@@ -145,22 +151,22 @@ async fn allocations(client: &Client) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for path in ["networking.k8s.io/v1/ipaddresses", "service-control-plane.io/v1alpha1/nodeports"] {
         let (_, list) = client.get(&format!("/apis/{path}")).await.unwrap();
-        names.extend(each(&list["items"]).map(|item| text(&item["metadata"]["name"])));
+        names.extend(elements(&list["items"]).map(|item| text(&item["metadata"]["name"])));
     }
     names
 }
 
-/// Applies the diff of a predicted write.
+/// Adds and removes endpoints according to the diff that `simulate` printed for one write.
 fn apply(endpoints: &mut Vec<Endpoint>, write: &Value) {
     let service = text(&write["service"]);
-    for line in each(&write["lines"]).map(text) {
+    for line in elements(&write["lines"]).map(text) {
         match line.split([' ', ',']).collect::<Vec<_>>()[..] {
             ["+", address, _, "on", node, ..] => {
                 endpoints.push((service.clone(), address.into(), node.into()));
             }
             ["-", address, ..] => {
                 let position =
-                    endpoints.iter().position(|candidate| candidate.0 == service && candidate.1 == address);
+                    endpoints.iter().position(|endpoint| endpoint.0 == service && endpoint.1 == address);
                 endpoints.remove(position.expect(&line));
             }
             _ => assert!(line.starts_with('~'), "{line}"),
@@ -168,8 +174,8 @@ fn apply(endpoints: &mut Vec<Endpoint>, write: &Value) {
     }
 }
 
-/// Counts endpoints by Service, IP family and retired node. The nodes that are not retired count as one, because a scheduler may choose any
-/// of them.
+/// Counts endpoints by Service, IP family (`true` for IPv6) and node. Only `retired` (drained or deleted) nodes are counted separately.
+/// The other nodes share the key `None`, because the scheduler may put a pod on any of them.
 fn count_endpoints(
     endpoints: &[Endpoint],
     retired: &BTreeSet<String>,
@@ -181,15 +187,15 @@ fn count_endpoints(
     counts
 }
 
-/// The problems and warnings about the final state. Findings about a single edit are left out.
+/// The problems and warnings about the final state. Findings about an edit, such as its rejection, are left out.
 fn final_state_findings(report: &Value) -> BTreeSet<(String, String)> {
-    each(&report["findings"])
-        .filter(|candidate| {
-            candidate["severity"] != "Note"
-                && candidate["code"] != "Rejected"
-                && candidate["code"] != "RemovesAllEndpoints"
+    elements(&report["findings"])
+        .filter(|finding| {
+            finding["severity"] != "Note"
+                && finding["code"] != "Rejected"
+                && finding["code"] != "RemovesAllEndpoints"
         })
-        .map(|candidate| (text(&candidate["name"]), text(&candidate["code"])))
+        .map(|finding| (text(&finding["name"]), text(&finding["code"])))
         .collect()
 }
 
@@ -220,34 +226,36 @@ async fn the_lab_does_what_was_predicted(#[case] seeds: std::ops::Range<u64>) {
 }
 
 async fn compare(edits: Vec<Edit>) {
-    let lab = Lab::start(BINARY, program().await, &["--nodes=4", "--zones=a,b"]).await;
-    let client = Client::new(lab.server.target.clone());
-    let list = json!({"apiVersion": "v1", "kind": "List", "items": WORKLOADS.map(objects).concat()});
-    lab.ok_with("create --validate=false -f -", &list.to_string()).await;
+    let user = LabUser::start(BINARY, program().await, &["--nodes=4", "--zones=a,b"]).await;
+    let client = Client::new(user.server.target.clone());
+    let list =
+        json!({"apiVersion": "v1", "kind": "List", "items": WORKLOADS.map(workload_and_service).concat()});
+    user.ok_with("create --validate=false -f -", &list.to_string()).await;
+    // Wait for the pods of the four `WORKLOADS`.
     until_equal(3 + 3 + 4 + 1, async || ready_endpoints(&client).await.len()).await;
 
     let mut arguments = vec!["simulate".to_owned(), "--from-server".to_owned()];
     arguments.extend(edits.iter().map(|edit| format!("--set={}", edit.set)));
-    let simulation = report(&lab, &arguments).await;
-    let mut steps = each(&simulation["steps"]).skip(1);
+    let simulation = json_report(&user, &arguments).await;
+    let mut steps = elements(&simulation["steps"]).skip(1);
     let (mut endpoints, mut retired) = (ready_endpoints(&client).await, BTreeSet::new());
     for edit in edits {
         println!("{}", edit.set);
         let steps: Vec<&Value> = steps.by_ref().take(edit.steps).collect();
-        let writes: Vec<&Value> = steps.iter().flat_map(|step| each(&step["writes"])).collect();
-        let notes = |part: &str| each(&steps[0]["notes"]).filter(|note| text(note).contains(part)).count();
+        let writes: Vec<&Value> = steps.iter().flat_map(|step| elements(&step["writes"])).collect();
+        let count_notes =
+            |part: &str| elements(&steps[0]["notes"]).filter(|note| text(note).contains(part)).count();
 
         let before = allocations(&client).await;
         for line in &edit.kubectl {
-            let output = lab.run(line, "").await;
-            assert_eq!(output.success, notes("would be rejected") == 0, "{output:?} {steps:?}");
+            let output = user.run(line, "").await;
+            assert_eq!(output.success, count_notes("would be rejected") == 0, "{output:?} {steps:?}");
         }
         let after = allocations(&client).await;
-        let allocated = writes
-            .iter()
-            .filter(|candidate| candidate["kind"] == "IPAddress" || candidate["kind"] == "NodePort");
+        let allocated =
+            writes.iter().filter(|write| write["kind"] == "IPAddress" || write["kind"] == "NodePort");
         assert_eq!(allocated.count(), after.difference(&before).count(), "{steps:?}");
-        assert_eq!(notes("releases"), before.difference(&after).count(), "{steps:?}");
+        assert_eq!(count_notes("releases"), before.difference(&after).count(), "{steps:?}");
 
         for write in writes {
             apply(&mut endpoints, write);
@@ -256,7 +264,7 @@ async fn compare(edits: Vec<Edit>) {
         let actual = async || count_endpoints(&ready_endpoints(&client).await, &retired);
         until_equal(count_endpoints(&endpoints, &retired), actual).await;
     }
-    let checked = async || final_state_findings(&report(&lab, &["check".to_owned()]).await);
+    let checked = async || final_state_findings(&json_report(&user, &["check".to_owned()]).await);
     until_equal(final_state_findings(&simulation), checked).await;
-    lab.server.stop().await.unwrap();
+    user.server.stop().await.unwrap();
 }

@@ -1,4 +1,5 @@
-//! Tests endpoint-health-controller with its shipped role on kube-apiserver. It probes servers in a private network namespace.
+//! Tests endpoint-health-controller on kube-apiserver, with its RBAC role from the manifests. The controller probes servers in a private
+//! network namespace.
 
 use std::panic::AssertUnwindSafe;
 use std::process::{Command, Stdio};
@@ -23,10 +24,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::LazyConfigAcceptor;
 
-use crate::order::each;
+use crate::order::elements;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-const HTTP: &str =
+const HTTP_CHECK: &str =
     "httpGet: {port: api, path: /up}\nperiodSeconds: 1\ntimeoutSeconds: 30\nfailureThreshold: 2\n";
 const FLAGS: [&str; 4] = [
     "--controllers=endpoint-health-controller",
@@ -35,7 +36,7 @@ const FLAGS: [&str; 4] = [
     "--health-check-cidrs=192.0.2.0/25,203.0.113.0/24,2001:db8::/64",
 ];
 
-/// An HTTP server on 192.0.2.N:8080, whose status code can be set. It records the paths of its requests.
+/// An HTTP server on 192.0.2.N:8080. The tuple has the status code that the server responds with, and the paths of the requests so far.
 #[derive(Clone)]
 struct Backend(Arc<Mutex<(u16, Vec<String>)>>);
 
@@ -106,14 +107,14 @@ fn slice(server: &ApiServer, name: &str, check: &str, hosts: &[u8]) -> Value {
 /// Waits until the endpoints match `expected`, which has a `+` for each ready endpoint and a `-` for each unready one. Returns the slice.
 async fn until_readiness(server: &ApiServer, name: &str, expected: &str) -> Value {
     let sign = |endpoint: &Value| if endpoint["conditions"]["ready"] == false { '-' } else { '+' };
-    let has_expected_readiness = |slice: &Value| each(&slice["endpoints"]).map(sign).eq(expected.chars());
+    let has_expected_readiness = |slice: &Value| elements(&slice["endpoints"]).map(sign).eq(expected.chars());
     server.until(expected, &format!("{SLICES}/{name}"), has_expected_readiness).await.unwrap()
 }
 
 /// Waits for an Event with this reason about the object `name`, and returns the messages of all such Events.
 async fn until_event(server: &ApiServer, name: &str, reason: &str) -> Vec<String> {
     let messages = |list: &Value| -> Vec<String> {
-        let events = each(&list["items"])
+        let events = elements(&list["items"])
             .filter(|event| event["involvedObject"]["name"] == name && event["reason"] == reason);
         events.map(|event| event["message"].as_str().unwrap().to_owned()).collect()
     };
@@ -122,8 +123,7 @@ async fn until_event(server: &ApiServer, name: &str, reason: &str) -> Vec<String
 
 #[tokio::test]
 #[ignore = "needs root and KUBEBUILDER_ASSETS"]
-async fn readiness_follows_the_probes_across_a_reapply_and_a_restart_and_forbidden_addresses_are_left_alone()
-{
+async fn probes_of_allowed_addresses_set_readiness_across_reapplies_and_restarts() {
     let server = server().await;
     let [first, second, node, pod, outside] = [
         Backend::start(11).await,
@@ -147,7 +147,7 @@ async fn readiness_follows_the_probes_across_a_reapply_and_a_restart_and_forbidd
         .send("PATCH", &format!("{pods}/pod/status"), &json!({"status": {"podIP": "192.0.2.22"}}))
         .await
         .unwrap();
-    apply(&server, "forbidden", HTTP, &[21, 22, 200]).await;
+    apply(&server, "forbidden", HTTP_CHECK, &[21, 22, 200]).await;
     apply(&server, "invalid", "tcpSocket: {port: 22}", &[13]).await;
     apply(
         &server,
@@ -156,7 +156,7 @@ async fn readiness_follows_the_probes_across_a_reapply_and_a_restart_and_forbidd
         &[13],
     )
     .await;
-    let path = apply(&server, "db", HTTP, &[11, 12]).await;
+    let path = apply(&server, "db", HTTP_CHECK, &[11, 12]).await;
     let run = start(server).await;
     until_readiness(&run.server, "closed", "-").await;
 
@@ -172,12 +172,12 @@ async fn readiness_follows_the_probes_across_a_reapply_and_a_restart_and_forbidd
     );
     run.until_logged(&["wrote endpoint health", "192.0.2.11 is not ready; 1 of 2 ready"]).await.unwrap();
     run.until_logged(&["HTTP status 503", r#"service="db""#]).await.unwrap();
-    let metrics = run.ask_controllers("/metrics", None).await.unwrap().1;
+    let metrics = run.get_from_controllers("/metrics", None).await.unwrap().1;
     assert!(
         metrics.contains(r#"service="db",address="192.0.2.11",reason="HTTP status 503"} 1"#),
         "{metrics}"
     );
-    apply(&run.server, "db", HTTP, &[11, 12]).await;
+    apply(&run.server, "db", HTTP_CHECK, &[11, 12]).await;
     let marked = until_readiness(&run.server, "db", "-+").await;
     let rejected = until_event(&run.server, "forbidden", "HealthCheckAddressNotAllowed").await;
     assert!(
@@ -190,13 +190,13 @@ async fn readiness_follows_the_probes_across_a_reapply_and_a_restart_and_forbidd
 
     let run = start(run.kill().await.unwrap()).await;
     first.until_probed(3).await;
-    assert_eq!(until_readiness(&run.server, "db", "-+").await, marked, "a new leader writes nothing");
+    assert_eq!(until_readiness(&run.server, "db", "-+").await, marked, "the new leader changed the slice");
     second.respond(500);
-    let open = until_readiness(&run.server, "db", "++").await;
+    let all_ready = until_readiness(&run.server, "db", "++").await;
     assert!(until_event(&run.server, "db", "AllEndpointsUnhealthy").await[0].contains("stay ready"));
     let run = start(run.kill().await.unwrap()).await;
     first.until_probed(3).await;
-    assert_eq!(until_readiness(&run.server, "db", "++").await, open, "nor does it while all endpoints fail");
+    assert_eq!(until_readiness(&run.server, "db", "++").await, all_ready, "the new leader changed the slice");
     first.respond(200);
     until_readiness(&run.server, "db", "+-").await;
     second.respond(200);
@@ -211,15 +211,16 @@ async fn readiness_follows_the_probes_across_a_reapply_and_a_restart_and_forbidd
     server.send("PATCH", &path, &json!({"metadata": {"annotations": {HEALTH_CHECK: null}}})).await.unwrap();
     let run = start(server).await;
     until_readiness(&run.server, "db", "++").await;
-    assert!(second.0.lock().1.iter().all(|path| path != "/moved"), "a redirect is not followed");
+    assert!(second.0.lock().1.iter().all(|path| path != "/moved"), "a probe followed a redirect");
     assert!([node, pod, outside].iter().all(|backend| backend.0.lock().1.is_empty()));
     for (name, readiness) in [("forbidden", "+++"), ("invalid", "+")] {
         assert_eq!(until_readiness(&run.server, name, readiness).await["metadata"]["generation"], 1);
     }
 
-    // With a period of one second, the limit of a namespace is 1,000 endpoints. The initial delay keeps these endpoints from being probed.
+    // A namespace may have at most 1,000 endpoints that are probed once per second. The slices below exceed that limit. The initial delay
+    // keeps the added endpoints from being probed.
     let hosts: Vec<u8> = (28..128).collect();
-    let delayed = format!("{HTTP}initialDelaySeconds: 3600");
+    let delayed = format!("{HTTP_CHECK}initialDelaySeconds: 3600");
     for number in 0..10 {
         apply(&run.server, &format!("flood-{number}"), &delayed, &hosts).await;
     }
@@ -233,25 +234,26 @@ async fn health_checks_handle_draining_misconfiguration_and_tls_safely() {
     let run = start(server().await).await;
     let server = &run.server;
     let scenarios = [
-        draining_the_last_healthy_endpoint_keeps_the_dead_one_out(server).boxed_local(),
-        an_address_that_may_no_longer_be_probed_is_restored(server).boxed_local(),
+        a_failed_endpoint_stays_unready_while_the_last_healthy_endpoint_drains(server).boxed_local(),
+        an_endpoint_is_reset_when_probing_its_address_becomes_forbidden(server).boxed_local(),
         an_invalid_annotation_keeps_the_conditions(server).boxed_local(),
         a_finished_pod_does_not_block_its_address(server).boxed_local(),
         a_server_side_apply_succeeds_after_a_recovery(server).boxed_local(),
         users_of_endpoints_objects_are_warned(server).boxed_local(),
         a_missing_ip_family_is_reported(server).boxed_local(),
         any_certificate_passes_and_a_tls_failure_is_named(server).boxed_local(),
-        the_host_header_is_the_server_name(server).boxed_local(),
+        the_host_header_is_sent_as_the_tls_server_name(server).boxed_local(),
     ];
     let results = join_all(scenarios.map(|scenario| AssertUnwindSafe(scenario).catch_unwind())).await;
     assert!(results.iter().all(Result::is_ok), "{}", run.output());
 }
 
-/// Starts a healthy backend on `host` and a failing backend on the next address. Waits until the failing backend is marked as not ready.
+/// Starts a healthy backend on the address that ends in `host`, and a failing backend on the next address. Waits until the failing backend
+/// is marked as not ready.
 async fn one_of_two_fails(server: &ApiServer, name: &str, host: u8) -> [Backend; 2] {
     let backends = [Backend::start(host).await, Backend::start(host + 1).await];
     backends[1].respond(503);
-    apply(server, name, HTTP, &[host, host + 1]).await;
+    apply(server, name, HTTP_CHECK, &[host, host + 1]).await;
     until_readiness(server, name, "+-").await;
     backends
 }
@@ -260,7 +262,7 @@ async fn patch(server: &ApiServer, name: &str, patch: Value) {
     server.send("PATCH", &format!("{SLICES}/{name}"), &patch).await.unwrap();
 }
 
-async fn draining_the_last_healthy_endpoint_keeps_the_dead_one_out(server: &ApiServer) {
+async fn a_failed_endpoint_stays_unready_while_the_last_healthy_endpoint_drains(server: &ApiServer) {
     let [healthy, _dead] = one_of_two_fails(server, "drain", 11).await;
     let mut endpoints = until_readiness(server, "drain", "+-").await["endpoints"].take();
     endpoints[0]["conditions"]["terminating"] = json!(true);
@@ -270,7 +272,7 @@ async fn draining_the_last_healthy_endpoint_keeps_the_dead_one_out(server: &ApiS
     assert_eq!(slice["endpoints"][0]["conditions"]["serving"], true);
 }
 
-async fn an_address_that_may_no_longer_be_probed_is_restored(server: &ApiServer) {
+async fn an_endpoint_is_reset_when_probing_its_address_becomes_forbidden(server: &ApiServer) {
     let _backends = one_of_two_fails(server, "taken", 21).await;
     let spec = json!({"ports": [{"port": 80}], "externalIPs": ["192.0.2.22"]});
     server.send("POST", SERVICES, &service("taker", &spec)).await.unwrap();
@@ -287,8 +289,10 @@ async fn an_invalid_annotation_keeps_the_conditions(server: &ApiServer) {
     until_readiness(server, "typo", "+-").await;
     patch(server, "typo", annotate(Value::Null)).await;
     until_readiness(server, "typo", "++").await;
-    let has_no_trace = |slice: &Value| !slice.to_string().contains("endpoint-health-controller");
-    let slice = server.until("no trace", &format!("{SLICES}/typo"), has_no_trace).await.unwrap();
+    let does_not_mention_controller =
+        |slice: &Value| !slice.to_string().contains("endpoint-health-controller");
+    let slice =
+        server.until("no trace", &format!("{SLICES}/typo"), does_not_mention_controller).await.unwrap();
     assert_eq!(slice["metadata"]["annotations"], Value::Null);
 }
 
@@ -302,7 +306,7 @@ async fn a_finished_pod_does_not_block_its_address(server: &ApiServer) {
 
 async fn a_server_side_apply_succeeds_after_a_recovery(server: &ApiServer) {
     let backends = [Backend::start(51).await, Backend::start(52).await, Backend::start(53).await];
-    let mut manifest = slice(server, "helm", HTTP, &[51, 52, 53]);
+    let mut manifest = slice(server, "helm", HTTP_CHECK, &[51, 52, 53]);
     manifest["endpoints"][2]["conditions"] = json!({"ready": true});
     let path = server.apply(&manifest).await.unwrap();
     for (code, readiness) in [(503, "+--"), (200, "+++")] {
@@ -310,7 +314,7 @@ async fn a_server_side_apply_succeeds_after_a_recovery(server: &ApiServer) {
         backends[2].respond(code);
         until_readiness(server, "helm", readiness).await;
     }
-    let is_released = |slice: &Value| slice["metadata"]["annotations"] == json!({HEALTH_CHECK: HTTP});
+    let is_released = |slice: &Value| slice["metadata"]["annotations"] == json!({HEALTH_CHECK: HTTP_CHECK});
     server.until("the release of the endpoints", &path, is_released).await.unwrap();
     let unforced = format!("{path}?fieldManager=service-tests");
     let mut apply = request("PATCH", &unforced, manifest.to_string().into()).unwrap();
@@ -321,9 +325,9 @@ async fn a_server_side_apply_succeeds_after_a_recovery(server: &ApiServer) {
 
 async fn users_of_endpoints_objects_are_warned(server: &ApiServer) {
     let mut annotated = service("legacy", &json!({"ports": [{"name": "api", "port": 8080}]}));
-    annotated["metadata"]["annotations"] = json!({HEALTH_CHECK: HTTP});
+    annotated["metadata"]["annotations"] = json!({HEALTH_CHECK: HTTP_CHECK});
     server.send("POST", SERVICES, &annotated).await.unwrap();
-    let mut mirror = slice(server, "legacy", HTTP, &[61, 62]);
+    let mut mirror = slice(server, "legacy", HTTP_CHECK, &[61, 62]);
     mirror["metadata"]["name"] = json!("legacy-mirror");
     mirror["metadata"]["labels"][keys::MANAGED_BY] = json!(keys::MIRROR_MANAGER);
     mirror["metadata"]["ownerReferences"] =
@@ -336,13 +340,13 @@ async fn users_of_endpoints_objects_are_warned(server: &ApiServer) {
         let is_expected_event = |event: &Value| {
             event["involvedObject"]["kind"] == kind && event["reason"] == "InvalidHealthCheck"
         };
-        server.until(kind, EVENTS, |list| each(&list["items"]).any(is_expected_event)).await.unwrap();
+        server.until(kind, EVENTS, |list| elements(&list["items"]).any(is_expected_event)).await.unwrap();
     }
 }
 
-/// The network namespace has no IPv6 address.
+/// The controller cannot probe an IPv6 endpoint, because the test's network namespace has no IPv6 address.
 async fn a_missing_ip_family_is_reported(server: &ApiServer) {
-    let mut manifest = slice(server, "six", HTTP, &[]);
+    let mut manifest = slice(server, "six", HTTP_CHECK, &[]);
     manifest["addressType"] = json!("IPv6");
     manifest["endpoints"] = json!([{"addresses": ["2001:db8::1"]}]);
     server.apply(&manifest).await.unwrap();
@@ -350,7 +354,7 @@ async fn a_missing_ip_family_is_reported(server: &ApiServer) {
     assert!(messages[0].contains("2001:db8::1"), "{messages:?}");
 }
 
-const HTTPS: &str = "httpGet: {port: api, scheme: HTTPS, httpHeaders: [{name: Host, value: 'api.example.com:8080'}]}\n\
+const HTTPS_CHECK: &str = "httpGet: {port: api, scheme: HTTPS, httpHeaders: [{name: Host, value: 'api.example.com:8080'}]}\n\
     periodSeconds: 1\ntimeoutSeconds: 30\nfailureThreshold: 1\n";
 
 async fn any_certificate_passes_and_a_tls_failure_is_named(server: &ApiServer) {
@@ -379,7 +383,7 @@ async fn any_certificate_passes_and_a_tls_failure_is_named(server: &ApiServer) {
         let listens = async || TcpStream::connect(format!("192.0.2.{host}:8080")).await.ok();
         eventually("the TLS server", listens).await;
     }
-    let mut manifest = slice(server, "tls", HTTPS, &[71, 72, 73, 74, 75]);
+    let mut manifest = slice(server, "tls", HTTPS_CHECK, &[71, 72, 73, 74, 75]);
     for endpoint in manifest["endpoints"].as_array_mut().unwrap() {
         endpoint["conditions"] = json!({"ready": false});
     }
@@ -389,9 +393,9 @@ async fn any_certificate_passes_and_a_tls_failure_is_named(server: &ApiServer) {
     server.until("the TLS failure", EVENTS, is_named).await.unwrap();
 }
 
-async fn the_host_header_is_the_server_name(server: &ApiServer) {
+async fn the_host_header_is_sent_as_the_tls_server_name(server: &ApiServer) {
     let listener = TcpListener::bind("192.0.2.81:8080").await.unwrap();
-    apply(server, "sni", HTTPS, &[81]).await;
+    apply(server, "sni", HTTPS_CHECK, &[81]).await;
     let (stream, _) = listener.accept().await.unwrap();
     let handshake = LazyConfigAcceptor::new(Acceptor::default(), stream).await.unwrap();
     assert_eq!(handshake.client_hello().server_name(), Some("api.example.com"));

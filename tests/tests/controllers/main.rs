@@ -1,4 +1,4 @@
-//! The endpoint controllers as a process: logs, metrics, traces, permissions and replicas.
+//! Tests the controllers as a running process: logs, metrics, traces, permissions and replicas.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

@@ -1,5 +1,8 @@
-//! Runs a few cells of the fault matrix (a resource, a verb and a fault each), and checks their counts of requests and exits.
-//! `hack/bench/faults.sh` runs all cells and also compares the timings.
+//! Injects faults into the API requests of our controllers and of kube-controller-manager. Our process must not exit, and must not send
+//! many more requests than kube-controller-manager.
+//!
+//! A cell is one test case: a resource, a verb, and the fault to inject into requests with that resource and verb.
+//! This test runs only a few cells. `hack/bench/faults.sh` runs all cells and also compares the timings.
 
 use std::path::PathBuf;
 
@@ -9,7 +12,7 @@ use service_tests::require;
 use service_tests::servers::api_server::{ASSETS, ApiServer, ranges};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-/// Cells that finish quickly, and whose counts do not depend on how busy the machine is.
+/// Cells that finish quickly, and whose request counts do not depend on how busy the machine is.
 const CELLS: [&str; 4] = [
     "endpointslices:update:429",
     "endpoints:create:lost",
@@ -19,7 +22,7 @@ const CELLS: [&str; 4] = [
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver and kube-controller-manager"]
-async fn a_fault_causes_no_exit_and_few_more_requests_than_upstream_sends() {
+async fn controllers_survive_faults_without_excessive_requests() {
     let assets = PathBuf::from(require::variable(ASSETS));
     let upstream = assets.join("kube-controller-manager");
     let server = ApiServer::real(assets, &ranges()).await.unwrap();

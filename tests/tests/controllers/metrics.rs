@@ -1,4 +1,4 @@
-//! Checks that each metric that upstream also exports has the same name, type, labels and buckets as upstream's metric.
+//! Checks that our versions of the upstream Kubernetes metrics have the same names, types, labels and buckets as the originals.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +15,10 @@ use service_tests::{
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const UPSTREAM: &str = include_str!("../../upstream-metrics.tsv");
-/// The prefixes of upstream's metrics that this program cannot have, each with the reason.
+/// The upstream metrics that this program cannot export. Each entry is a name prefix and the reason.
 const UNSUPPORTED: [(&str, &str); 2] = [
-    ("rest_client_exec_plugin_", "of the Go client's plugin for credentials"),
-    ("rest_client_transport_", "of the Go client's connections"),
+    ("rest_client_exec_plugin_", "they describe the Go client's credential plugins"),
+    ("rest_client_transport_", "they describe the Go client's connections"),
 ];
 
 /// Returns upstream's metric families, by name.
@@ -37,15 +37,18 @@ fn upstream() -> BTreeMap<String, Family> {
     lines.map(family).collect()
 }
 
-/// Starts controllers and gives them some of every kind of work, so that their metrics have samples.
+/// Starts controllers and gives them work of every kind, so that their metrics have samples.
 async fn start_with_samples() -> ExternalControllers {
     let hello = json!({"selector": {"app": "hello"}, "type": "NodePort", "trafficDistribution": "PreferSameZone",
         "ports": [{"port": 80}]});
-    let bare = json!({"ports": [{"port": 80}]});
-    let endpoints = json!({"metadata": {"name": "bare"},
+    let selectorless = json!({"ports": [{"port": 80}]});
+    let endpoints = json!({"metadata": {"name": "selectorless"},
         "subsets": [{"addresses": [{"ip": "10.0.0.1"}, {"ip": "10.0.0.2"}], "ports": [{"port": 80}]}]});
-    let objects =
-        [(SERVICES, service("hello", &hello)), (SERVICES, service("bare", &bare)), (ENDPOINTS, endpoints)];
+    let objects = [
+        (SERVICES, service("hello", &hello)),
+        (SERVICES, service("selectorless", &selectorless)),
+        (ENDPOINTS, endpoints),
+    ];
     let allow_paths_flag = "--authorization-always-allow-paths=/metrics,/readyz";
     let cluster = ExternalControllers::start(BINARY, Account::Controllers, &objects, &[allow_paths_flag])
         .await
@@ -74,7 +77,7 @@ async fn start_with_samples() -> ExternalControllers {
 #[tokio::test]
 async fn metrics_match_upstream_in_type_labels_and_buckets() {
     let cluster = start_with_samples().await;
-    let (code, text) = cluster.ask_controllers("/metrics", None).await.unwrap();
+    let (code, text) = cluster.get_from_controllers("/metrics", None).await.unwrap();
     assert_eq!(code, 200, "{text}");
     let scraped =
         cluster.server.client.send(request("GET", "/metrics", String::new().into()).unwrap()).await.unwrap();
@@ -83,7 +86,7 @@ async fn metrics_match_upstream_in_type_labels_and_buckets() {
     let mut wrong = Vec::new();
     for (name, theirs) in upstream() {
         if UNSUPPORTED.iter().any(|(prefix, _)| name.starts_with(prefix)) {
-            assert!(!controllers.contains_key(&name), "{name} is exported, but is listed as missing");
+            assert!(!controllers.contains_key(&name), "{name} is exported, but is listed in `UNSUPPORTED`");
             continue;
         }
         // A counter for something that has not happened has no series, so its labels cannot be compared.

@@ -1,4 +1,5 @@
-//! Tests that certain orders of events leave no stale state. The tests use real watches, and run on either the lab or kube-apiserver.
+//! Tests that no stale state remains when events arrive in an unusual order, such as a slice before its Service. The tests use real
+//! watches, and run on either kube-apiserver or the lab (the product's built-in API server).
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ fn named(name: &str) -> Value {
     json!({"metadata": {"name": name}})
 }
 
-/// A slice from a backup: no owner, and the address of a pod that no longer exists.
+/// Returns a slice as if restored from a backup. It has no owner, and lists the address of a pod that no longer exists.
 pub(crate) fn restored_slice(name: &str) -> Value {
     json!({"metadata": {"name": name, "labels": {"kubernetes.io/service-name": name,
         "endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io"}},
@@ -49,19 +50,19 @@ async fn create(cluster: &ExternalControllers, path: &str, object: &Value) {
     }
 }
 
-pub(crate) fn each(list: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn elements(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
 /// Waits until the slices and the Endpoints of a Service both have exactly these addresses.
-async fn until_both_list(cluster: &ExternalControllers, name: &str, wanted: &[&str]) {
+async fn until_published(cluster: &ExternalControllers, name: &str, wanted: &[&str]) {
     let in_endpoints = |object: &Value| {
-        let addresses = each(&object["subsets"]).flat_map(|subset| each(&subset["addresses"]));
+        let addresses = elements(&object["subsets"]).flat_map(|subset| elements(&subset["addresses"]));
         addresses.filter_map(|address| address["ip"].as_str()).eq(wanted.iter().copied())
     };
     cluster.until("the Endpoints", &format!("{ENDPOINTS}/{name}"), in_endpoints).await.unwrap();
     let in_slices = |list: &Value| {
-        let endpoints = each(&list["items"]).flat_map(|slice| each(&slice["endpoints"]));
+        let endpoints = elements(&list["items"]).flat_map(|slice| elements(&slice["endpoints"]));
         endpoints.filter_map(|endpoint| endpoint["addresses"][0].as_str()).eq(wanted.iter().copied())
     };
     let path = format!("{SLICES}?labelSelector=kubernetes.io/service-name%3D{name}");
@@ -79,27 +80,27 @@ async fn stale_addresses_are_removed_after_a_restore_a_node_deletion_or_a_change
     // The pause is part of the test case: it lets the controller reconcile the slice while there is no Service.
     tokio::time::sleep(Duration::from_secs(1)).await;
     create(&cluster, SERVICES, &service_with_selector("web")).await;
-    until_both_list(&cluster, "web", &[POD_IP]).await;
+    until_published(&cluster, "web", &[POD_IP]).await;
 
     cluster.send("DELETE", &format!("{NODES}/web"), &Value::Null).await.unwrap();
-    until_both_list(&cluster, "web", &[]).await;
+    until_published(&cluster, "web", &[]).await;
     create(&cluster, NODES, &named("web")).await;
-    until_both_list(&cluster, "web", &[POD_IP]).await;
+    until_published(&cluster, "web", &[POD_IP]).await;
 
     let external =
         json!({"spec": {"type": "ExternalName", "externalName": "example.test", "selector": null}});
     cluster.send("PATCH", &format!("{SERVICES}/web"), &external).await.unwrap();
-    until_both_list(&cluster, "web", &[]).await;
+    until_published(&cluster, "web", &[]).await;
     cluster.stop().await.unwrap();
 }
 
-/// Enables every controller that runs alongside an API server that allocates addresses and node ports itself.
-const ALL: &str = "--controllers=*,ip-address-audit-controller,node-port-audit-controller,\
+/// Enables the default controllers, and the audit, range and pool controllers. The API server allocates addresses and node ports itself.
+const ALL_CONTROLLERS: &str = "--controllers=*,ip-address-audit-controller,node-port-audit-controller,\
     node-port-range-controller,service-pool-controller";
 
 #[tokio::test]
 async fn after_a_shuffled_restore_a_fresh_process_has_nothing_to_write() {
-    let flags = ["--leader-elect=false", ALL];
+    let flags = ["--leader-elect=false", ALL_CONTROLLERS];
     let mut cluster = ExternalControllers::start(BINARY, Account::Admin, &[], &flags).await.unwrap();
     let (ranges, pools) = (format!("{OWN}/nodeportranges"), format!("{OWN}/servicepools"));
     let names = ["a", "b", "c", "d", "e", "f"];
@@ -135,14 +136,14 @@ async fn after_a_shuffled_restore_a_fresh_process_has_nothing_to_write() {
         }
     }
     for name in names {
-        until_both_list(&cluster, name, &[POD_IP]).await;
+        until_published(&cluster, name, &[POD_IP]).await;
     }
     let dir = tempfile::tempdir().unwrap();
     let kubeconfig = dir.path().join("kubeconfig");
     std::fs::write(&kubeconfig, cluster.server.kubeconfig()).unwrap();
     eventually("an empty diff", async || {
         let mut diff = tokio::process::Command::new(BINARY);
-        diff.args(["diff", ALL, "--shadow-grace=1s", "--kubeconfig"]).arg(&kubeconfig);
+        diff.args(["diff", ALL_CONTROLLERS, "--shadow-grace=1s", "--kubeconfig"]).arg(&kubeconfig);
         let output = diff.output().await.unwrap();
         println!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         output.status.success().then_some(())

@@ -1,4 +1,4 @@
-//! `manifests/rbac.yaml` allows every request that the controllers send, and nothing else.
+//! Checks that `manifests/rbac.yaml` allows every request that the controllers send, and nothing else.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use service_tests::servers::{
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const WEB_SELECTOR: &str = "labelSelector=kubernetes.io%2Fservice-name%3Dweb";
-/// Permissions that no request uses, but that an admission plugin of the API server checks for the client that writes an object.
+/// No request uses these permissions directly. An admission plugin of the API server requires them when the controllers write an object.
 const CHECKED_BY_ADMISSION: [&str; 2] = ["update /endpoints/finalizers", "update /services/finalizers"];
 
 /// Creates a Service and a pod, changes the pod's readiness, removes and restores the selector, and deletes the Service.
@@ -44,7 +44,7 @@ async fn exercise_controllers(cluster: &ExternalControllers) {
     let hints = json!({"metadata": {"annotations": {"service.kubernetes.io/topology-mode": "Auto"}}});
     cluster.send("PATCH", &format!("{SERVICES}/web"), &hints).await.unwrap();
     cluster.until_requested("create", "events").await.unwrap();
-    // Without a selector, the Endpoints are mirrored, which makes the controller read them.
+    // Removing the selector causes a `get` request, because the mirroring controller then reads the Endpoints object.
     cluster.send("PATCH", &format!("{SERVICES}/web"), &json!({"spec": {"selector": null}})).await.unwrap();
     cluster.until_requested("get", "endpoints").await.unwrap();
     cluster
@@ -72,15 +72,16 @@ async fn create_and_delete_service_cidr(cluster: &ExternalControllers) {
 
 #[tokio::test]
 async fn the_role_allows_exactly_the_requests_of_the_controllers() {
-    // The Endpoints of a Service that was deleted while no controller ran. Normally the API server deletes them with the Service.
-    let leftover = json!({"metadata": {"name": "left", "labels": {"endpoints.kubernetes.io/managed-by": "endpoint-controller"}}});
+    // Create the Endpoints of a Service that no longer exists, so that the controller has to delete them. Normally the API server deletes
+    // the Endpoints together with the Service.
+    let leftover = json!({"metadata": {"name": "leftover", "labels": {"endpoints.kubernetes.io/managed-by": "endpoint-controller"}}});
     let objects = [("/api/v1/nodes", json!({"metadata": {"name": "n"}})), (ENDPOINTS, leftover)];
     let cluster = ExternalControllers::start(BINARY, Account::Controllers, &objects, &[]).await.unwrap();
     exercise_controllers(&cluster).await;
     create_and_delete_service_cidr(&cluster).await;
     cluster.until_requested("update", "leases").await.unwrap();
     for token in [None, Some("a token")] {
-        cluster.ask_controllers("/metrics", token).await.unwrap();
+        cluster.get_from_controllers("/metrics", token).await.unwrap();
     }
     let requests = cluster.proxy.requests();
     cluster.stop().await.unwrap();
@@ -88,8 +89,10 @@ async fn the_role_allows_exactly_the_requests_of_the_controllers() {
     let rules = Account::Controllers.rules().unwrap();
     let rejected: Vec<&RequestAttributes> = requests.iter().filter(|request| !rules.allow(request)).collect();
     assert!(rejected.is_empty(), "the role does not allow {rejected:#?}");
-    let used: BTreeSet<String> =
-        requests.iter().map(|a| format_permission(a.verb, &a.group, &a.resource)).collect();
+    let used: BTreeSet<String> = requests
+        .iter()
+        .map(|request| format_permission(request.verb, &request.group, &request.resource))
+        .collect();
     let unused: Vec<String> = rules.all().into_iter().filter(|rule| !used.contains(rule)).collect();
     assert_eq!(unused, CHECKED_BY_ADMISSION, "permissions that no request used");
 }

@@ -1,4 +1,4 @@
-//! The log line of a reconcile in each log format, and how the `logs` command displays it.
+//! Tests the log line of a reconcile in each log format, and how the `logs` command displays it.
 
 use std::process::{Command, Stdio};
 
@@ -13,7 +13,7 @@ use service_tests::servers::{
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const ONLY_SLICE_CONTROLLER: &str = "--controllers=endpointslice-controller";
-const ID: &str = "service-control-plane.io/reconcile-id";
+const RECONCILE_ID_ANNOTATION: &str = "service-control-plane.io/reconcile-id";
 
 fn pod(name: &str, node: &str) -> Value {
     json!({"metadata": {"name": name, "labels": {"app": "hello"}},
@@ -50,7 +50,7 @@ async fn last_write(cluster: &ExternalControllers) -> Line {
     cluster.until_logged(&["no longer ready"]).await.unwrap();
     let output = cluster.output();
     let mut wrote = output.lines().filter_map(parse).filter(|line| line.message == "wrote slices");
-    wrote.next_back().unwrap_or_else(|| panic!("no line can be read:\n{output}"))
+    wrote.next_back().unwrap_or_else(|| panic!("the log has no parsable \"wrote slices\" line:\n{output}"))
 }
 
 #[tokio::test]
@@ -95,7 +95,7 @@ async fn an_event_carries_the_id_of_its_reconcile() {
         .await
         .unwrap();
     let event = list["items"].as_array().unwrap().iter().find(is_expected_event).unwrap().clone();
-    let id = event["metadata"]["annotations"][ID].as_str().unwrap();
+    let id = event["metadata"]["annotations"][RECONCILE_ID_ANNOTATION].as_str().unwrap();
     cluster.until_logged(&["WARN", "skipping Pod lost", &format!("id={id}")]).await.unwrap();
     cluster.stop().await.unwrap();
 }
@@ -200,7 +200,7 @@ async fn the_default_log_follows_a_pod_through_a_rollout() {
         assert!(shown.contains(expected), "{expected}: {shown}");
     }
 
-    // Make a single reconcile change more pods than one log line can name.
+    // Add so many pods that one log line cannot name them all. Each Service edit below then changes all their endpoints in one reconcile.
     for number in 10..35 {
         cluster.send("POST", PODS, &pod(&format!("web-{number}"), "n")).await.unwrap();
         let unready = status(&format!("10.1.0.{number}"), false);
@@ -236,7 +236,7 @@ async fn logs_shows_what_happened_to_an_object() {
     let log = format!("{}thread 'main' panicked: no line\n", cluster.output());
     let qualified_name = |name: &str| format!("{}/{name}", cluster.server.namespace);
     let (hello, other) = (qualified_name("hello"), qualified_name("other"));
-    let (shown, message_text) = logs(&log, &["--object", &hello, "--since", "1h"]);
+    let (shown, notes) = logs(&log, &["--object", &hello, "--since", "1h"]);
     let wrote = format!("{hello} wrote slices: 1 endpoint no longer ready; 1 slice updated");
     assert!(shown.contains(&wrote), "{shown}");
     assert!(shown.contains("because: pod web-1 not ready; endpoints: 0 of 1 ready"), "{shown}");
@@ -245,11 +245,14 @@ async fn logs_shows_what_happened_to_an_object() {
     let (timeline, _) = logs(&log, &["--object", &hello, "--timeline"]);
     assert!(timeline.contains("\nweb-1 ") && timeline.contains("no ready endpoint"), "{timeline}");
     assert!(!shown.contains(&other), "{shown}");
-    assert!(!shown.contains("panicked"), "it is about no object: {shown}");
-    assert!(message_text.contains("skipped 1 unrecognized line"), "{message_text}");
-    let (shown, message_text) = logs(&log, &["--since", "1h"]);
-    assert!(shown.ends_with("thread 'main' panicked: no line\n"), "nothing is lost: {shown}");
-    assert!(message_text.contains("passed through 1 unrecognized line"), "{message_text}");
+    assert!(!shown.contains("panicked"), "--object should hide a line that names no object: {shown}");
+    assert!(notes.contains("skipped 1 unrecognized line"), "{notes}");
+    let (shown, notes) = logs(&log, &["--since", "1h"]);
+    assert!(
+        shown.ends_with("thread 'main' panicked: no line\n"),
+        "the unrecognized line is missing: {shown}"
+    );
+    assert!(notes.contains("passed through 1 unrecognized line"), "{notes}");
     let (shown, _) = logs(&log, &["--object", &qualified_name("web-1"), "-o", "json"]);
     let shown: Vec<Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(shown.iter().any(|line| line["fields"]["trigger"] == "pod web-1 not ready"), "{shown:?}");
@@ -276,17 +279,17 @@ async fn logs_shows_what_happened_to_an_object() {
 /// Runs the controllers for IP addresses and node ports against a server that does not allocate them itself.
 #[tokio::test]
 async fn allocation_reconciles_are_logged_in_the_same_format() {
-    let server = ["--controllers=none", "--allocation=reconcile"];
+    let server_flags = ["--controllers=none", "--allocation=reconcile"];
     let controllers = "--controllers=service-allocation-controller,ip-address-audit-controller,node-port-audit-controller,\
         node-port-range-controller,service-pool-controller";
     let extra_flags = ["--leader-elect=false", controllers];
-    let server = ApiServer::lab(BINARY, &server).await.unwrap();
+    let server = ApiServer::lab(BINARY, &server_flags).await.unwrap();
     let cluster = ExternalControllers::on(server, BINARY, Account::Admin, &extra_flags).await.unwrap();
     let web = service("web", &json!({"type": "NodePort", "ports": [{"port": 80}]}));
     cluster.send("POST", SERVICES, &web).await.unwrap();
     let path = format!("{SERVICES}/web");
-    let has_port = |s: &Value| s["spec"]["ports"][0]["nodePort"].is_number();
-    let allocated = cluster.until("its values", &path, has_port).await.unwrap();
+    let has_port = |service: &Value| service["spec"]["ports"][0]["nodePort"].is_number();
+    let allocated = cluster.until("the Service's node port", &path, has_port).await.unwrap();
     let (ip, port) = (
         allocated["spec"]["clusterIP"].as_str().unwrap(),
         allocated["spec"]["ports"][0]["nodePort"].to_string(),
@@ -344,18 +347,18 @@ async fn allocation_reconciles_are_logged_in_the_same_format() {
 /// When allocation for a Service fails, the Event carries the ID of the reconcile.
 #[tokio::test]
 async fn an_allocation_event_carries_the_id_of_its_reconcile() {
-    let server = ["--controllers=none", "--allocation=reconcile"];
+    let server_flags = ["--controllers=none", "--allocation=reconcile"];
     let extra_flags =
         ["--leader-elect=false", "--controllers=service-allocation-controller,node-port-range-controller"];
-    let server = ApiServer::lab(BINARY, &server).await.unwrap();
+    let server = ApiServer::lab(BINARY, &server_flags).await.unwrap();
     let cluster = ExternalControllers::on(server, BINARY, Account::Admin, &extra_flags).await.unwrap();
     let excluded = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange", "metadata": {"name": "none"},
         "spec": {"firstPort": 30000, "lastPort": 32767, "role": "Excluded"}});
     let ranges = "/apis/service-control-plane.io/v1alpha1/nodeportranges";
     cluster.send("POST", ranges, &excluded).await.unwrap();
     // Ranges and Services arrive through separate watches, so wait until the controller has seen the range.
-    let is_known = |range: &Value| range["status"]["conditions"].is_array();
-    cluster.until("the range to be known", &format!("{ranges}/none"), is_known).await.unwrap();
+    let has_status = |range: &Value| range["status"]["conditions"].is_array();
+    cluster.until("the status of the range", &format!("{ranges}/none"), has_status).await.unwrap();
     let web = service("web", &json!({"type": "NodePort", "ports": [{"port": 80}]}));
     cluster.send("POST", SERVICES, &web).await.unwrap();
     let is_expected_event =
@@ -365,33 +368,33 @@ async fn an_allocation_event_carries_the_id_of_its_reconcile() {
     });
     let list = list.await.unwrap();
     let event = list["items"].as_array().unwrap().iter().find(is_expected_event).unwrap().clone();
-    let id = event["metadata"]["annotations"][ID].as_str().unwrap();
+    let id = event["metadata"]["annotations"][RECONCILE_ID_ANNOTATION].as_str().unwrap();
     cluster.until_logged(&["WARN", "web", &format!("id={id}")]).await.unwrap();
     cluster.stop().await.unwrap();
 }
 
 #[tokio::test]
-async fn the_level_of_one_controller_is_changed_while_it_runs() {
+async fn the_log_level_of_one_controller_is_changed_while_it_runs() {
     let allow_paths_flag = "--authorization-always-allow-paths=/debug/*,/readyz";
-    let both = "--controllers=endpointslice-controller,endpoints-controller";
-    let cluster = start(&[allow_paths_flag, both]).await;
-    cluster.send("POST", PODS, &pod("waits", "n")).await.unwrap();
+    let two_controllers = "--controllers=endpointslice-controller,endpoints-controller";
+    let cluster = start(&[allow_paths_flag, two_controllers]).await;
+    cluster.send("POST", PODS, &pod("no-address", "n")).await.unwrap();
     let level_path = "/debug/levels/endpointslice-controller";
-    let (code, message_text) = cluster.ask_controllers_to("PUT", level_path, "4", None).await.unwrap();
-    assert_eq!((code, message_text.as_str()), (200, "endpointslice-controller logs at 4\n"));
-    let levels = cluster.ask_controllers("/debug/levels", None).await.unwrap();
+    let (code, response) = cluster.send_to_controllers("PUT", level_path, "4", None).await.unwrap();
+    assert_eq!((code, response.as_str()), (200, "endpointslice-controller logs at 4\n"));
+    let levels = cluster.get_from_controllers("/debug/levels", None).await.unwrap();
     assert_eq!(levels, (200, r#"{"controllers":{"endpointslice-controller":4},"v":0}"#.to_owned()));
     set_ready(&cluster, false).await;
-    cluster.until_logged(&["DEBUG", "waits is left out"]).await.unwrap();
+    cluster.until_logged(&["DEBUG", "no-address is left out"]).await.unwrap();
     cluster.until_logged(&["wrote slices", "no longer ready"]).await.unwrap();
     let is_other_debug_line = |line: &str| {
         line.contains("DEBUG")
-            && !line.contains("waits is left out")
+            && !line.contains("no-address is left out")
             && !line.contains("endpointslice-controller")
     };
     assert_eq!(cluster.output().lines().find(|line| is_other_debug_line(line)), None);
-    let (code, message_text) = cluster.ask_controllers_to("DELETE", level_path, "", None).await.unwrap();
-    assert_eq!((code, message_text.as_str()), (200, "endpointslice-controller logs at the global level\n"));
+    let (code, response) = cluster.send_to_controllers("DELETE", level_path, "", None).await.unwrap();
+    assert_eq!((code, response.as_str()), (200, "endpointslice-controller logs at the global level\n"));
     let before = cluster.output().matches("DEBUG").count();
     set_ready(&cluster, true).await;
     cluster.until_logged(&["now ready"]).await.unwrap();

@@ -79,13 +79,16 @@ async fn a_paused_leader_does_not_write_after_it_resumes() {
     let next = replica(&server, dir.path(), "next", &[]).await;
     let web = service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}));
     assert_eq!(server.client.call("POST", &server.path("", "services"), &web).await.unwrap().0, 201);
-    assert!(wait_for_slices(&server, 1).await.len() < POD_COUNT, "there is nothing left to write");
+    assert!(
+        wait_for_slices(&server, 1).await.len() < POD_COUNT,
+        "the first leader wrote every slice before it could be paused"
+    );
     stale.signal("STOP").await.unwrap();
     while holder(&server).await == first {
         sleep(POLL).await;
     }
     let created = wait_for_slices(&server, POD_COUNT).await;
-    assert_eq!(created.len(), POD_COUNT, "the next leader creates the missing slices");
+    assert_eq!(created.len(), POD_COUNT, "the next leader should create exactly the missing slices");
     stale.signal("CONT").await.unwrap();
     let (status, output) = stale.ended().await.unwrap();
     assert!(!status.success());

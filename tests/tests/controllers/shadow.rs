@@ -1,4 +1,4 @@
-//! `run --shadow` and `diff` write nothing, and report what they would write.
+//! Checks that `run --shadow` and `diff` write nothing, and instead report the writes that the controllers would make.
 
 use serde_json::{Value, json};
 use service_tests::servers::{
@@ -13,14 +13,14 @@ const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const CONTROLLERS: &str = "--controllers=endpointslice-controller";
 
 /// Runs `diff` against a server, and returns its exit status and standard output.
-async fn diff(server: &ApiServer, more: &[&str]) -> (Option<i32>, String) {
+async fn diff(server: &ApiServer, extra_flags: &[&str]) -> (Option<i32>, String) {
     let dir = tempfile::tempdir().unwrap();
     let kubeconfig = dir.path().join("kubeconfig");
     let url = server.target.url();
     std::fs::write(&kubeconfig, server.kubeconfig_of(Account::Shadow, &url).await.unwrap()).unwrap();
     let mut command = Command::new(BINARY);
     // Pass the kubeconfig through `KUBECONFIG`, as for kubectl.
-    command.args(["diff", CONTROLLERS, "--shadow-grace=1s"]).args(more).env("KUBECONFIG", &kubeconfig);
+    command.args(["diff", CONTROLLERS, "--shadow-grace=1s"]).args(extra_flags).env("KUBECONFIG", &kubeconfig);
     let output = command.output().await.unwrap();
     (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -57,7 +57,7 @@ async fn a_lasting_difference_is_reported_and_nothing_is_written() {
         "{output}"
     );
     let (code, output) = diff(&cluster.server, &["-n", "other"]).await;
-    assert_eq!((code, output.as_str()), (Some(0), ""), "another namespace has no differences");
+    assert_eq!((code, output.as_str()), (Some(0), ""), "another namespace should have no differences");
     cluster.send("DELETE", &format!("{SERVICES}/web"), &Value::Null).await.unwrap();
     let (code, output) = diff(&cluster.server, &[]).await;
     assert_eq!((code, output.as_str()), (Some(0), ""));
@@ -90,7 +90,8 @@ async fn diff_runs_an_optional_controller() {
     server.stop().await.unwrap();
 }
 
-/// For a create, only the request body names the Service, so shadow mode must read the body whichever encoding the lists use.
+/// The request that creates a slice names the Service only in its body. Shadow mode must therefore be able to read that body, even if the
+/// API server supports protobuf.
 #[tokio::test]
 async fn each_missing_slice_is_reported_with_its_service() {
     let flags = [CONTROLLERS, "--shadow", "--shadow-grace=1s"];

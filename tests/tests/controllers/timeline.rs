@@ -1,4 +1,4 @@
-//! The timeline that is computed from the controllers' log, compared with the slices that the API server had.
+//! Computes the timeline of a Service's endpoints from the controllers' log, and compares it with the slices that the API server had.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -69,18 +69,20 @@ struct Workload {
 
 impl Workload {
     async fn change(&mut self, server: &ApiServer) {
-        let (choice, flag) = (self.random.random_range(0..10), self.random.random_bool(0.5));
+        let (choice, coin_flip) = (self.random.random_range(0..10), self.random.random_bool(0.5));
         if choice < 2 || self.pods.is_empty() {
             self.created += 1;
             self.pods.push((self.created, false));
             create_pod(server, self.created).await;
-            return set_status(server, self.created, running(self.created, flag)).await;
+            return set_status(server, self.created, running(self.created, coin_flip)).await;
         }
         let position = self.random.random_range(0..self.pods.len());
         let (number, is_terminating) = self.pods[position];
         let path = format!("{PODS}/web-{number}");
         let (method, path, body) = match choice {
-            2 => ("PATCH", format!("{SERVICES}/web"), json!({"spec": {"publishNotReadyAddresses": flag}})),
+            2 => {
+                ("PATCH", format!("{SERVICES}/web"), json!({"spec": {"publishNotReadyAddresses": coin_flip}}))
+            }
             3..6 if is_terminating => {
                 self.pods.remove(position);
                 ("PATCH", path, json!({"metadata": {"finalizers": null}}))
@@ -89,7 +91,7 @@ impl Workload {
                 self.pods[position].1 = true;
                 ("DELETE", format!("{path}?gracePeriodSeconds=0"), Value::Null)
             }
-            _ => return set_status(server, number, running(number, flag)).await,
+            _ => return set_status(server, number, running(number, coin_flip)).await,
         };
         server.send(method, &path, &body).await.unwrap();
     }
@@ -112,7 +114,7 @@ async fn read_slice(server: &ApiServer) -> (String, BTreeMap<String, State>) {
 }
 
 /// Returns a time and the states of the endpoints at that time. Returns `None` if the slice's last write is not logged yet, or if the slice
-/// changes meanwhile.
+/// changes during this call.
 async fn sample(controllers: &ExternalControllers) -> Option<(Millis, BTreeMap<String, State>)> {
     let (version, states) = read_slice(&controllers.server).await;
     let log = controllers.output();
@@ -127,14 +129,14 @@ fn value_at<T: Copy>(spans: &[Span<T>], at: Millis) -> Option<T> {
     spans.iter().find(|span| (span.start..span.end).contains(&at)).map(|span| span.value)
 }
 
-/// The controller is killed at random points, and the log of one of its processes is lost.
+/// Five controller processes run one after another, and each is killed. The log of one process is left out of the timeline's input.
 #[tokio::test]
 async fn a_timeline_has_no_wrong_state_outside_its_unknown_periods() {
     for seed in seeds_in("TIMELINE_SEEDS", 1) {
         let mut server = server_with_service().await;
         let mut workload = Workload { random: StdRng::seed_from_u64(seed), created: 0, pods: Vec::new() };
         let (mut log, mut samples) = (String::new(), Vec::new());
-        let lost = workload.random.random_range(1..4);
+        let process_with_lost_log = workload.random.random_range(1..4);
         for process in 0..5 {
             let controllers = start(server).await;
             for _ in 0..15 {
@@ -142,7 +144,7 @@ async fn a_timeline_has_no_wrong_state_outside_its_unknown_periods() {
                 sleep(Duration::from_millis(workload.random.random_range(0..60))).await;
                 samples.extend(sample(&controllers).await);
             }
-            if process != lost {
+            if process != process_with_lost_log {
                 log += &(controllers.output() + "\n");
             }
             server = controllers.kill().await.unwrap();
@@ -152,7 +154,7 @@ async fn a_timeline_has_no_wrong_state_outside_its_unknown_periods() {
         }
 
         let timeline = timeline_of(&log, &server.namespace);
-        let mut known = 0;
+        let mut covered = 0;
         for (at, states) in samples.iter().filter(|(at, _)| (timeline.start..timeline.end).contains(at)) {
             let context = format!("seed {seed} at {}:\n{log}", Timestamp::from_millisecond(*at).unwrap());
             if let Some(count) = value_at(&timeline.ready[0].spans, *at).unwrap() {
@@ -160,15 +162,19 @@ async fn a_timeline_has_no_wrong_state_outside_its_unknown_periods() {
                 assert_eq!((count.ready as usize, count.total as usize), (ready, states.len()), "{context}");
                 let in_outage = timeline.outages.iter().any(|outage| (outage.start..outage.end).contains(at));
                 assert_eq!(in_outage, ready == 0, "{context}");
-                known += 1;
+                covered += 1;
             }
             for row in &timeline.rows {
                 let drawn = value_at(&row.spans, *at);
                 let is_right = drawn == Some(State::Unknown) || drawn == states.get(&row.name).copied();
-                assert!(is_right, "{} is not {drawn:?} in {context}", row.name);
+                assert!(is_right, "the timeline wrongly shows {} as {drawn:?}; {context}", row.name);
             }
         }
-        assert!(known * 3 > samples.len(), "{known} of {} are known with seed {seed}:\n{log}", samples.len());
+        assert!(
+            covered * 3 > samples.len(),
+            "the timeline covers only {covered} of {} samples with seed {seed}:\n{log}",
+            samples.len()
+        );
         server.stop().await.unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! Traces of reconciles reach a mock collector by OTLP over gRPC.
+//! Checks that the controllers export the traces of their reconciles to a mock collector, with OTLP over gRPC.
 
 use std::{collections::BTreeMap, convert::Infallible, fmt::Write as _, future};
 
@@ -44,8 +44,8 @@ async fn collector() -> (String, mpsc::UnboundedReceiver<ExportTraceServiceReque
                     Ok::<_, Infallible>(response.body(body).unwrap())
                 }
             });
-            let served = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-            tokio::spawn(served.serve_connection(TokioIo::new(stream), handler));
+            let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+            tokio::spawn(server.serve_connection(TokioIo::new(stream), handler));
         }
     });
     (address.to_string(), received)
@@ -70,7 +70,7 @@ fn to_hex(bytes: &[u8]) -> String {
     })
 }
 
-/// Runs controllers that write one slice, and that sample `rate` traces per million. Returns their log and the exported spans.
+/// Runs the controllers until they have written one slice. `rate` is the sampling rate per million. Returns the log and the exported spans.
 async fn trace(rate: u32) -> (String, Vec<Span>) {
     let (endpoint, mut received) = collector().await;
     let dir = tempfile::tempdir().unwrap();
@@ -79,11 +79,13 @@ async fn trace(rate: u32) -> (String, Vec<Span>) {
     std::fs::write(&file, format!("{kind}endpoint: {endpoint}\nsamplingRatePerMillion: {rate}\n")).unwrap();
     let flag = format!("--tracing-config-file={}", file.display());
     let hello = service("hello", &json!({"selector": {"app": "hello"}, "ports": [{"port": 80}]}));
-    let more = ["--leader-elect=false", "--controllers=endpointslice-controller", &flag];
+    let extra_flags = ["--leader-elect=false", "--controllers=endpointslice-controller", &flag];
     let cluster =
-        ExternalControllers::start(BINARY, Account::Controllers, &[(SERVICES, hello)], &more).await.unwrap();
-    let is_expected = |list: &Value| list["items"].as_array().is_some_and(|items| !items.is_empty());
-    cluster.until("the slice", SLICES, is_expected).await.unwrap();
+        ExternalControllers::start(BINARY, Account::Controllers, &[(SERVICES, hello)], &extra_flags)
+            .await
+            .unwrap();
+    let has_a_slice = |list: &Value| list["items"].as_array().is_some_and(|items| !items.is_empty());
+    cluster.until("the slice", SLICES, has_a_slice).await.unwrap();
     cluster.until_logged(&["wrote slices"]).await.unwrap();
     let log = cluster.output();
     // Pending spans are flushed at shutdown.
@@ -101,14 +103,14 @@ async fn a_reconcile_is_traced_with_the_id_of_its_log_line() {
     assert_eq!(id[..16], "0".repeat(16));
     assert!(root_span.parent_span_id.is_empty());
     for name in ["plan", "write", "create endpointslices"] {
-        let part = by_name[name];
+        let child = by_name[name];
         assert_eq!(
-            (&part.trace_id, &part.parent_span_id),
+            (&child.trace_id, &child.parent_span_id),
             (&root_span.trace_id, &root_span.span_id),
             "{name}"
         );
-        assert!(part.start_time_unix_nano >= root_span.start_time_unix_nano, "{name}");
-        assert!(part.end_time_unix_nano <= root_span.end_time_unix_nano, "{name}");
+        assert!(child.start_time_unix_nano >= root_span.start_time_unix_nano, "{name}");
+        assert!(child.end_time_unix_nano <= root_span.end_time_unix_nano, "{name}");
     }
     let span_attributes: BTreeMap<String, String> = root_span
         .attributes
@@ -141,21 +143,21 @@ async fn an_optional_controller_has_traces_metrics_and_a_log_level() {
     let cluster =
         ExternalControllers::start(BINARY, Account::Admin, &[(SERVICES, web)], &flags).await.unwrap();
     cluster.until_logged(&["wrote load balancer status"]).await.unwrap();
-    let (_, metrics) = cluster.ask_controllers("/metrics", None).await.unwrap();
+    let (_, metrics) = cluster.get_from_controllers("/metrics", None).await.unwrap();
     for series in [
         r#"load_balancer_controller_syncs{result="success"}"#,
         r#"load_balancer_controller_changes{operation="patch"}"#,
         r#"workqueue_depth{name="load-balancer-controller"}"#,
         r#"rest_client_rate_limiter_duration_seconds_count{verb="PATCH""#,
     ] {
-        // The counters exist from the start, so only a value above 0 proves that they count.
+        // The counters exist from the start, so only a value above 0 proves that a counter is incremented.
         let has_counted = |line: &str| !line.ends_with(" 0") || line.starts_with("workqueue_depth");
         assert!(
             metrics.lines().any(|line| line.starts_with(series) && has_counted(line)),
             "{series} is not in {metrics}"
         );
     }
-    let (_, levels) = cluster.ask_controllers("/debug/levels", None).await.unwrap();
+    let (_, levels) = cluster.get_from_controllers("/debug/levels", None).await.unwrap();
     assert_eq!(serde_json::from_str::<Value>(&levels).unwrap()["controllers"], json!({NAME: 4}));
     cluster.stop().await.unwrap();
     assert!(format!("{:?}", spans(&mut received)).contains(NAME));
@@ -171,7 +173,7 @@ async fn an_invalid_or_missing_tracing_file_is_rejected_in_one_line() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("tracing.yaml");
     std::fs::write(&file, "apiVersion: v1\nkind: Pod\n").unwrap();
-    for (file, part) in [
+    for (file, message) in [
         (&file, "is not apiserver.config.k8s.io/v1"),
         (&dir.path().join("none"), "cannot read --tracing-config-file"),
     ] {
@@ -183,7 +185,7 @@ async fn an_invalid_or_missing_tracing_file_is_rejected_in_one_line() {
         let stderr = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(1), "{stderr}");
         assert!(
-            stderr.lines().last().is_some_and(|line| line.starts_with("error: ") && line.contains(part)),
+            stderr.lines().last().is_some_and(|line| line.starts_with("error: ") && line.contains(message)),
             "{stderr}"
         );
     }

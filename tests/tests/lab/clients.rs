@@ -1,5 +1,5 @@
-//! Tests the lab with third-party clients: the Python client `kubernetes`, `kr8s`, the JavaScript client
-//! `@kubernetes/client-node`, and Helm with its default driver.
+//! Tests the lab (the product's built-in API server) with third-party clients: the Python clients `kubernetes` and `kr8s`, the JavaScript
+//! client `@kubernetes/client-node`, and Helm with its default storage driver.
 //!
 //! `hack/install-clients.sh` installs the pinned libraries into `CLIENTS_DIR`, so the tests download nothing.
 
@@ -17,11 +17,11 @@ const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// How long a script may take.
 const SCRIPT_TIMEOUT: Duration = Duration::from_mins(5);
 
-const KUBERNETES: &str = include_str!("clients/kubernetes.py");
-const KR8S: &str = include_str!("clients/kr8s.py");
-const NODE: &str = include_str!("clients/client-node.mjs");
+const KUBERNETES_SCRIPT: &str = include_str!("clients/kubernetes.py");
+const KR8S_SCRIPT: &str = include_str!("clients/kr8s.py");
+const JAVASCRIPT_SCRIPT: &str = include_str!("clients/client-node.mjs");
 
-/// Runs a program, and returns its standard output, or its standard error if it fails.
+/// Runs a program. Returns standard output on success, and standard error on failure.
 async fn run(program: &Path, arguments: &[&str], dir: &Path) -> Result<String, String> {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null()).kill_on_drop(true).current_dir(dir);
@@ -38,7 +38,7 @@ async fn run(program: &Path, arguments: &[&str], dir: &Path) -> Result<String, S
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
-fn installed(path: &str) -> PathBuf {
+fn installed_path(path: &str) -> PathBuf {
     Path::new(&service_tests::require::variable("CLIENTS_DIR")).join(path)
 }
 
@@ -47,17 +47,17 @@ async fn lab(dir: &TempDir) -> Server {
     let kubeconfig = dir.path().join("kubeconfig");
     let options =
         ServerOptions { service_cidrs: vec!["10.96.0.0/12".into()], node_port_range: "30000-32767".into() };
-    let more = ["--nodes", "1", "--kubeconfig-out", kubeconfig.to_str().unwrap()];
-    Launcher::Binary(BINARY.into()).start(&options, &more).await.unwrap()
+    let extra_flags = ["--nodes", "1", "--kubeconfig-out", kubeconfig.to_str().unwrap()];
+    Launcher::Binary(BINARY.into()).start(&options, &extra_flags).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs CLIENTS_DIR"]
 async fn python_clients_work_with_the_lab() {
     let dir = tempfile::tempdir().unwrap();
-    let programs = installed("venv/bin");
+    let programs = installed_path("venv/bin");
     let server = lab(&dir).await;
-    for (name, script) in [("kubernetes", KUBERNETES), ("kr8s", KR8S)] {
+    for (name, script) in [("kubernetes", KUBERNETES_SCRIPT), ("kr8s", KR8S_SCRIPT)] {
         let printed = run(&programs.join("python"), &["-c", script], dir.path()).await;
         let printed = printed.unwrap_or_else(|error| panic!("{name}\n{error}"));
         assert!(printed.trim_end().ends_with("done"), "{name}: {printed}");
@@ -69,9 +69,9 @@ async fn python_clients_work_with_the_lab() {
 #[ignore = "needs CLIENTS_DIR and node"]
 async fn the_javascript_client_works_with_the_lab() {
     let dir = tempfile::tempdir().unwrap();
-    std::os::unix::fs::symlink(installed("node_modules"), dir.path().join("node_modules")).unwrap();
+    std::os::unix::fs::symlink(installed_path("node_modules"), dir.path().join("node_modules")).unwrap();
     let script = dir.path().join("client.mjs");
-    std::fs::write(&script, NODE).unwrap();
+    std::fs::write(&script, JAVASCRIPT_SCRIPT).unwrap();
     let server = lab(&dir).await;
     let printed = run(Path::new("node"), &[script.to_str().unwrap()], dir.path()).await;
     assert!(printed.as_ref().is_ok_and(|text| text.trim_end().ends_with("done")), "{printed:?}");
@@ -97,7 +97,7 @@ async fn helm_keeps_its_releases_in_the_lab() {
     let history = helm("history web -o json").await;
     let history: serde_json::Value = serde_json::from_str(&history).unwrap();
     let states: Vec<&str> =
-        history.as_array().unwrap().iter().map(|r| r["status"].as_str().unwrap()).collect();
+        history.as_array().unwrap().iter().map(|revision| revision["status"].as_str().unwrap()).collect();
     assert_eq!(states, ["superseded", "superseded", "deployed"]);
     helm("upgrade --install --atomic other chart --timeout 60s").await;
     let releases = helm("list -A -q").await;
@@ -106,9 +106,14 @@ async fn helm_keeps_its_releases_in_the_lab() {
     let secret = client.get("/api/v1/namespaces/default/secrets/sh.helm.release.v1.web.v3").await.unwrap().1;
     assert_eq!(secret["type"], "helm.sh/release.v1");
     helm("uninstall web other --wait").await;
-    let left = client.get("/api/v1/namespaces/default/secrets?labelSelector=owner%3Dhelm").await.unwrap().1;
-    assert_eq!(left["items"].as_array().map(Vec::len), Some(0), "{left}");
+    let secrets =
+        client.get("/api/v1/namespaces/default/secrets?labelSelector=owner%3Dhelm").await.unwrap().1;
+    assert_eq!(secrets["items"].as_array().map(Vec::len), Some(0), "{secrets}");
     let services = client.get("/api/v1/namespaces/default/services").await.unwrap().1;
-    assert_eq!(services["items"].as_array().map(Vec::len), Some(1), "only `kubernetes` is left: {services}");
+    assert_eq!(
+        services["items"].as_array().map(Vec::len),
+        Some(1),
+        "only `kubernetes` should remain: {services}"
+    );
     server.stop().await.unwrap();
 }

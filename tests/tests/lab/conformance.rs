@@ -1,7 +1,12 @@
-//! Every recorded case passes. A step that differs on purpose must match the response in `differing-steps.yaml` instead.
+//! Replays the conformance cases. A case is a sequence of requests ("steps") with the responses that were recorded from upstream
+//! Kubernetes. If we differ from upstream on purpose in a step, `differing-steps.yaml` defines the expected response instead.
 //!
-//! `CASES=a,b` runs the cases whose name has one of these parts. `KEEP_GOING=1` continues after a failed step on kube-apiserver too, and
-//! `CONTROL_PLANE_BINARY=FILE` runs another binary than the one cargo built.
+//! Environment variables:
+//!
+//! - `CASES=a,b` runs only the cases whose name contains `a` or `b`.
+//! - `KEEP_GOING=1` continues a case on kube-apiserver after a failed step. On the lab (the product's built-in API server), a case always
+//!   continues.
+//! - `CONTROL_PLANE_BINARY=FILE` tests that binary instead of the one that cargo built.
 
 use std::{
     path::{Path, PathBuf},
@@ -34,17 +39,17 @@ fn conformance_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance")
 }
 
-fn intended() -> Intended {
+fn load_intended_differences() -> Intended {
     let file = conformance_dir().join("../tests/lab/differing-steps.yaml");
     serde_saphyr::from_str(&std::fs::read_to_string(file).unwrap()).unwrap()
 }
 
 /// Loads the cases of a folder, sorted by name. In the steps that differ from upstream on purpose, our response replaces the recorded one.
 fn cases(folder: &str) -> Vec<Case> {
-    let intended = intended();
+    let differences = load_intended_differences();
     let load = |entry: std::io::Result<std::fs::DirEntry>| {
         let mut case: Value = serde_json::from_slice(&std::fs::read(entry.unwrap().path()).unwrap()).unwrap();
-        intended.apply(&mut case).unwrap();
+        differences.apply(&mut case).unwrap();
         serde_json::from_value(case).unwrap()
     };
     let mut cases: Vec<Case> = std::fs::read_dir(conformance_dir().join(folder)).unwrap().map(load).collect();
@@ -94,7 +99,7 @@ fn each_known_failure_exists_and_states_our_response() {
         &std::fs::read_to_string(conformance_dir().join("known-failures.txt")).unwrap(),
     )
     .unwrap();
-    assert_eq!(known.keys().collect::<Vec<_>>(), intended().0.keys().collect::<Vec<_>>());
+    assert_eq!(known.keys().collect::<Vec<_>>(), load_intended_differences().0.keys().collect::<Vec<_>>());
     let all = [cases("api"), cases("controllers")].concat();
     assert_eq!(all.iter().filter(|case| known.contains_key(&case.name)).count(), known.len());
 }
@@ -104,7 +109,7 @@ fn each_known_failure_exists_and_states_our_response() {
 #[case("{a: {0: [{extend: /expect/code}]}}", "/expect/code is not a string")]
 #[case("{a: {0: [{op: replace, path: /method, value: PUT}]}}", "/method is not an expectation")]
 #[case("{a: {0: [{op: replace, path: /expect/code, value: 200}]}}", "nothing differs from the recording")]
-fn only_a_real_change_to_an_expectation_is_accepted(#[case] yaml: &str, #[case] expected: &str) {
+fn a_differing_step_must_change_an_existing_expectation(#[case] yaml: &str, #[case] expected: &str) {
     let mut case = json!({"name": "a", "steps": [{"method": "GET", "expect": {"code": 200}}]});
     let error = serde_saphyr::from_str::<Intended>(yaml).unwrap().apply(&mut case).unwrap_err();
     assert!(error.ends_with(expected), "{error}");

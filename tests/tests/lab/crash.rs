@@ -1,5 +1,5 @@
-//! A server that is killed under write load keeps every write that it acknowledged. `hack/crash-loop.sh` runs a longer version of this
-//! test.
+//! Kills the lab (the product's built-in API server) under write load, and checks that no acknowledged write is lost. `hack/crash-loop.sh`
+//! runs a longer version of this test.
 
 use std::path::PathBuf;
 

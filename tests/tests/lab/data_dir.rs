@@ -1,4 +1,5 @@
-//! A data directory of format 1 stays usable. Never regenerate the fixture; add another fixture for a new format.
+//! Checks that the lab (the product's built-in API server) can still use a data directory in version 1 of the storage format. Never
+//! regenerate the fixture; add another fixture for a new format.
 //!
 //! The fixture was written by `lab --data-dir` at the released commit 1cebba0, and the lab was stopped with SIGTERM. The CA's files, the
 //! process ID in `lock` and the zeros at the end of the journal were then removed.
@@ -25,7 +26,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-fn format_1() -> tempfile::TempDir {
+fn copy_of_format_1_fixture() -> tempfile::TempDir {
     let data = tempfile::tempdir().unwrap();
     copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/data-dir-format-1"), data.path());
     // Git stores no empty directories.
@@ -35,7 +36,7 @@ fn format_1() -> tempfile::TempDir {
 
 #[tokio::test]
 async fn format_1_keeps_its_services_allocations_and_pools() {
-    let data = format_1();
+    let data = copy_of_format_1_fixture();
     let flags = ["--controllers=none", "--data-dir", data.path().to_str().unwrap()];
     let lab = Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", &flags).await.unwrap();
 
@@ -48,7 +49,10 @@ async fn format_1_keeps_its_services_allocations_and_pools() {
     let on_port = |port: u16| json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]});
     assert_eq!(lab.create("taken", &on_port(33001)).await.unwrap().0, 422);
     let (_, reserved) = lab.create("reserved", &on_port(33002)).await.unwrap();
-    assert_eq!(reserved["spec"]["clusterIP"], "10.96.16.5", "the stored pool and range apply: {reserved}");
+    assert_eq!(
+        reserved["spec"]["clusterIP"], "10.96.16.5",
+        "the stored pool should provide the address: {reserved}"
+    );
 
     let lab = lab.restart().await.unwrap();
     assert_eq!(lab.service("web").await.unwrap().1, web);
@@ -58,10 +62,10 @@ async fn format_1_keeps_its_services_allocations_and_pools() {
 }
 
 #[tokio::test]
-async fn format_1_gains_load_balancer_pools_and_keeps_an_edited_crd() {
+async fn a_format_1_directory_gets_the_load_balancer_pool_crd_and_keeps_edits_to_it() {
     const CRD: &str =
         "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/loadbalancerpools.service-control-plane.io";
-    let data = format_1();
+    let data = copy_of_format_1_fixture();
     let flags = ["--controllers=load-balancer-controller", "--data-dir", data.path().to_str().unwrap()];
     let lab = Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", &flags).await.unwrap();
     assert_eq!(lab.service("web").await.unwrap().1["spec"]["clusterIP"], "10.96.16.7");

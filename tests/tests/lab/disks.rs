@@ -1,7 +1,7 @@
-//! Tests a full disk, and a disk that the kernel has remounted read-only.
+//! Tests the built-in API server on a full disk, and on a disk that the kernel has remounted read-only.
 //!
-//! Reads continue, writes get a 503 with `Retry-After`, and the readiness check names the store. The server recovers by itself when the
-//! disk has space again.
+//! Reads continue, writes get a 503 with `Retry-After`, and `/readyz` reports that the store has failed. The server recovers by itself
+//! when the disk has space again.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -35,7 +35,7 @@ impl Mount {
     /// Mounts a tmpfs.
     ///
     /// # Errors
-    /// A message that explains why it cannot be mounted here.
+    /// A message that explains why this machine cannot mount the file system.
     fn in_memory(options: &str) -> Result<Self, String> {
         let mount = Self { dir: TempDir::new().map_err(|error| error.to_string())?, _image: None };
         run("mount", &["-t", "tmpfs", "-o", options, "tmpfs", &mount.path()])?;
@@ -45,7 +45,7 @@ impl Mount {
     /// Mounts an ext4 image that the kernel remounts read-only on its first error, like most server disks.
     ///
     /// # Errors
-    /// A message that explains why it cannot be mounted here.
+    /// A message that explains why this machine cannot mount the file system.
     fn from_image() -> Result<Self, String> {
         let image = TempDir::new().map_err(|error| error.to_string())?;
         let file = image.path().join("image");
@@ -67,11 +67,15 @@ impl Mount {
     }
 
     /// Returns the sysfs file that injects an error into the file system.
-    fn trigger(&self) -> Result<PathBuf, String> {
+    fn error_trigger(&self) -> Result<PathBuf, String> {
         let source = run("findmnt", &["-n", "-o", "SOURCE", &self.path()])?;
         let device = Path::new(source.trim()).file_name().unwrap_or_default().to_owned();
-        let trigger = Path::new("/sys/fs/ext4").join(device).join("trigger_fs_error");
-        if trigger.exists() { Ok(trigger) } else { Err(format!("there is no {}", trigger.display())) }
+        let error_trigger = Path::new("/sys/fs/ext4").join(device).join("trigger_fs_error");
+        if error_trigger.exists() {
+            Ok(error_trigger)
+        } else {
+            Err(format!("there is no {}", error_trigger.display()))
+        }
     }
 }
 
@@ -81,7 +85,7 @@ impl Drop for Mount {
     }
 }
 
-/// Runs a program, and returns its standard output, or its standard error if it fails.
+/// Runs a program. Returns standard output on success, and standard error on failure.
 fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     let output =
         Command::new(program).args(arguments).output().map_err(|error| format!("{program}: {error}"))?;
@@ -92,8 +96,8 @@ fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
 async fn start(data: &Path) -> Server {
     let options =
         ServerOptions { service_cidrs: vec!["10.96.0.0/16".into()], node_port_range: "30000-32767".into() };
-    let more = ["--controllers", "none", "--data-dir", &data.to_string_lossy()];
-    Launcher::Binary(BINARY.into()).start(&options, &more).await.unwrap()
+    let extra_flags = ["--controllers", "none", "--data-dir", &data.to_string_lossy()];
+    Launcher::Binary(BINARY.into()).start(&options, &extra_flags).await.unwrap()
 }
 
 async fn write(client: &Client, name: &str, size: usize) -> HttpResponse {
@@ -125,7 +129,7 @@ async fn assert_only_writes_fail(client: &Client, rejected: &HttpResponse) {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_full_disk() {
+async fn a_full_disk_rejects_only_writes_until_it_has_space_again() {
     service_tests::require::private_namespaces();
     let mount = Mount::in_memory("size=24m").unwrap();
     let server = start(&mount.data()).await;
@@ -165,17 +169,17 @@ async fn a_full_disk() {
 async fn a_disk_that_becomes_read_only_rejects_only_writes() {
     service_tests::require::private_namespaces();
     let mount = Mount::from_image().unwrap();
-    let trigger = mount.trigger().unwrap();
+    let error_trigger = mount.error_trigger().unwrap();
     let server = start(&mount.data()).await;
     let client = Client::new(server.target.clone());
     assert_eq!(write(&client, "before", 10).await.code, 201);
-    std::fs::write(&trigger, "1").unwrap();
+    std::fs::write(&error_trigger, "1").unwrap();
     let rejected = write(&client, "refused", 10).await;
     assert_only_writes_fail(&client, &rejected).await;
     let message = rejected.json()["message"].as_str().unwrap().to_owned();
     assert!(message.contains("Read-only file system"), "{message}");
     assert_eq!(names(&client).await, ["before"]);
     assert_eq!(write(&client, "again", 10).await.code, 503);
-    // The file system stays read-only until it is mounted again, and the server must exit before that is possible.
+    // Recovery is not tested. The file system stays read-only until it is unmounted and mounted again, which requires the server to exit.
     server.process.kill().await.unwrap();
 }

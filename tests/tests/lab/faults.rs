@@ -76,7 +76,7 @@ async fn startup_fails_if_the_data_directory_is_in_use() {
     let stderr =
         expect_error_line(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", &dir]).await;
     assert!(stderr.contains(&dir), "{stderr}");
-    assert_eq!(lab.create("still", &json!({"ports": [{"port": 80}]})).await.unwrap().0, 201);
+    assert_eq!(lab.create("after-failed-start", &json!({"ports": [{"port": 80}]})).await.unwrap().0, 201);
     lab.stop().await.unwrap();
 }
 
@@ -213,12 +213,12 @@ async fn run_fails_with_an_invalid_kubeconfig() {
 #[tokio::test]
 async fn rejected_requests_change_nothing() {
     let lab = Lab::start(BINARY, &CIDRS, PORTS).await.unwrap_or_else(|error| panic!("{error}"));
-    lab.create("there", &json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]}))
+    lab.create("existing", &json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]}))
         .await
         .unwrap();
     let before = services_and_addresses(&lab).await;
     let big = json!({"metadata": {"name": "big", "annotations": {"a": "x".repeat(4 << 20)}}, "spec": {"ports": [{"port": 80}]}});
-    let ok = service("a", &json!({"ports": [{"port": 80}]})).to_string();
+    let valid_body = service("a", &json!({"ports": [{"port": 80}]})).to_string();
     let deep = format!("{}1{}", "[".repeat(100_000), "]".repeat(100_000));
     let json_type = "application/json";
     let requests: Vec<(&str, String, &str, String, u16)> = vec![
@@ -227,26 +227,26 @@ async fn rejected_requests_change_nothing() {
         ("POST", SERVICES.into(), json_type, "[]".into(), 400),
         ("POST", SERVICES.into(), json_type, "\u{0}".into(), 400),
         ("POST", SERVICES.into(), "application/yaml", "a: [".into(), 400),
-        ("POST", SERVICES.into(), "text/plain", ok.clone(), 415),
-        ("POST", format!("{SERVICES}?fieldValidation=Maybe"), json_type, ok.clone(), 422),
-        ("POST", format!("{SERVICES}?dryRun=Some"), json_type, ok.clone(), 422),
-        ("POST", "/api/v1/namespaces/nowhere/services".into(), json_type, ok.clone(), 404),
-        ("POST", "/api/v1/namespaces/default/serviceses".into(), json_type, ok.clone(), 404),
-        ("POST", "/apis/none.example.com/v1/things".into(), json_type, ok.clone(), 404),
+        ("POST", SERVICES.into(), "text/plain", valid_body.clone(), 415),
+        ("POST", format!("{SERVICES}?fieldValidation=Maybe"), json_type, valid_body.clone(), 422),
+        ("POST", format!("{SERVICES}?dryRun=Some"), json_type, valid_body.clone(), 422),
+        ("POST", "/api/v1/namespaces/nowhere/services".into(), json_type, valid_body.clone(), 404),
+        ("POST", "/api/v1/namespaces/default/serviceses".into(), json_type, valid_body.clone(), 404),
+        ("POST", "/apis/none.example.com/v1/things".into(), json_type, valid_body.clone(), 404),
         ("GET", format!("{SERVICES}/%2e%2e%2f"), json_type, String::new(), 404),
         ("GET", format!("{SERVICES}/a%00b"), json_type, String::new(), 404),
         ("GET", format!("{SERVICES}?labelSelector=%3D%3D"), json_type, String::new(), 400),
         ("GET", format!("{SERVICES}?limit=x"), json_type, String::new(), 400),
-        ("PATCH", format!("{SERVICES}/there"), json_type, "{}".into(), 415),
-        ("PATCH", format!("{SERVICES}/there"), "application/merge-patch+json", "x".into(), 400),
+        ("PATCH", format!("{SERVICES}/existing"), json_type, "{}".into(), 415),
+        ("PATCH", format!("{SERVICES}/existing"), "application/merge-patch+json", "x".into(), 400),
         (
             "PATCH",
-            format!("{SERVICES}/there"),
+            format!("{SERVICES}/existing"),
             "application/json-patch+json",
             "[{\"op\":\"fly\"}]".into(),
             422,
         ),
-        ("PUT", format!("{SERVICES}/there"), json_type, ok.clone(), 400),
+        ("PUT", format!("{SERVICES}/existing"), json_type, valid_body.clone(), 400),
         ("DELETE", format!("{SERVICES}/nothing"), json_type, String::new(), 404),
     ];
     for (method, path, kind, body, code) in requests {
@@ -274,7 +274,7 @@ async fn rejected_requests_change_nothing() {
     lab.stop().await.unwrap();
 }
 
-/// Returns the lists of all Services and IPAddresses, which include the store's revision.
+/// Lists all Services and all IPAddresses. Each list includes the store's revision, so any write changes the result.
 async fn services_and_addresses(lab: &Lab) -> (Value, Value) {
     let services = lab.client.get("/api/v1/services").await.unwrap().1;
     let addresses = lab.client.get("/apis/networking.k8s.io/v1/ipaddresses").await.unwrap().1;

@@ -1,4 +1,4 @@
-//! No command overwrites a file that it did not write, and the lab leaves no files behind.
+//! Checks that each command overwrites only its own files, and that the lab (the product's built-in API server) leaves no files behind.
 
 use std::{
     fs,
@@ -79,7 +79,7 @@ async fn the_lab_replaces_only_an_empty_file_or_its_own_kubeconfig() {
 }
 
 #[tokio::test]
-async fn a_directory_of_other_files_is_not_taken_for_a_data_directory() {
+async fn the_lab_rejects_a_data_directory_that_has_unrelated_files() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     fs::create_dir(&data).unwrap();
@@ -107,7 +107,7 @@ async fn generated_files_replace_only_their_earlier_versions() {
     }
 }
 
-/// Starts a lab through `env`, whose `option` sets how the lab handles SIGHUP. Then sends SIGHUP to the lab.
+/// Starts a lab through the `env` program, and sends SIGHUP to the lab. `option` is the `env` option that sets how SIGHUP is handled.
 #[cfg(target_os = "linux")]
 async fn start_and_send_sighup(option: &str) -> service_tests::servers::launch::Server {
     use service_tests::{case::ServerOptions, servers::launch::Launcher};
@@ -126,9 +126,9 @@ async fn closing_the_terminal_stops_the_lab_cleanly_unless_it_runs_under_nohup()
     let lab = start_and_send_sighup("--default-signal").await;
     let (status, output) = lab.process.ended().await.unwrap();
     assert!(status.success(), "{status}: {output}");
-    let left: Vec<_> =
+    let remaining_files: Vec<_> =
         fs::read_dir(lab.dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-    assert_eq!(left, ["server.log"]);
+    assert_eq!(remaining_files, ["server.log"]);
 
     let lab = start_and_send_sighup("--ignore-signal").await;
     lab.process.signal("INT").await.unwrap();

@@ -1,11 +1,12 @@
-//! The lab reports mistakes in pools, warns about objects that it does not act on, and logs its allocations.
+//! Checks the feedback that the lab (the product's built-in API server) gives its users. It must report mistakes in pools, warn about
+//! objects and fields that it ignores, and log its allocations.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
 use service_tests::{
     cli::{
         kubectl::program,
-        user::{Person, has},
+        user::{LabUser, has},
     },
     eventually::eventually,
     servers::{
@@ -36,7 +37,7 @@ async fn create(lab: &Lab, path: &str, object: &Value) -> Vec<String> {
     response.warnings()
 }
 
-/// The output of `logs -o wide --object` for the lab's log.
+/// Runs `logs -o wide --object` on the lab's log, and returns the output.
 async fn logged(lab: &Lab, object: &str) -> String {
     let log = lab.server.dir.path().join("copy.log");
     std::fs::write(&log, lab.server.process.output()).unwrap();
@@ -107,18 +108,18 @@ async fn an_annotation_that_the_lab_ignores_gets_a_warning() {
         "spec": {"containers": [{"name": "c", "image": "web"}]},
     });
     let warnings = create(&lab, "/api/v1/namespaces/default/pods", &pod).await;
-    let [switch, duration, unknown] = &warnings[..] else { panic!("{warnings:?}") };
-    has(switch, &["never-ready", "true or false"]);
-    has(duration, &["ready-after", "a duration such as"]);
-    has(unknown, &["starts-after", "start-after"]);
+    let [invalid_boolean, invalid_duration, unknown_key] = &warnings[..] else { panic!("{warnings:?}") };
+    has(invalid_boolean, &["never-ready", "true or false"]);
+    has(invalid_duration, &["ready-after", "a duration such as"]);
+    has(unknown_key, &["starts-after", "start-after"]);
 
     let deployment = json!({
         "metadata": {"name": "a", "annotations": {"lab.service-controller-manager.io/flap": "5s"}},
         "spec": {"selector": {"matchLabels": {"app": "a"}}, "template": pod},
     });
-    let of_deployment = create(&lab, "/apis/apps/v1/namespaces/default/deployments", &deployment).await;
-    assert_eq!(of_deployment[..3], warnings);
-    has(&of_deployment[3], &["flap", "move it to spec.template.metadata.annotations"]);
+    let deployment_warnings = create(&lab, "/apis/apps/v1/namespaces/default/deployments", &deployment).await;
+    assert_eq!(deployment_warnings[..3], warnings);
+    has(&deployment_warnings[3], &["flap", "move it to spec.template.metadata.annotations"]);
     lab.stop().await.unwrap();
 }
 
@@ -144,7 +145,7 @@ async fn a_crd_of_another_project_gets_a_warning_about_its_schema() {
     lab.stop().await.unwrap();
 }
 
-/// This test also runs on kube-apiserver, which confirms that the lab accepts and rejects the same pools.
+/// This test runs on both the lab and kube-apiserver, to confirm that they accept and reject the same pools.
 #[tokio::test]
 async fn load_balancer_pools_are_validated_as_their_definition_says() {
     let server = ApiServer::start(BINARY).await.unwrap();
@@ -262,6 +263,7 @@ async fn each_release_and_rejection_is_logged_once_at_the_default_level() {
         lab.create(&format!("s{number}"), &json!({"ports": [{"port": 80}]})).await.unwrap();
     }
     has(&lab.server.process.output(), &["range is full: 10.96.0.0/29"]);
+    // `expected` says how often each of the three `messages` must be logged for the Service.
     for (name, expected) in [("a", [1, 1, 0]), ("b", [1, 1, 1]), ("c", [0, 0, 1]), ("s6", [0, 0, 1])] {
         let lines = logged(&lab, &format!("svc/{name}")).await;
         let messages = ["released clusterIP", "released nodePort", "rejected a Service"];
@@ -273,7 +275,7 @@ async fn each_release_and_rejection_is_logged_once_at_the_default_level() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn kubectl_explains_and_applies_load_balancer_pools() {
-    let lab = Person::start(BINARY, program().await, &[]).await;
+    let lab = LabUser::start(BINARY, program().await, &[]).await;
     has(&lab.ok("explain lbpool.spec").await, &["LoadBalancerPool", "autoAssign"]);
     // The second apply is a patch, which kubectl computes from the schema.
     for address in ["192.0.2.1", "192.0.2.2"] {

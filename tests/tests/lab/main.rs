@@ -1,4 +1,5 @@
-//! Tests that run the lab as a separate process: conformance, storage faults, kubectl and other clients.
+//! Tests that run the lab (the product's built-in API server) as a separate process: conformance, storage faults, kubectl and other
+//! clients.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

@@ -1,5 +1,5 @@
-//! Checks random operations and restarts against a simple model: no address or port is allocated twice or leaked, and a rejected
-//! request changes nothing.
+//! Sends random requests to a lab (the product's built-in API server), restarts it, and compares its state with a simple model. No address
+//! or port may be allocated twice, or stay allocated without a Service. A rejected request must change nothing.
 
 use std::path::PathBuf;
 
@@ -19,7 +19,7 @@ async fn the_server_matches_a_simple_model() {
         assert!(seen.written > 80 && seen.deleted > 30, "{seen:?}");
         assert!(
             seen.taken > 5 && seen.full > 5 && seen.restarts > 4,
-            "the run never filled a range: {seen:?}"
+            "the run had too few allocation conflicts, full ranges or restarts: {seen:?}"
         );
     }
 }

@@ -1,5 +1,5 @@
-//! Tests NodePorts, NodePortRanges and ServicePools in the lab. NodePorts are written with their Service, and ranges can be added
-//! at run time.
+//! Tests NodePorts, NodePortRanges and ServicePools in the lab (the product's built-in API server). The lab writes a NodePort object for
+//! each node port of a Service. Node port ranges can be added while the lab runs.
 
 use serde_json::{Value, json};
 use service_tests::servers::lab::Lab;
@@ -89,16 +89,20 @@ async fn a_user_created_node_port_blocks_allocation() {
     });
     let (code, created) = lab.client.call("POST", &format!("{CRD_API}/nodeports"), &gateway).await.unwrap();
     assert_eq!(code, 201, "{created}");
-    let (code, rejected) = lab.create("asks", &node_port_spec(&json!({"nodePort": 30000}))).await.unwrap();
+    let (code, rejected) =
+        lab.create("explicit-port", &node_port_spec(&json!({"nodePort": 30000}))).await.unwrap();
     assert_eq!(code, 422, "{rejected}");
     assert_eq!(
-        lab.create("any", &node_port_spec(&json!({}))).await.unwrap().1["spec"]["ports"][0]["nodePort"],
+        lab.create("automatic-port", &node_port_spec(&json!({}))).await.unwrap().1["spec"]["ports"][0]["nodePort"],
         30001
     );
     assert_eq!(lab.create("late", &node_port_spec(&json!({}))).await.unwrap().0, 500);
     lab.client.call("DELETE", &format!("{CRD_API}/nodeports/30000"), &Value::Null).await.unwrap();
-    assert_eq!(lab.create("asks", &node_port_spec(&json!({"nodePort": 30000}))).await.unwrap().0, 201);
-    // Deleting the NodePort object does not release a port that its Service still has.
+    assert_eq!(
+        lab.create("explicit-port", &node_port_spec(&json!({"nodePort": 30000}))).await.unwrap().0,
+        201
+    );
+    // Deleting the NodePort object does not release the port while a Service still uses it.
     lab.client.call("DELETE", &format!("{CRD_API}/nodeports/30001"), &Value::Null).await.unwrap();
     assert_eq!(lab.create("late", &node_port_spec(&json!({"nodePort": 30001}))).await.unwrap().0, 422);
     lab.stop().await.unwrap();
@@ -113,7 +117,7 @@ async fn ranges_are_added_while_the_server_runs() {
     let (code, created) = create_range(&lab, "more", 31000, 31001, "Dynamic").await;
     assert_eq!(code, 201, "{created}");
     assert_eq!(create_range(&lab, "fixed", 31001, 31005, "StaticOnly").await.0, 201);
-    assert_eq!(create_range(&lab, "mine", 31005, 31005, "Excluded").await.0, 201);
+    assert_eq!(create_range(&lab, "reserved", 31005, 31005, "Excluded").await.0, 201);
     assert_eq!(
         lab.create("b", &node_port_spec(&json!({}))).await.unwrap().1["spec"]["ports"][0]["nodePort"],
         31000
@@ -121,13 +125,13 @@ async fn ranges_are_added_while_the_server_runs() {
     assert_eq!(
         lab.create("c", &node_port_spec(&json!({}))).await.unwrap().0,
         500,
-        "the other ports are not allocated automatically"
+        "StaticOnly and Excluded ports must not be allocated automatically"
     );
     assert_eq!(lab.create("c", &node_port_spec(&json!({"nodePort": 31002}))).await.unwrap().0, 201);
     let (code, rejected) = lab.create("d", &node_port_spec(&json!({"nodePort": 31005}))).await.unwrap();
     assert_eq!(code, 422);
     let message = rejected["message"].as_str().unwrap();
-    assert!(message.contains("is excluded by NodePortRange mine"), "{message}");
+    assert!(message.contains("is excluded by NodePortRange reserved"), "{message}");
     lab.stop().await.unwrap();
 }
 
@@ -145,14 +149,14 @@ async fn invalid_ranges_are_rejected() {
 }
 
 #[tokio::test]
-async fn a_pool_allocates_its_values_to_matching_services() {
+async fn a_pool_allocates_its_addresses_and_ports_to_matching_services() {
     let lab = lab("30000-30099").await;
     let pool = json!({
         "apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "gold"},
         "spec": {
             "addresses": ["10.96.0.128/30"], "nodePorts": [{"firstPort": 30050, "lastPort": 30051}], "exclusive": true,
             "fallback": "Forbidden", "serviceSelector": {"matchLabels": {"tier": "gold"}},
-            "reservations": [{"address": "10.96.0.129", "namespace": "default", "name": "till"}],
+            "reservations": [{"address": "10.96.0.129", "namespace": "default", "name": "checkout"}],
         },
     });
     let (code, created) = lab.client.call("POST", &format!("{CRD_API}/servicepools"), &pool).await.unwrap();
@@ -175,9 +179,9 @@ async fn a_pool_allocates_its_values_to_matching_services() {
         code == 500 && rejected["message"].as_str().unwrap().contains("3 used, 1 reserved, 0 cooling down"),
         "{rejected}"
     );
-    let (_, till) = create("till", node_port_spec(&json!({}))).await;
-    assert_eq!(till["spec"]["clusterIP"], "10.96.0.129");
-    assert!([30050, 30051].contains(&till["spec"]["ports"][0]["nodePort"].as_i64().unwrap()));
+    let (_, checkout) = create("checkout", node_port_spec(&json!({}))).await;
+    assert_eq!(checkout["spec"]["clusterIP"], "10.96.0.129");
+    assert!([30050, 30051].contains(&checkout["spec"]["ports"][0]["nodePort"].as_i64().unwrap()));
     let requested = json!({"clusterIP": "10.96.0.130", "ports": [{"port": 80}]});
     lab.delete("a").await.unwrap();
     let (code, rejected) =

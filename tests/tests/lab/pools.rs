@@ -1,4 +1,5 @@
-//! A pool's cool-downs survive a restart of the server, and conflicting pools report the conflict in their status.
+//! Checks that the cool-downs of a ServicePool survive a restart of the server, and that conflicting pools report the conflict in their
+//! status. A cool-down is the period after a Service releases an address or node port, during which no other Service may get it.
 
 use std::time::Duration;
 
@@ -35,8 +36,8 @@ async fn cool_downs_survive_a_restart() {
         "nodePorts": [{"firstPort": 30050, "lastPort": 30059}]});
     let (code, response) = lab.client.call("POST", POOLS, &pool("gold", &spec)).await.unwrap();
     assert_eq!(code, 201, "{response}");
-    // Watch events of different kinds can arrive in any order. So wait until the controller has seen the pool before a Service releases its
-    // address and node port.
+    // Watch events of different kinds can arrive in any order. Wait until the controller has seen the pool, so that it cannot see the
+    // deletion of the Service first.
     until(&lab, &format!("{POOLS}/gold"), |pool| pool["status"]["conditions"].is_array()).await;
     let explicit_spec =
         json!({"type": "NodePort", "clusterIP": "10.96.0.130", "ports": [{"port": 80, "nodePort": 30055}]});
@@ -88,7 +89,7 @@ async fn overlapping_and_out_of_range_pools_report_a_condition() {
         cluster.send("POST", POOLS, &pool(name, spec)).await.unwrap();
         let ready = |pool: &Value| {
             let mut conditions = pool["status"]["conditions"].as_array().into_iter().flatten();
-            conditions.any(|c| c["type"] == "Ready" && c["reason"] == reason)
+            conditions.any(|condition| condition["type"] == "Ready" && condition["reason"] == reason)
         };
         let seen = cluster.until(reason, &format!("{POOLS}/{name}"), ready).await.unwrap();
         assert!(seen["status"].to_string().contains(message_part), "{seen}");

@@ -1,6 +1,8 @@
-//! Checks the recorded cases themselves: no recording was edited, and every case parses.
+//! Checks the conformance cases, which are requests and responses that were recorded from upstream Kubernetes. No recording may be edited,
+//! and every case must parse.
 //!
-//! Also checks that every expected response matches a response that is generated from it, and matches no modified copy of that response.
+//! Also tests the matcher that compares responses. An expected response has placeholders for values that vary, such as UIDs. The test fills
+//! in the placeholders. The matcher must accept the filled-in response, and reject every modified copy of that response.
 
 use std::{
     collections::BTreeMap,
@@ -49,6 +51,7 @@ fn every_known_failure_refers_to_one_documented_difference() {
     let page = read("../../docs/differences.md");
     for (case, reason) in known_failures::parse(&read("known-failures.txt")).unwrap() {
         let Reason::Better(place) = reason else { continue };
+        // We differ from upstream on purpose here, and `place` refers to the documentation of that difference.
         let id = place.trim_start_matches("docs/differences.md, ");
         assert_eq!(page.matches(&format!("| {id}: ")).count(), 1, "{case}: {place}");
     }
@@ -138,14 +141,14 @@ impl ValueGenerator {
         values: impl Iterator<Item = Value> + Clone,
         ports: PortRange,
     ) -> Value {
-        let known = format!("{:?}", self.bindings);
+        let bound_values = format!("{:?}", self.bindings);
         let quoted = |value: &Value| match value {
             Value::String(text) => format!("{text:?}"),
             value => format!("Number({value})"),
         };
         let mut accepted = values.filter(|value| kind.accepts(value, ports));
-        let fresh = accepted.clone().find(|value| !known.contains(&quoted(value)));
-        fresh.or_else(|| accepted.next()).expect("a placeholder takes a value")
+        let fresh = accepted.clone().find(|value| !bound_values.contains(&quoted(value)));
+        fresh.or_else(|| accepted.next()).expect("the placeholder should accept at least one value")
     }
 }
 
@@ -168,14 +171,14 @@ fn every_expected_response_matches_only_an_instance_of_itself() {
         let mut bindings = Bindings::default();
         for (index, expected) in expected_responses(&case).iter().enumerate() {
             let instance = generator.instantiate(expected, ports);
-            let got = generator.bindings.in_body(&instance).unwrap_or(instance);
+            let got = generator.bindings.substitute_in_json(&instance).unwrap_or(instance);
             let mut matcher = Matcher::new(bindings.clone(), ports);
-            matcher.value("", expected, &got);
+            matcher.compare_value("", expected, &got);
             let (bound, mismatches) = matcher.finish();
             assert_eq!(mismatches, [], "{} response {index}", case.name);
             for changed in modified_copies(&got, expected) {
                 let mut matcher = Matcher::new(bindings.clone(), ports);
-                matcher.value("", expected, &changed);
+                matcher.compare_value("", expected, &changed);
                 assert!(!matcher.finish().1.is_empty(), "{} response {index} accepts {changed}", case.name);
             }
             bindings = bound;

@@ -1,4 +1,5 @@
-//! Report P04 in `tests/reports`: the usage gauges are correct from the first scrape.
+//! Tests the problem report P04 in `tests/reports`: the gauges of allocated and available addresses and node ports are correct from the
+//! first scrape.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +10,8 @@ use service_tests::servers::{
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-const EXTRA: &str = "10.99.0.0/28";
-const DEFAULT: &str = "10.96.0.0/16";
+const EXTRA_CIDR: &str = "10.99.0.0/28";
+const DEFAULT_CIDR: &str = "10.96.0.0/16";
 
 /// The allocated and available counts of each address range and of the node ports.
 #[derive(Debug, PartialEq, Eq)]
@@ -40,20 +41,21 @@ impl Gauges {
     }
 
     fn expected(extra: Option<[u64; 2]>, default: [u64; 2], ports: [u64; 2]) -> Self {
-        let extra = extra.map(|values| (EXTRA.to_owned(), values));
-        Self { ranges: extra.into_iter().chain([(DEFAULT.to_owned(), default)]).collect(), ports }
+        let extra = extra.map(|values| (EXTRA_CIDR.to_owned(), values));
+        Self { ranges: extra.into_iter().chain([(DEFAULT_CIDR.to_owned(), default)]).collect(), ports }
     }
 }
 
 #[tokio::test]
 async fn p04_gauges_are_correct_at_every_scrape() {
-    let lab =
-        Lab::start_on_disk(BINARY, &[DEFAULT], "30000-32767").await.unwrap_or_else(|error| panic!("{error}"));
-    let none = Gauges::expected(None, [1, 65533], [0, 2768]);
-    assert_eq!(Gauges::scrape(&lab).await, none, "before any Service");
+    let lab = Lab::start_on_disk(BINARY, &[DEFAULT_CIDR], "30000-32767")
+        .await
+        .unwrap_or_else(|error| panic!("{error}"));
+    let initial = Gauges::expected(None, [1, 65533], [0, 2768]);
+    assert_eq!(Gauges::scrape(&lab).await, initial, "before any Service");
 
     let range = json!({"apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": {"name": "extra"},
-        "spec": {"cidrs": [EXTRA]}, });
+        "spec": {"cidrs": [EXTRA_CIDR]}, });
     let (code, response) = lab.client.call("POST", SERVICE_CIDRS, &range).await.unwrap();
     assert_eq!(code, 201, "{response}");
     assert_eq!(
@@ -70,15 +72,15 @@ async fn p04_gauges_are_correct_at_every_scrape() {
     let used = Gauges::expected(Some([1, 13]), [2, 65532], [1, 2767]);
     assert_eq!(Gauges::scrape(&lab).await, used, "immediately after the allocation");
 
-    // The server runs the repair pass whenever it starts, so two restarts run the pass twice.
+    // The server checks and repairs its allocations whenever it starts. Restart it twice to show that a repair does not inflate the gauges.
     let lab = lab.restart().await.unwrap();
     assert_eq!(Gauges::scrape(&lab).await, used, "after a restart");
     let lab = lab.restart().await.unwrap();
     assert_eq!(Gauges::scrape(&lab).await, used, "after a second repair pass");
 
     assert_eq!(lab.delete("one").await.unwrap().0, 200);
-    let gone = lab.client.call("DELETE", &format!("{SERVICE_CIDRS}/extra"), &Value::Null).await.unwrap();
-    assert_eq!(gone.0, 200, "{}", gone.1);
+    let deletion = lab.client.call("DELETE", &format!("{SERVICE_CIDRS}/extra"), &Value::Null).await.unwrap();
+    assert_eq!(deletion.0, 200, "{}", deletion.1);
     assert_eq!(Gauges::scrape(&lab).await, Gauges::expected(None, [2, 65532], [1, 2767]), "a removed range");
     lab.stop().await.unwrap();
 }

@@ -1,5 +1,5 @@
-//! Tests node ports and `spec.ports` for reports P05, P06, P11 and P14 in `tests/reports`. Each test names the steps of the
-//! report that it covers.
+//! Tests node ports and `spec.ports` for the problem reports P05, P06, P11 and P14 in `tests/reports`. The comment on a test says which
+//! report and steps it covers.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -43,25 +43,30 @@ async fn p05_one_node_port_can_serve_tcp_and_udp() {
         }
         json!({"type": "NodePort", "ports": ports})
     };
-    let (code, d1) = lab.create("d1", &dns(json!({}))).await.unwrap();
-    assert_eq!(code, 201, "{d1}");
-    assert_eq!(node_port(&d1, 0), node_port(&d1, 1));
-    let (code, d2) = lab.create("d2", &dns(json!({"nodePort": 30053}))).await.unwrap();
-    assert_eq!(code, 201, "{d2}");
-    let single = json!({"type": "NodePort", "ports": [{"port": 5353, "protocol": "UDP", "nodePort": 30053}]});
-    let (code, status) = lab.create("d3", &single).await.unwrap();
+    let (code, automatic) = lab.create("automatic", &dns(json!({}))).await.unwrap();
+    assert_eq!(code, 201, "{automatic}");
+    assert_eq!(node_port(&automatic, 0), node_port(&automatic, 1));
+    let (code, holder) = lab.create("holder", &dns(json!({"nodePort": 30053}))).await.unwrap();
+    assert_eq!(code, 201, "{holder}");
+    let udp_only =
+        json!({"type": "NodePort", "ports": [{"port": 5353, "protocol": "UDP", "nodePort": 30053}]});
+    let (code, status) = lab.create("rival", &udp_only).await.unwrap();
     assert_eq!(code, 422);
     let message = invariants::text(&status, "message");
-    for part in ["spec.ports[0].nodePort", "provided port is already allocated", "default/d2", "UDP"] {
+    for part in ["spec.ports[0].nodePort", "provided port is already allocated", "default/holder", "UDP"] {
         assert!(message.contains(part), "{part} is not in {message}");
     }
     let patch = json!({"spec": {"ports": [{"name": "t", "port": 53, "protocol": "TCP", "nodePort": 30053}]}});
-    assert_eq!(lab.patch("d2", &patch).await.unwrap().0, 200);
-    assert_eq!(lab.create("d3", &single).await.unwrap().0, 422, "a Service port still uses the node port");
-    assert_eq!(lab.delete("d2").await.unwrap().0, 200);
-    assert_eq!(lab.create("d3", &single).await.unwrap().0, 201);
-    let twice = json!({"type": "NodePort", "ports": [{"name": "a", "port": 80, "nodePort": 30060}, {"name": "b", "port": 80, "nodePort": 30060}]});
-    let (code, status) = lab.create("d4", &twice).await.unwrap();
+    assert_eq!(lab.patch("holder", &patch).await.unwrap().0, 200);
+    assert_eq!(
+        lab.create("rival", &udp_only).await.unwrap().0,
+        422,
+        "a Service port still uses the node port"
+    );
+    assert_eq!(lab.delete("holder").await.unwrap().0, 200);
+    assert_eq!(lab.create("rival", &udp_only).await.unwrap().0, 201);
+    let duplicate_ports = json!({"type": "NodePort", "ports": [{"name": "a", "port": 80, "nodePort": 30060}, {"name": "b", "port": 80, "nodePort": 30060}]});
+    let (code, status) = lab.create("duplicate", &duplicate_ports).await.unwrap();
     assert_eq!(
         (code, &status["details"]["causes"][0]["reason"]),
         (422, &json!("FieldValueDuplicate")),
@@ -73,35 +78,40 @@ async fn p05_one_node_port_can_serve_tcp_and_udp() {
 /// P05 with `--node-port-sharing protocol`: if one Service holds a node port only for TCP, another Service can use it for UDP.
 #[tokio::test]
 async fn p05_services_with_different_protocols_may_share_a_node_port() {
-    let more = ["--controllers", "none", "--node-port-sharing", "protocol"];
-    let lab = Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", &more).await.unwrap();
+    let extra_flags = ["--controllers", "none", "--node-port-sharing", "protocol"];
+    let lab = Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", &extra_flags).await.unwrap();
     let port = |name: &str, protocol: &str| json!({"name": name, "port": 53, "protocol": protocol, "nodePort": 30053});
-    let exposed = |ports: &[Value]| json!({"type": "NodePort", "ports": ports});
-    let (code, d2) = lab.create("d2", &exposed(&[port("t", "TCP"), port("u", "UDP")])).await.unwrap();
-    assert_eq!(code, 201, "{d2}");
-    let udp = exposed(&[port("u", "UDP")]);
-    assert_eq!(lab.create("d3", &udp).await.unwrap().0, 422, "d2 holds it for UDP");
+    let node_port_spec = |ports: &[Value]| json!({"type": "NodePort", "ports": ports});
+    let (code, holder) =
+        lab.create("holder", &node_port_spec(&[port("t", "TCP"), port("u", "UDP")])).await.unwrap();
+    assert_eq!(code, 201, "{holder}");
+    let udp = node_port_spec(&[port("u", "UDP")]);
+    assert_eq!(lab.create("rival", &udp).await.unwrap().0, 422, "holder uses the node port for UDP");
     let patch = json!({"spec": {"ports": [port("t", "TCP")]}});
-    assert_eq!(lab.patch("d2", &patch).await.unwrap().0, 200);
-    let (code, d3) = lab.create("d3", &udp).await.unwrap();
-    assert_eq!(code, 201, "{d3}");
-    assert_eq!(lab.create("d4", &exposed(&[port("t", "TCP")])).await.unwrap().0, 422, "d2 holds it for TCP");
-    assert_eq!(lab.delete("d2").await.unwrap().0, 200);
-    assert_eq!(lab.create("d4", &exposed(&[port("t", "TCP")])).await.unwrap().0, 201);
+    assert_eq!(lab.patch("holder", &patch).await.unwrap().0, 200);
+    let (code, rival) = lab.create("rival", &udp).await.unwrap();
+    assert_eq!(code, 201, "{rival}");
+    assert_eq!(
+        lab.create("tcp-rival", &node_port_spec(&[port("t", "TCP")])).await.unwrap().0,
+        422,
+        "holder uses the node port for TCP"
+    );
+    assert_eq!(lab.delete("holder").await.unwrap().0, 200);
+    assert_eq!(lab.create("tcp-rival", &node_port_spec(&[port("t", "TCP")])).await.unwrap().0, 201);
     lab.stop().await.unwrap();
 }
 
-/// P06, steps 1 to 3: a client-side apply that adds a second protocol must not be silently dropped.
+/// P06, steps 1 to 3: if a client-side apply adds a second protocol for a port, the server must store both protocols or reject the request.
 #[tokio::test]
 async fn p06_a_second_protocol_is_not_lost() {
     let lab = lab().await;
-    lab.create("ap", &json!({"ports": [{"name": "t", "port": 80, "protocol": "TCP"}]})).await.unwrap();
+    lab.create("web", &json!({"ports": [{"name": "t", "port": 80, "protocol": "TCP"}]})).await.unwrap();
     let patch = json!({"spec": {
         "$setElementOrder/ports": [{"port": 80}, {"port": 80}],
         "ports": [{"name": "t", "port": 80, "protocol": "TCP"}, {"name": "u", "port": 80, "protocol": "UDP"}],
     }});
-    let (code, response) = send(&lab, "PATCH", &format!("{SERVICES}/ap"), STRATEGIC, &patch).await;
-    let (_, stored) = lab.service("ap").await.unwrap();
+    let (code, response) = send(&lab, "PATCH", &format!("{SERVICES}/web"), STRATEGIC, &patch).await;
+    let (_, stored) = lab.service("web").await.unwrap();
     let protocols: Vec<String> = stored["spec"]["ports"]
         .as_array()
         .unwrap()
@@ -112,18 +122,18 @@ async fn p06_a_second_protocol_is_not_lost() {
     lab.stop().await.unwrap();
 }
 
-/// P06, steps 4 and 5: server-side apply keeps the entries of both protocols, and a patch that names a protocol changes only the entry with
-/// that protocol.
+/// P06, steps 4 and 5: server-side apply keeps the entries of both protocols. If a patch specifies a protocol, only the entry with that
+/// protocol changes.
 #[tokio::test]
 async fn p06_server_side_apply_keeps_both_protocols() {
     let lab = lab().await;
-    let path = format!("{SERVICES}/ap2");
+    let path = format!("{SERVICES}/web");
     let apply = format!("{path}?fieldManager=me");
     let tcp = json!({"name": "t", "port": 80, "protocol": "TCP"});
     let udp = json!({"name": "u", "port": 80, "protocol": "UDP"});
-    assert_eq!(send(&lab, "PATCH", &apply, APPLY, &service("ap2", &json!({"ports": [tcp]}))).await.0, 201);
+    assert_eq!(send(&lab, "PATCH", &apply, APPLY, &service("web", &json!({"ports": [tcp]}))).await.0, 201);
     let (code, both) =
-        send(&lab, "PATCH", &apply, APPLY, &service("ap2", &json!({"ports": [tcp, udp]}))).await;
+        send(&lab, "PATCH", &apply, APPLY, &service("web", &json!({"ports": [tcp, udp]}))).await;
     assert_eq!((code, both["spec"]["ports"].as_array().unwrap().len()), (200, 2), "{both}");
     let patch = json!({"spec": {"ports": [{"port": 80, "protocol": "UDP", "targetPort": 8080}]}});
     let (code, patched) = send(&lab, "PATCH", &path, STRATEGIC, &patch).await;
@@ -144,9 +154,9 @@ async fn p06_a_port_number_alone_still_works_as_the_merge_key() {
     let lab = lab().await;
     let ports =
         json!([{"name": "a", "port": 80, "protocol": "TCP"}, {"name": "b", "port": 443, "protocol": "TCP"}]);
-    lab.create("ap3", &json!({"ports": ports})).await.unwrap();
+    lab.create("web", &json!({"ports": ports})).await.unwrap();
     let patch = json!({"spec": {"$setElementOrder/ports": [{"port": 80}, {"port": 443}], "ports": [{"port": 80, "targetPort": 8080}]}});
-    let (code, patched) = send(&lab, "PATCH", &format!("{SERVICES}/ap3"), STRATEGIC, &patch).await;
+    let (code, patched) = send(&lab, "PATCH", &format!("{SERVICES}/web"), STRATEGIC, &patch).await;
     assert_eq!(code, 200, "{patched}");
     assert_eq!(
         patched["spec"]["ports"],
@@ -170,11 +180,11 @@ async fn p11_node_ports_can_be_released() {
     assert_eq!((code, node_port(&dropped, 0)), (200, 0), "{dropped}");
     let other = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": number}]});
     assert_eq!(lab.create("other", &other).await.unwrap().0, 201);
-    let none = json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "externalTrafficPolicy": "Local",
+    let without_node_ports = json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "externalTrafficPolicy": "Local",
         "ports": [{"port": 80}]});
-    let (code, lb2) = lab.create("lb2", &none).await.unwrap();
-    assert_eq!((code, node_port(&lb2, 0)), (201, 0));
-    assert!(lb2["spec"]["healthCheckNodePort"].as_u64().unwrap() >= 30000);
+    let (code, balancer) = lab.create("balancer", &without_node_ports).await.unwrap();
+    assert_eq!((code, node_port(&balancer, 0)), (201, 0));
+    assert!(balancer["spec"]["healthCheckNodePort"].as_u64().unwrap() >= 30000);
     lab.stop().await.unwrap();
 }
 
@@ -183,12 +193,12 @@ async fn p11_node_ports_can_be_released() {
 async fn p11_a_type_change_releases_all_node_ports() {
     let lab = lab().await;
     let spec = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"port": 80}]});
-    let (_, lb3) = lab.create("lb3", &spec).await.unwrap();
-    let numbers = [node_port(&lb3, 0), lb3["spec"]["healthCheckNodePort"].as_u64().unwrap()];
-    let (code, plain) = lab.patch("lb3", &json!({"spec": {"type": "ClusterIP"}})).await.unwrap();
+    let (_, balancer) = lab.create("balancer", &spec).await.unwrap();
+    let numbers = [node_port(&balancer, 0), balancer["spec"]["healthCheckNodePort"].as_u64().unwrap()];
+    let (code, plain) = lab.patch("balancer", &json!({"spec": {"type": "ClusterIP"}})).await.unwrap();
     assert_eq!(code, 200, "{plain}");
-    for gone in ["healthCheckNodePort", "externalTrafficPolicy", "allocateLoadBalancerNodePorts"] {
-        assert_eq!(plain["spec"].get(gone), None, "{gone}");
+    for cleared in ["healthCheckNodePort", "externalTrafficPolicy", "allocateLoadBalancerNodePorts"] {
+        assert_eq!(plain["spec"].get(cleared), None, "{cleared}");
     }
     assert_eq!(node_port(&plain, 0), 0);
     for number in numbers {
@@ -202,34 +212,36 @@ async fn p11_a_type_change_releases_all_node_ports() {
 #[tokio::test]
 async fn p14_an_omitted_node_port_is_kept() {
     let lab = lab().await;
-    let (_, mut np) =
-        lab.create("np", &json!({"type": "NodePort", "ports": [{"name": "web", "port": 80}]})).await.unwrap();
-    let number = node_port(&np, 0);
-    let path = format!("{SERVICES}/np");
-    let one = |name: &str, port: u16| json!([{"name": name, "port": port, "targetPort": 80}]);
-    let two = json!([{"name": "http", "port": 8080}, {"name": "admin", "port": 9090}]);
-    let zero = json!([{"name": "http", "port": 8080, "nodePort": 0}, {"name": "admin", "port": 9090, "nodePort": 0}]);
-    let mut admin = None;
-    for ports in [one("web", 8080), one("http", 8080), two.clone(), zero] {
-        np["spec"]["ports"] = ports.clone();
-        let (code, response) = lab.client.call("PUT", &path, &np).await.unwrap();
+    let (_, mut stored) = lab
+        .create("web", &json!({"type": "NodePort", "ports": [{"name": "web", "port": 80}]}))
+        .await
+        .unwrap();
+    let number = node_port(&stored, 0);
+    let path = format!("{SERVICES}/web");
+    let one_port = |name: &str, port: u16| json!([{"name": name, "port": port, "targetPort": 80}]);
+    let two_ports = json!([{"name": "http", "port": 8080}, {"name": "admin", "port": 9090}]);
+    let zeroed_node_ports = json!([{"name": "http", "port": 8080, "nodePort": 0}, {"name": "admin", "port": 9090, "nodePort": 0}]);
+    let mut admin_node_port = None;
+    for ports in [one_port("web", 8080), one_port("http", 8080), two_ports.clone(), zeroed_node_ports] {
+        stored["spec"]["ports"] = ports.clone();
+        let (code, response) = lab.client.call("PUT", &path, &stored).await.unwrap();
         assert_eq!(code, 200, "{response}");
         assert_eq!(node_port(&response, 0), number, "{ports}");
         if ports.as_array().unwrap().len() == 2 {
             let second = node_port(&response, 1);
-            assert_eq!(*admin.get_or_insert(second), second);
+            assert_eq!(*admin_node_port.get_or_insert(second), second);
             assert!(second >= 30000 && second != number);
         }
-        np = response;
+        stored = response;
     }
-    let before = np.clone();
-    let bare = service("np", &json!({"type": "NodePort", "ports": two}));
-    let (code, after) = lab.client.call("PUT", &path, &bare).await.unwrap();
+    let before = stored.clone();
+    let without_allocated_fields = service("web", &json!({"type": "NodePort", "ports": two_ports}));
+    let (code, after) = lab.client.call("PUT", &path, &without_allocated_fields).await.unwrap();
     assert_eq!(code, 200, "{after}");
     for kept in ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
         assert_eq!(after["spec"][kept], before["spec"][kept], "{kept}");
     }
-    assert_eq!((node_port(&after, 0), Some(node_port(&after, 1))), (number, admin));
+    assert_eq!((node_port(&after, 0), Some(node_port(&after, 1))), (number, admin_node_port));
     lab.stop().await.unwrap();
 }
 

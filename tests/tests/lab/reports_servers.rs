@@ -1,4 +1,4 @@
-//! Report P10 in `tests/reports`: servers that share a store agree on which IP addresses and node ports are free.
+//! Tests the problem report P10 in `tests/reports`: servers that share a store agree on which IP addresses and node ports are free.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const TOKEN: &str = "admintoken";
 
-/// One server and many clients.
+/// All clients use the same server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn p10_clients_of_one_server_agree_on_what_is_free() {
     let lab =
@@ -62,18 +62,19 @@ fn target(bound: &Bound) -> Target {
 
 /// Runs the report's three steps against two servers.
 ///
-/// An address or port that is released through one server is free on the other server. Nothing is allocated twice. If two concurrent
-/// requests ask for the same port, one request succeeds and the other leaks nothing.
+/// 1. An address or port that is released through one server is free on the other server.
+/// 2. Concurrent creates allocate nothing twice.
+/// 3. If two concurrent requests ask for the same port, one request succeeds, and the rejected request leaves nothing allocated.
 async fn assert_servers_agree(left: &Target, right: &Target) {
     let (a, b) = (Client::new(left.clone()), Client::new(right.clone()));
-    released_values_are_reusable(&a, &b).await;
+    released_address_and_port_are_reusable(&a, &b).await;
     concurrent_creates(left, right).await;
     assert_eq!(violations(&a).await, Vec::<String>::new());
     Box::pin(race_for_one_node_port(&a, &b)).await;
     assert_eq!(violations(&b).await, Vec::<String>::new());
 }
 
-async fn released_values_are_reusable(a: &Client, b: &Client) {
+async fn released_address_and_port_are_reusable(a: &Client, b: &Client) {
     let spec =
         json!({"type": "NodePort", "clusterIP": "10.96.0.77", "ports": [{"port": 80, "nodePort": 30777}]});
     let same = service("same", &spec);

@@ -1,33 +1,38 @@
-//! Tests the simulated nodes and pods and the system objects with kubectl: IP families, readiness, failed nodes, relabelled pods,
-//! the `kubernetes` Service and namespaces.
+//! Uses kubectl to test the simulated nodes, pods and system objects of the lab (the product's built-in API server). The tests cover IP
+//! families, readiness, failed nodes, relabelled pods, the `kubernetes` Service and namespaces.
 
 use std::time::{Duration, Instant};
 
 use service_tests::cli::kubectl::program;
-use service_tests::cli::user::{Person as Lab, has};
+use service_tests::cli::user::{LabUser, has};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// How long the effect of a command may take to appear.
 const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Repeats a kubectl command until its output satisfies `done`.
-async fn until(lab: &Lab, line: &str, done: impl Fn(&str) -> bool) -> String {
+async fn until(user: &LabUser, line: &str, done: impl Fn(&str) -> bool) -> String {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let output = lab.run(line, "").await;
+        let output = user.run(line, "").await;
         if done(&output.out) {
             return output.out;
         }
-        assert!(Instant::now() < deadline, "kubectl {line} never shows it:\n{}{}", output.out, output.err);
+        assert!(
+            Instant::now() < deadline,
+            "kubectl {line} never printed the expected output:\n{}{}",
+            output.out,
+            output.err
+        );
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
 /// Waits until a Service has `count` ready endpoints, and returns their addresses in sorted order.
-async fn until_ready_endpoints(lab: &Lab, service: &str, count: usize) -> Vec<String> {
+async fn until_ready_endpoints(user: &LabUser, service: &str, count: usize) -> Vec<String> {
     let path = "{range.items[*].endpoints[?(@.conditions.ready==true)]}{.addresses[0]}{\"\\n\"}{end}";
     let line = format!("get endpointslices -l kubernetes.io/service-name={service} -o 'jsonpath={path}'");
-    let text = until(lab, &line, |text| text.lines().count() == count).await;
+    let text = until(user, &line, |text| text.lines().count() == count).await;
     let mut addresses: Vec<String> = text.lines().map(str::to_owned).collect();
     addresses.sort();
     addresses
@@ -43,42 +48,42 @@ async fn endpoints_work_with_every_ip_family_configuration() {
         (&[v6, v4], "IPv6", "fd00:10:244:"),
         (&[v4, v6], "IPv4", "10.244."),
     ] {
-        let lab = Lab::start_in(BINARY, program.clone(), ranges, &["--nodes", "2"]).await;
-        lab.ok("create deployment web --image=x --replicas=2 --port=80").await;
-        lab.ok("expose deployment web").await;
-        let addresses = until_ready_endpoints(&lab, "web", 2).await;
+        let user = LabUser::start_in(BINARY, program.clone(), ranges, &["--nodes", "2"]).await;
+        user.ok("create deployment web --image=x --replicas=2 --port=80").await;
+        user.ok("expose deployment web").await;
+        let addresses = until_ready_endpoints(&user, "web", 2).await;
         assert!(
             addresses.iter().all(|address| address.starts_with(address_prefix)),
             "{ranges:?}: {addresses:?}"
         );
-        let first = lab.ok("get pods -l app=web -o jsonpath={.items[*].status.podIP}").await;
+        let first = user.ok("get pods -l app=web -o jsonpath={.items[*].status.podIP}").await;
         assert!(first.split(' ').all(|address| address.starts_with(address_prefix)), "{ranges:?}: {first}");
-        let internal = lab
+        let internal = user
             .ok("get nodes -o jsonpath={.items[*].status.addresses[?(@.type==\"InternalIP\")].address}")
             .await;
         assert_eq!(internal.split(' ').count(), 2 * ranges.len(), "{ranges:?}: {internal}");
-        let slice_family = lab.ok("get endpointslice kubernetes -o jsonpath={.addressType}").await;
-        let service = lab.ok("get service kubernetes -o jsonpath={.spec.ipFamilies[0]}").await;
+        let slice_family = user.ok("get endpointslice kubernetes -o jsonpath={.addressType}").await;
+        let service = user.ok("get service kubernetes -o jsonpath={.spec.ipFamilies[0]}").await;
         assert_eq!((slice_family.as_str(), service.as_str()), (kind, kind), "{ranges:?}");
         let host = "{\"spec\":{\"hostNetwork\":true}}";
-        lab.ok(&format!("run host --image=x --labels=app=host --overrides={host}")).await;
-        lab.ok("expose pod host --port=80").await;
-        assert_eq!(until_ready_endpoints(&lab, "host", 1).await.len(), 1);
-        lab.server.stop().await.unwrap();
+        user.ok(&format!("run host --image=x --labels=app=host --overrides={host}")).await;
+        user.ok("expose pod host --port=80").await;
+        assert_eq!(until_ready_endpoints(&user, "host", 1).await.len(), 1);
+        user.server.stop().await.unwrap();
     }
 }
 
-const UNREADY: &str = "
+const UNREADY_PODS: &str = "
 apiVersion: v1
 kind: Pod
-metadata: {name: gated, labels: {app: f}}
+metadata: {name: gated, labels: {app: unready}}
 spec:
   readinessGates: [{conditionType: example.com/lb-attached}]
   containers: [{name: c, image: x}]
 ---
 apiVersion: v1
 kind: Pod
-metadata: {name: sidecar-not-ready, labels: {app: f}}
+metadata: {name: sidecar-not-ready, labels: {app: unready}}
 spec:
   initContainers:
   - {name: proxy, image: x, restartPolicy: Always, readinessProbe: {httpGet: {path: /fail, port: 80}, periodSeconds: 1}}
@@ -86,25 +91,25 @@ spec:
 ---
 apiVersion: v1
 kind: Pod
-metadata: {name: never-started, labels: {app: f}}
+metadata: {name: never-started, labels: {app: unready}}
 spec:
   containers:
   - {name: c, image: x, startupProbe: {httpGet: {path: /fail, port: 80}, periodSeconds: 1, failureThreshold: 300}}
 ---
 apiVersion: v1
 kind: Pod
-metadata: {name: one-of-two, labels: {app: f}}
+metadata: {name: one-of-two, labels: {app: unready}}
 spec:
   containers:
   - {name: a, image: x}
   - {name: b, image: x, readinessProbe: {httpGet: {path: /fail, port: 80}, periodSeconds: 1}}
 ";
 
-async fn check_unready_pods(lab: &Lab) {
-    lab.ok_with("apply -f -", UNREADY).await;
-    lab.ok("expose pod gated --name f --port 80 --selector app=f").await;
-    until(lab, "get pods -l app=f", |table| table.matches("Running").count() == 4).await;
-    let table = until(lab, "get pods -l app=f -o wide", |table| {
+async fn check_unready_pods(user: &LabUser) {
+    user.ok_with("apply -f -", UNREADY_PODS).await;
+    user.ok("expose pod gated --name unready --port 80 --selector app=unready").await;
+    until(user, "get pods -l app=unready", |table| table.matches("Running").count() == 4).await;
+    let table = until(user, "get pods -l app=unready -o wide", |table| {
         table.lines().filter(|line| line.contains("1/2")).count() == 2
     })
     .await;
@@ -118,80 +123,80 @@ async fn check_unready_pods(lab: &Lab) {
         ("one-of-two", "ContainersNotReady"),
     ] {
         let path = "{.status.conditions[?(@.type==\"Ready\")].reason}";
-        assert_eq!(lab.ok(&format!("get pod {pod} -o jsonpath={path}")).await, reason, "{pod}");
+        assert_eq!(user.ok(&format!("get pod {pod} -o jsonpath={path}")).await, reason, "{pod}");
     }
     has(
-        &until(lab, "get events --field-selector involvedObject.name=never-started", |text| {
+        &until(user, "get events --field-selector involvedObject.name=never-started", |text| {
             text.contains("Unhealthy")
         })
         .await,
         &["Startup probe failed"],
     );
-    assert!(until_ready_endpoints(lab, "f", 0).await.is_empty());
+    assert!(until_ready_endpoints(user, "unready", 0).await.is_empty());
     let patch = "{\"status\":{\"conditions\":[{\"type\":\"example.com/lb-attached\",\"status\":\"True\"}]}}";
-    lab.ok(&format!("patch pod gated --subresource=status --type=strategic -p {patch}")).await;
-    assert_eq!(until_ready_endpoints(lab, "f", 1).await.len(), 1);
-    lab.ok("delete pods -l app=f --now").await;
+    user.ok(&format!("patch pod gated --subresource=status --type=strategic -p {patch}")).await;
+    assert_eq!(until_ready_endpoints(user, "unready", 1).await.len(), 1);
+    user.ok("delete pods -l app=unready --now").await;
 }
 
-async fn check_relabelled_pod(lab: &Lab) {
-    lab.ok("create deployment iso --image=x --replicas=2 --port=80").await;
-    lab.ok("expose deployment iso").await;
-    until_ready_endpoints(lab, "iso", 2).await;
-    let pods = lab.ok("get pods -l app=iso -o name").await;
+async fn check_relabelled_pod(user: &LabUser) {
+    user.ok("create deployment relabel --image=x --replicas=2 --port=80").await;
+    user.ok("expose deployment relabel").await;
+    until_ready_endpoints(user, "relabel", 2).await;
+    let pods = user.ok("get pods -l app=relabel -o name").await;
     let pod = pods.lines().next().unwrap();
-    lab.ok(&format!("label {pod} app=debug --overwrite")).await;
-    until(lab, "get pods -l app=iso -o name", |text| text.lines().count() == 2).await;
-    assert_eq!(until_ready_endpoints(lab, "iso", 2).await.len(), 2);
-    assert_eq!(lab.ok(&format!("get {pod} -o jsonpath={{.metadata.ownerReferences}}")).await, "");
-    lab.ok("scale deployment iso --replicas=1").await;
-    assert_eq!(until_ready_endpoints(lab, "iso", 1).await.len(), 1);
-    has(&lab.ok("get pods -l app=debug -o name").await, &[pod]);
-    lab.ok("delete deployment,service iso").await;
-    lab.ok(&format!("delete {pod} --now")).await;
+    user.ok(&format!("label {pod} app=debug --overwrite")).await;
+    until(user, "get pods -l app=relabel -o name", |text| text.lines().count() == 2).await;
+    assert_eq!(until_ready_endpoints(user, "relabel", 2).await.len(), 2);
+    assert_eq!(user.ok(&format!("get {pod} -o jsonpath={{.metadata.ownerReferences}}")).await, "");
+    user.ok("scale deployment relabel --replicas=1").await;
+    assert_eq!(until_ready_endpoints(user, "relabel", 1).await.len(), 1);
+    has(&user.ok("get pods -l app=debug -o name").await, &[pod]);
+    user.ok("delete deployment,service relabel").await;
+    user.ok(&format!("delete {pod} --now")).await;
 }
 
-async fn check_kubernetes_service(lab: &Lab) {
+async fn check_kubernetes_service(user: &LabUser) {
     for line in [
         "label endpointslice kubernetes a=b",
         "annotate endpointslice kubernetes a=b",
         "label endpoints kubernetes a=b",
         "annotate endpoints kubernetes a=b",
     ] {
-        lab.ok(line).await;
+        user.ok(line).await;
     }
-    let dumped = lab.ok("get endpointslice kubernetes -o yaml").await;
-    lab.ok_with("replace -f -", &dumped).await;
+    let dumped = user.ok("get endpointslice kubernetes -o yaml").await;
+    user.ok_with("replace -f -", &dumped).await;
     let addresses = "get endpoints kubernetes -o jsonpath={.subsets[*].addresses[*].ip}";
-    let listed = "get endpointslice kubernetes -o jsonpath={.endpoints[*].addresses[*]}";
-    let original_addresses = lab.ok(addresses).await;
-    assert_eq!(lab.ok(listed).await, original_addresses);
+    let get_slice_addresses = "get endpointslice kubernetes -o jsonpath={.endpoints[*].addresses[*]}";
+    let original_addresses = user.ok(addresses).await;
+    assert_eq!(user.ok(get_slice_addresses).await, original_addresses);
     let subsets = "{\"subsets\":[{\"notReadyAddresses\":[{\"ip\":\"192.0.2.3\"}],\"ports\":[{\"name\":\"https\",\"port\":1}]}]}";
-    lab.ok(&format!("patch endpoints kubernetes --type=merge -p {subsets}")).await;
-    lab.ok("patch endpointslice kubernetes --type=merge -p {\"endpoints\":[]}").await;
-    until(lab, addresses, |text| text == original_addresses).await;
-    until(lab, listed, |text| text == original_addresses).await;
-    assert_eq!(lab.ok("get endpointslice kubernetes -o jsonpath={.metadata.labels.a}").await, "b");
+    user.ok(&format!("patch endpoints kubernetes --type=merge -p {subsets}")).await;
+    user.ok("patch endpointslice kubernetes --type=merge -p {\"endpoints\":[]}").await;
+    until(user, addresses, |text| text == original_addresses).await;
+    until(user, get_slice_addresses, |text| text == original_addresses).await;
+    assert_eq!(user.ok("get endpointslice kubernetes -o jsonpath={.metadata.labels.a}").await, "b");
 }
 
-async fn check_namespace_lifecycle(lab: &Lab) {
-    lab.ok("create namespace shop").await;
+async fn check_namespace_lifecycle(user: &LabUser) {
+    user.ok("create namespace shop").await;
     for object in ["serviceaccount default", "configmap kube-root-ca.crt"] {
-        until(lab, &format!("-n shop get {object} -o name"), |text| !text.is_empty()).await;
+        until(user, &format!("-n shop get {object} -o name"), |text| !text.is_empty()).await;
     }
     has(
-        &lab.ok("-n shop get configmap kube-root-ca.crt -o 'jsonpath={.data.ca\\.crt}'").await,
+        &user.ok("-n shop get configmap kube-root-ca.crt -o 'jsonpath={.data.ca\\.crt}'").await,
         &["BEGIN CERTIFICATE"],
     );
-    lab.ok("-n shop create configmap held --from-literal=a=b").await;
-    lab.ok(
+    user.ok("-n shop create configmap held --from-literal=a=b").await;
+    user.ok(
         "-n shop patch configmap held --type=merge -p {\"metadata\":{\"finalizers\":[\"example.com/hold\"]}}",
     )
     .await;
-    lab.ok("delete namespace shop --wait=false").await;
+    user.ok("delete namespace shop --wait=false").await;
     let path = "{range.status.conditions[*]}{.type}={.status}:{.reason}:{.message}{\"\\n\"}{end}";
     let line = format!("get namespace shop -o 'jsonpath={path}'");
-    let text = until(lab, &line, |text| text.contains("SomeFinalizersRemain")).await;
+    let text = until(user, &line, |text| text.contains("SomeFinalizersRemain")).await;
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(
         lines,
@@ -204,42 +209,45 @@ async fn check_namespace_lifecycle(lab: &Lab) {
              example.com/hold in 1 resource instances",
         ]
     );
-    lab.ok("-n shop patch configmap held --type=merge -p {\"metadata\":{\"finalizers\":null}}").await;
-    until(lab, "get namespace shop --ignore-not-found", str::is_empty).await;
+    user.ok("-n shop patch configmap held --type=merge -p {\"metadata\":{\"finalizers\":null}}").await;
+    until(user, "get namespace shop --ignore-not-found", str::is_empty).await;
 }
 
 /// This must run last, because it deletes nodes.
-async fn check_node_loss(lab: &Lab) {
-    lab.ok("create deployment web --image=x --replicas=3 --port=80").await;
-    lab.ok("expose deployment web").await;
-    until_ready_endpoints(lab, "web", 3).await;
-    has(&lab.ok("drain k8s-node-2 --ignore-daemonsets --force --timeout 60s").await, &["drained"]);
-    lab.ok("uncordon k8s-node-2").await;
-    until_ready_endpoints(lab, "web", 3).await;
+async fn check_node_loss(user: &LabUser) {
+    user.ok("create deployment web --image=x --replicas=3 --port=80").await;
+    user.ok("expose deployment web").await;
+    until_ready_endpoints(user, "web", 3).await;
+    has(&user.ok("drain k8s-node-2 --ignore-daemonsets --force --timeout 60s").await, &["drained"]);
+    user.ok("uncordon k8s-node-2").await;
+    until_ready_endpoints(user, "web", 3).await;
     let down = "{\"status\":{\"conditions\":[{\"type\":\"Ready\",\"status\":\"Unknown\"}]}}";
-    lab.ok(&format!("patch node k8s-node-3 --subresource=status --type=strategic -p {down}")).await;
-    let count =
-        lab.ok("get pods -l app=web --field-selector spec.nodeName=k8s-node-3 -o name").await.lines().count();
-    assert_eq!(until_ready_endpoints(lab, "web", 3 - count).await.len(), 3 - count);
-    lab.ok("delete node k8s-node-3 k8s-node-1").await;
-    has(&lab.refused("get node k8s-node-3", "").await, &["not found"]);
-    until(lab, "get pods -l app=web -o jsonpath={.items[*].spec.nodeName}", |text| {
+    user.ok(&format!("patch node k8s-node-3 --subresource=status --type=strategic -p {down}")).await;
+    let count = user
+        .ok("get pods -l app=web --field-selector spec.nodeName=k8s-node-3 -o name")
+        .await
+        .lines()
+        .count();
+    assert_eq!(until_ready_endpoints(user, "web", 3 - count).await.len(), 3 - count);
+    user.ok("delete node k8s-node-3 k8s-node-1").await;
+    has(&user.refused("get node k8s-node-3", "").await, &["not found"]);
+    until(user, "get pods -l app=web -o jsonpath={.items[*].spec.nodeName}", |text| {
         text == "k8s-node-2 k8s-node-2 k8s-node-2"
     })
     .await;
-    assert_eq!(until_ready_endpoints(lab, "web", 3).await.len(), 3);
+    assert_eq!(until_ready_endpoints(user, "web", 3).await.len(), 3);
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn the_simulated_cluster_works_with_kubectl() {
     let program = program().await;
-    let more = ["--nodes", "3", "--zones", "a,b"];
-    let lab = Lab::start(BINARY, program, &more).await;
-    check_unready_pods(&lab).await;
-    check_relabelled_pod(&lab).await;
-    check_kubernetes_service(&lab).await;
-    check_namespace_lifecycle(&lab).await;
-    check_node_loss(&lab).await;
-    lab.server.stop().await.unwrap();
+    let extra_flags = ["--nodes", "3", "--zones", "a,b"];
+    let user = LabUser::start(BINARY, program, &extra_flags).await;
+    check_unready_pods(&user).await;
+    check_relabelled_pod(&user).await;
+    check_kubernetes_service(&user).await;
+    check_namespace_lifecycle(&user).await;
+    check_node_loss(&user).await;
+    user.server.stop().await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! The chart's alerts, evaluated by `promtool test rules` on the series in `fixtures/alerts.yaml`.
+//! Evaluates the chart's alerts with `promtool test rules` on the series in `fixtures/alerts.yaml`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
-    chart::{NOTHING, template},
+    chart::{DISABLE_ALL, template},
     files::{read, sh},
 };
 
@@ -17,12 +17,15 @@ const ALL_COMPONENTS: &[&str] =
 
 /// Maps the name of each series to its samples.
 type Series = BTreeMap<String, String>;
+/// Maps the name of each scrape job to its series.
 type Jobs = BTreeMap<String, Series>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Fixture {
+    /// The series that our components export when they are healthy.
     healthy: Jobs,
+    /// The series that other programs export.
     others: Jobs,
     faults: Vec<Fault>,
 }
@@ -31,9 +34,11 @@ struct Fixture {
 #[serde(deny_unknown_fields)]
 struct Fault {
     job: String,
+    /// The alerts that must fire.
     fires: Vec<String>,
-    #[serde(default)]
-    only: bool,
+    /// Whether `series` replaces all series of the job. If false, `series` is merged into the job's series.
+    #[serde(default, rename = "only")]
+    replaces_all_series: bool,
     #[serde(default)]
     series: Series,
 }
@@ -41,8 +46,8 @@ struct Fault {
 /// The rules and series that Prometheus gets from the chart with some components enabled.
 struct Monitored {
     groups: Vec<Value>,
-    /// The series of each scrape job: the healthy series of every Service that a ServiceMonitor selects, and the series that other programs
-    /// export.
+    /// The series of each scrape job. A component's job has its healthy series, and exists only if a ServiceMonitor selects the component's
+    /// Service. The jobs of other programs always exist.
     jobs: Jobs,
 }
 
@@ -55,7 +60,7 @@ impl Monitored {
         let enabled = components.iter().map(|component| format!(",{component}.enabled=true"));
         let enabled = enabled.collect::<Vec<_>>().concat();
         let objects =
-            template(&format!("{NOTHING},monitoring.enabled=true,proxy.configMap=kube-proxy{enabled}"))
+            template(&format!("{DISABLE_ALL},monitoring.enabled=true,proxy.configMap=kube-proxy{enabled}"))
                 .unwrap();
         let of_kind = |kind: &'static str| objects.iter().filter(move |object| object["kind"] == kind);
         let Fixture { mut healthy, others: mut jobs, .. } = fixture();
@@ -82,8 +87,8 @@ impl Monitored {
         self.groups.iter().flat_map(|group| group["rules"].as_array().unwrap())
     }
 
-    /// Returns a promtool test case. It checks that the alerts in `fires` fire, that each of them has every label that its annotations use,
-    /// and that no other alert is firing or pending.
+    /// Returns a promtool test case. It checks that each alert in `fires` is firing, and that no other alert is firing or pending.
+    /// Each firing alert must also have every label that its annotations use.
     fn test_case(&self, jobs: &Jobs, fires: &[String]) -> Value {
         let input = jobs.iter().flat_map(|(job, series)| {
             series.iter().map(move |(name, values)| {
@@ -156,15 +161,17 @@ fn each_alert_fires_for_its_fault() {
     let cases = faults.iter().map(|fault| {
         let mut jobs = monitored.jobs.clone();
         let series = jobs.get_mut(&fault.job).unwrap();
-        series.retain(|_, _| !fault.only);
+        series.retain(|_, _| !fault.replaces_all_series);
         series.extend(fault.series.clone());
         monitored.test_case(&jobs, &fault.fires)
     });
     monitored.promtool(&cases.collect::<Vec<_>>());
 }
 
+/// Checks that the fixture is realistic. A counter that first appears with a fault must not start at 0, because Prometheus would never see
+/// that value.
 #[test]
-fn a_counter_starts_at_zero_only_if_a_healthy_process_exports_it() {
+fn a_fixture_counter_starts_at_zero_only_if_a_healthy_process_exports_it() {
     let Fixture { healthy, faults, .. } = fixture();
     for Fault { job, series, .. } in &faults {
         for (name, values) in series {

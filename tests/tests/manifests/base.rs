@@ -1,5 +1,5 @@
-//! Checks that `manifests/` and the Dockerfile match the program: its flags, its endpoints, its RBAC roles, and the controllers that are
-//! disabled in kube-controller-manager.
+//! Checks that `manifests/` and the Dockerfile match the program's flags, HTTP paths and RBAC needs. Also checks that the configurations
+//! for kube-controller-manager disable the controllers that the program replaces.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use k8s_openapi::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use service_controller_manager::args::{Cli, Command, RunArgs};
-use service_tests::cli::user::{Person, has};
+use service_tests::cli::user::{LabUser, has};
 use service_tests::{
     cli::kubectl::program,
     servers::{
@@ -125,9 +125,9 @@ fn the_role_grants_access_to_the_leader_election_lease() {
     let (args, role) = (run_args().lease, roles().role);
     assert!(args.leader_elect && deployment().spec.replicas == Some(2));
     assert_eq!(role.metadata.namespace.as_ref(), Some(&args.leader_elect_resource_namespace));
-    let named: Vec<String> =
-        role.rules.unwrap().into_iter().filter_map(|r| r.resource_names).flatten().collect();
-    assert_eq!(named, [args.leader_elect_resource_name]);
+    let lease_names: Vec<String> =
+        role.rules.unwrap().into_iter().filter_map(|rule| rule.resource_names).flatten().collect();
+    assert_eq!(lease_names, [args.leader_elect_resource_name]);
 }
 
 #[test]
@@ -162,7 +162,11 @@ fn the_pod_runs_with_least_privilege() {
     );
     let capabilities = container_context.capabilities.unwrap();
     assert_eq!((capabilities.drop, capabilities.add), (Some(vec!["ALL".to_owned()]), None));
-    assert_eq!(pod.enable_service_links, Some(false), "a Service named scm-v would set SCM_V...");
+    assert_eq!(
+        pod.enable_service_links,
+        Some(false),
+        "with service links, a Service named scm-* would set SCM_* environment variables"
+    );
     assert_eq!(pod.priority_class_name.as_deref(), Some("system-cluster-critical"));
 }
 
@@ -402,23 +406,23 @@ fn the_cluster_guide_matches_the_manifests() {
 async fn kubectl_applies_the_manifests() {
     let manifests = concat!(env!("CARGO_MANIFEST_DIR"), "/../manifests");
     let program = program().await;
-    let lab = Person::start(BINARY, program, &["--nodes", "2"]).await;
-    let all = lab.ok(&format!("kustomize {manifests}")).await;
+    let user = LabUser::start(BINARY, program, &["--nodes", "2"]).await;
+    let all = user.ok(&format!("kustomize {manifests}")).await;
     assert_eq!(all.matches("\nkind: ").count(), 7, "{all}");
-    // The lab enforces neither RBAC nor PodDisruptionBudgets.
+    // Skip the RBAC objects and the PodDisruptionBudget, because the lab (the product's built-in API server) does not enforce them.
     let supported = all
         .split("---\n")
         .filter(|object| !object.contains("rbac.authorization.k8s.io") && !object.contains("policy/v1"));
     let supported = supported.collect::<Vec<_>>().join("---\n");
     let misspelt = supported.replace("readOnlyRootFilesystem", "readonlyRootFilesystem");
-    has(&lab.refused("apply --validate=strict -f -", &misspelt).await, &["readonlyRootFilesystem"]);
-    let created = lab.ok_with("apply --validate=strict -f -", &supported).await;
+    has(&user.refused("apply --validate=strict -f -", &misspelt).await, &["readonlyRootFilesystem"]);
+    let created = user.ok_with("apply --validate=strict -f -", &supported).await;
     has(
         &created,
         &["serviceaccount/service-controller-manager ", "deployment.apps/service-controller-manager created"],
     );
-    lab.ok("-n kube-system rollout status deployment/service-controller-manager --timeout 60s").await;
-    let accounts = lab.ok("-n kube-system get pods -o jsonpath={.items[*].spec.serviceAccountName}").await;
+    user.ok("-n kube-system rollout status deployment/service-controller-manager --timeout 60s").await;
+    let accounts = user.ok("-n kube-system get pods -o jsonpath={.items[*].spec.serviceAccountName}").await;
     assert_eq!(accounts, ["service-controller-manager"; 2].join(" "));
-    lab.server.stop().await.unwrap();
+    user.server.stop().await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! The Helm chart renders the same objects as the kustomize folders, applies its values, and rejects invalid values.
+//! Checks that the Helm chart renders the same objects as the kustomize folders, applies its values, and rejects invalid values.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use crate::files::{kustomize, objects, sh};
 
 pub(crate) const CHART: &str = "charts/service-controller-manager";
-pub(crate) const NOTHING: &str = "--set controllers.enabled=false,ledger.enabled=false,webhook.enabled=false";
+pub(crate) const DISABLE_ALL: &str =
+    "--set controllers.enabled=false,ledger.enabled=false,webhook.enabled=false";
 const ENABLE_ALL: &str = "--set proxy.enabled=true,proxy.configMap=kube-proxy,shadow.enabled=true,monitoring.enabled=true \
     --set controllers.networkPolicy=true,webhook.strict=true,loadBalancer.enabled=true,endpointHealth.enabled=true";
 const LAST_RELEASE: &str = "tests/fixtures/chart-0.1.0";
@@ -83,7 +84,7 @@ fn each_component_renders_the_same_objects_as_its_kustomize_folder(
     #[case] folder: &str,
     #[case] flags: &str,
 ) {
-    let chart = normalized(template(&format!("{NOTHING} --no-hooks {flags}")).unwrap());
+    let chart = normalized(template(&format!("{DISABLE_ALL} --no-hooks {flags}")).unwrap());
     let folder = normalized(kustomize(folder));
     assert_eq!(chart.keys().collect::<Vec<_>>(), folder.keys().collect::<Vec<_>>());
     for (name, object) in chart {
@@ -96,18 +97,19 @@ fn each_component_renders_the_same_objects_as_its_kustomize_folder(
 fn a_values_file_installs_only_the_load_balancer() {
     assert_eq!(
         template(&format!("-f {CHART}/load-balancer-only.yaml")).unwrap(),
-        template(&format!("{NOTHING} --set loadBalancer.enabled=true")).unwrap()
+        template(&format!("{DISABLE_ALL} --set loadBalancer.enabled=true")).unwrap()
     );
 }
 
-/// `--reuse-values` replaces the chart's defaults with the defaults of the installed release, so the chart must render with the older
-/// defaults.
+/// `helm upgrade --reuse-values` replaces the chart's defaults with the defaults of the installed release. The chart must therefore also
+/// render with the defaults of an older version.
 #[rstest]
 #[ignore = "needs helm"]
 fn the_chart_renders_with_the_defaults_of_the_last_release(
-    #[values("", ",loadBalancer.enabled=true,endpointHealth.enabled=true")] more: &str,
+    #[values("", ",loadBalancer.enabled=true,endpointHealth.enabled=true")] extra_values: &str,
 ) {
-    let (copy, flags) = (tempfile::tempdir().unwrap(), format!("--set monitoring.enabled=true{more}"));
+    let (copy, flags) =
+        (tempfile::tempdir().unwrap(), format!("--set monitoring.enabled=true{extra_values}"));
     let yaml = sh(&format!(
         "cp -RL {CHART}/. '{0}'; cp {LAST_RELEASE}/defaults.yaml '{0}/values.yaml'; helm template test '{0}' {flags}",
         copy.path().display()
@@ -118,7 +120,7 @@ fn the_chart_renders_with_the_defaults_of_the_last_release(
 #[test]
 #[ignore = "needs helm"]
 fn the_chart_ships_the_current_crds() {
-    let shipped = template(&format!("{NOTHING} --include-crds")).unwrap();
+    let shipped = template(&format!("{DISABLE_ALL} --include-crds")).unwrap();
     assert_eq!(json!(shipped), json!(service_api::crds::definitions()));
 }
 
@@ -287,7 +289,7 @@ const WEBHOOK: &str = "Deployment/service-webhook";
 const LOAD_BALANCER: &str = "Deployment/service-load-balancer";
 const ANNOUNCER: &str = "DaemonSet/service-announcer";
 
-/// In `field`, `~` stands for the path of the pod's spec.
+/// `field` is a JSON pointer, in which a leading `~` stands for `/spec/template/spec`.
 #[rstest]
 #[case("controllers.replicas=1", CONTROLLERS, "/spec/strategy/rollingUpdate/maxUnavailable", json!("50%"))]
 #[case("controllers.hostNetwork=true,controllers.securePort=9", CONTROLLERS, "/spec/strategy/rollingUpdate/maxUnavailable", json!(1))]

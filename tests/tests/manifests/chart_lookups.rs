@@ -8,7 +8,11 @@ use service_tests::{
 
 use crate::{chart::CHART, files::sh};
 
-/// `upgrade NAMESPACE FLAG...` installs or upgrades the proxy, and `pod NAMESPACE` prints its pod as JSON.
+/// Shell functions that every script can call:
+///
+/// - `upgrade NAMESPACE FLAG...` installs or upgrades the chart with the proxy enabled.
+/// - `pod NAMESPACE` prints the proxy's pod spec as JSON.
+/// - `kube_proxy MODE` writes kube-proxy's ConfigMap with that proxy mode.
 const HELPERS: &str = r#"
 upgrade() {
     helm upgrade --install test "$CHART" --skip-crds --create-namespace --set proxy.enabled=true,proxy.initSysctls=false --namespace "$@"
@@ -33,15 +37,16 @@ impl Shell {
         sh(&format!("export KUBECONFIG='{}' CHART={CHART}\n{HELPERS}\n{script}", self.0.path().display()))
     }
 
+    /// Asserts that the script succeeds, and that it prints every string in `present` and no string in `absent`.
     #[track_caller]
-    fn prints(&self, script: &str, present: &[&str], absent: &[&str]) {
+    fn assert_prints(&self, script: &str, present: &[&str], absent: &[&str]) {
         let output = self.run(script).unwrap();
         assert!(present.iter().all(|text| output.contains(text)), "{script}\n{output}");
         assert!(!absent.iter().any(|text| output.contains(text)), "{script}\n{output}");
     }
 
     #[track_caller]
-    fn fails(&self, script: &str, expected: &str) {
+    fn assert_fails(&self, script: &str, expected: &str) {
         let error = self.run(script).unwrap_err();
         assert!(error.contains(expected), "{script}\n{error}");
     }
@@ -55,7 +60,7 @@ async fn the_chart_takes_its_settings_from_the_cluster() {
     requires_values_it_cannot_look_up(&shell);
     leaves_an_existing_installation_as_it_is(&shell);
     copies_the_config_map_to_another_namespace(&shell);
-    keeps_the_previous_webhook_until_the_new_one_answers(&shell);
+    keeps_the_previous_webhook_until_the_new_webhook_is_ready(&shell);
     server.stop().await.unwrap();
 }
 
@@ -83,14 +88,14 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
     let [proxy, load_balancer, health] =
         [",proxy.enabled=true", ",loadBalancer.enabled=true", ",endpointHealth.enabled=true"];
     shell.run(&upgrade(&[proxy, load_balancer, health].concat())).unwrap();
-    shell.prints(&dry_run(proxy), &["kind: DaemonSet"], &["service-announcer"]);
+    shell.assert_prints(&dry_run(proxy), &["kind: DaemonSet"], &["service-announcer"]);
 
     shell.run(CREATE_DEPENDENT_OBJECTS).unwrap();
-    shell.fails(&upgrade(&[load_balancer, health].concat()), "start kube-proxy first");
-    shell.fails(&upgrade(&[proxy, health].concat()), "set loadBalancer.enabled=false");
-    shell.fails(&upgrade(&[proxy, load_balancer].concat()), "set endpointHealth.enabled=false");
-    shell.prints(&dry_run(" --reuse-values"), &["service-node-proxy", "service-announcer"], &[]);
-    shell.prints(
+    shell.assert_fails(&upgrade(&[load_balancer, health].concat()), "start kube-proxy first");
+    shell.assert_fails(&upgrade(&[proxy, health].concat()), "set loadBalancer.enabled=false");
+    shell.assert_fails(&upgrade(&[proxy, load_balancer].concat()), "set endpointHealth.enabled=false");
+    shell.assert_prints(&dry_run(" --reuse-values"), &["service-node-proxy", "service-announcer"], &[]);
+    shell.assert_prints(
         &dry_run(",proxy.enabled=false,loadBalancer.enabled=false,endpointHealth.enabled=false"),
         &[],
         &["kind: DaemonSet"],
@@ -104,14 +109,21 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
             shell.run(&command).unwrap();
         }
     };
-    // The cases are, in order: kube-proxy cannot start; it runs on only one node; it runs but cannot sync; it is missing from a node on
-    // which our proxy is restarting.
+    // Each pair has the number of ready pods of our proxy and of kube-proxy, on two nodes:
+    // - (2, 0): kube-proxy cannot start.
+    // - (1, 1): kube-proxy runs on only one node.
+    // - (2, 2): kube-proxy runs but cannot sync.
+    // - (0, 1): kube-proxy is missing from a node on which our proxy is restarting.
     for (ours, upstream) in [(2, 0), (1, 1), (2, 2), (0, 1)] {
         set_ready_pods(ours, upstream);
-        shell.fails(&dry_run(&[load_balancer, health].concat()), "set proxy.enabled=false");
+        shell.assert_fails(&dry_run(&[load_balancer, health].concat()), "set proxy.enabled=false");
     }
     set_ready_pods(0, 2);
-    shell.prints(&dry_run(&[load_balancer, health].concat()), &["service-announcer"], &["--rule-layout"]);
+    shell.assert_prints(
+        &dry_run(&[load_balancer, health].concat()),
+        &["service-announcer"],
+        &["--rule-layout"],
+    );
     server.stop().await.unwrap();
 }
 
@@ -120,26 +132,26 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
 async fn a_node_selector_that_would_stop_every_working_pod_is_rejected() {
     const UPGRADE: &str = "upgrade kube-system --set proxy.apiServer.host=api,loadBalancer.enabled=true";
     const CREATE_NODE: &str = "printf '%s\\n' 'apiVersion: v1' 'kind: Node' \
-        'metadata: {name: one, labels: {kubernetes.io/os: linux, role: worker}}' | kubectl create -f -";
-    const READY: &str = r#"--subresource=status -p '{"status": {"numberReady": 1}}'"#;
+        'metadata: {name: node-1, labels: {kubernetes.io/os: linux, role: worker}}' | kubectl create -f -";
+    const READY_STATUS_PATCH: &str = r#"--subresource=status -p '{"status": {"numberReady": 1}}'"#;
     let server = ApiServer::real(require::variable("KUBEBUILDER_ASSETS").into(), &ranges()).await.unwrap();
     let shell = Shell::new(&server);
     shell.run(CREATE_NODE).unwrap();
     shell.run(UPGRADE).unwrap();
     for (key, name) in [("proxy", "service-node-proxy"), ("loadBalancer.announcer", "service-announcer")] {
         let select = |label: &str| format!("{UPGRADE},{key}.nodeSelector.{label} --dry-run=server");
-        shell.prints(&select("role=wroker"), &["role: wroker"], &[]);
+        shell.assert_prints(&select("role=wroker"), &["role: wroker"], &[]);
 
-        shell.run(&format!("kubectl -n kube-system patch daemonset {name} {READY}")).unwrap();
-        shell.fails(&select("role=wroker"), &format!("would stop every pod of {name}"));
-        shell.fails(&select("absent="), &format!("would stop every pod of {name}"));
-        shell.prints(&select("role=worker"), &["role: worker"], &[]);
+        shell.run(&format!("kubectl -n kube-system patch daemonset {name} {READY_STATUS_PATCH}")).unwrap();
+        shell.assert_fails(&select("role=wroker"), &format!("would stop every pod of {name}"));
+        shell.assert_fails(&select("absent="), &format!("would stop every pod of {name}"));
+        shell.assert_prints(&select("role=worker"), &["role: worker"], &[]);
     }
     server.stop().await.unwrap();
 }
 
-/// Argo CD applies the output of `helm template`, and it applies the hook's objects before all other objects. So the hook must include its
-/// own permissions.
+/// The preflight hook is a Job that checks whether the new proxy can run. Argo CD applies the output of `helm template`, with the hook's
+/// objects first. The chart's other RBAC objects may not exist at that point, so the hook must include its own.
 #[tokio::test]
 #[ignore = "needs root, helm, kubectl and KUBEBUILDER_ASSETS"]
 async fn the_preflight_hook_includes_the_permissions_that_it_needs() {
@@ -149,7 +161,7 @@ async fn the_preflight_hook_includes_the_permissions_that_it_needs() {
         kubectl --kubeconfig $KUBECONFIG.check config set-credentials check --token=$token
         kubectl --kubeconfig $KUBECONFIG.check config set-context --current --user=check\n",
         env!("CARGO_BIN_EXE_control-plane-under-test"),
-        " proxy --preflight --hostname-override=one --kubeconfig=$KUBECONFIG.check"
+        " proxy --preflight --hostname-override=node-1 --kubeconfig=$KUBECONFIG.check"
     );
     require::private_namespaces();
     // kube-apiserver takes its advertised address from the default route.
@@ -158,8 +170,8 @@ async fn the_preflight_hook_includes_the_permissions_that_it_needs() {
     .unwrap();
     let server = ApiServer::real(require::variable("KUBEBUILDER_ASSETS").into(), &ranges()).await.unwrap();
     let shell = Shell::new(&server);
-    shell.prints(
-        "printf '%s\\n' 'apiVersion: v1' 'kind: Node' 'metadata: {name: one}' | kubectl create -f -
+    shell.assert_prints(
+        "printf '%s\\n' 'apiVersion: v1' 'kind: Node' 'metadata: {name: node-1}' | kubectl create -f -
         helm template test $CHART --namespace kube-system --set proxy.enabled=true,proxy.configMap=kube-proxy |
             kubectl apply -l app.kubernetes.io/component=proxy-check -f - \\
             -o go-template='{{range .items}}{{.kind}} {{index .metadata.annotations \"helm.sh/hook-weight\"}} \
@@ -168,7 +180,7 @@ async fn the_preflight_hook_includes_the_permissions_that_it_needs() {
         &["DaemonSet"],
     );
     // The first Job still exists and its pod template is immutable, so a changed template must create a new Job.
-    shell.prints(
+    shell.assert_prints(
         "helm template test $CHART --set proxy.enabled=true,proxy.configMap=kube-proxy,proxy.resources.limits.memory=99Mi |
             kubectl apply -l app.kubernetes.io/component=proxy-check -f - | grep ^job",
         &["created"],
@@ -182,7 +194,7 @@ async fn the_preflight_hook_includes_the_permissions_that_it_needs() {
         })
         .await;
     };
-    until_preflight("the proxy can run on node one", true).await;
+    until_preflight("the proxy can run on node node-1", true).await;
     for (verb, text) in [("list", "may not watch services; grant"), ("watch", "at the cluster scope; grant")]
     {
         let patch = format!(r#"[{{"op":"replace","path":"/rules/0/verbs","value":["{verb}"]}}]"#);
@@ -195,27 +207,27 @@ async fn the_preflight_hook_includes_the_permissions_that_it_needs() {
 }
 
 fn requires_values_it_cannot_look_up(shell: &Shell) {
-    shell.fails("upgrade netplane", "proxy.apiServer.host is required");
-    shell.fails(
-        "printf '%s\\n' 'apiVersion: v1' 'kind: Node' 'metadata: {name: one}' 'spec: {podCIDR: 192.168.1.0/24}' |
+    shell.assert_fails("upgrade netplane", "proxy.apiServer.host is required");
+    shell.assert_fails(
+        "printf '%s\\n' 'apiVersion: v1' 'kind: Node' 'metadata: {name: node-1}' 'spec: {podCIDR: 192.168.1.0/24}' |
             kubectl create -f -
         upgrade netplane --set proxy.apiServer.host=api",
         "proxy.clusterCIDRs is required: set it to the cluster's pod ranges, which include 192.168.1.0/24",
     );
 }
 
-/// Chart 0.1.0 installed into kube-system and ignored kube-proxy's ConfigMap.
+/// Upgrades an installation that looks like one of chart 0.1.0: it is in kube-system, and does not use kube-proxy's ConfigMap.
 fn leaves_an_existing_installation_as_it_is(shell: &Shell) {
     let host = "--set proxy.apiServer.host=api";
     let install =
         format!("upgrade old {host},namespaceOverride=kube-system,proxy.clusterCIDRs={{10.244.0.0/16}}");
-    shell.prints(&install, &["only on each Node's primary addresses"], &["WARNING"]);
-    shell.prints(
+    shell.assert_prints(&install, &["only on each Node's primary addresses"], &["WARNING"]);
+    shell.assert_prints(
         &format!("kube_proxy iptables; upgrade old {host}; pod kube-system"),
         &["in the namespace kube-system", "WARNING: proxy.clusterCIDRs", "--cluster-cidr=10.244.0.0/16"],
         &["--config"],
     );
-    shell.prints(
+    shell.assert_prints(
         "upgrade old --reset-values --no-hooks; pod kube-system; helm uninstall test --namespace old",
         &["--config=", r#""configMap":{"defaultMode":420,"name":"kube-proxy"}"#],
         &["--cluster-cidr", "KUBERNETES_SERVICE_HOST", "WARNING"],
@@ -223,12 +235,12 @@ fn leaves_an_existing_installation_as_it_is(shell: &Shell) {
 }
 
 fn copies_the_config_map_to_another_namespace(shell: &Shell) {
-    shell.prints("kube_proxy ipvs; upgrade netplane --dry-run=server", &["mode: ipvs"], &[]);
-    shell.fails(
+    shell.assert_prints("kube_proxy ipvs; upgrade netplane --dry-run=server", &["mode: ipvs"], &[]);
+    shell.assert_fails(
         "kube_proxy nftables; kubectl label namespace old pod-security.kubernetes.io/enforce=baseline; upgrade old",
         "enforce=privileged",
     );
-    shell.fails(
+    shell.assert_fails(
         "upgrade old --set proxy.enabled=false,loadBalancer.enabled=true",
         "rejects service-announcer",
     );
@@ -236,18 +248,18 @@ fn copies_the_config_map_to_another_namespace(shell: &Shell) {
         --set webhook.strict=true,shadow.enabled=true,controllers.resources.requests.memory=512Mi \
         --set ledger.hostNetwork=true,ledger.securePort=10300,ledger.resources.limits.cpu=10m,proxy.apiServer.host=api";
     let copy = "kubectl -n netplane get configmap service-node-proxy -o yaml";
-    shell.prints(
+    shell.assert_prints(
         &format!("upgrade netplane {values}; pod netplane; {copy}"),
         &["--config=", "--master=https://api:6443", r#""name":"service-node-proxy""#, "mode: nftables"],
         &["--cluster-cidr"],
     );
-    // Nothing that the proxy reads changes, so there is no hook to wait for.
-    shell.prints(
+    // This upgrade does not change the proxy's settings, so it runs no preflight hook.
+    shell.assert_prints(
         &format!("kubectl -n kube-system delete configmap kube-proxy; upgrade netplane {values}; {copy}"),
         &["mode: nftables"],
         &[],
     );
-    shell.prints("helm get hooks test --namespace netplane", &[], &["helm.sh/hook"]);
+    shell.assert_prints("helm get hooks test --namespace netplane", &[], &["helm.sh/hook"]);
     for change in [
         "proxy.extraEnv[0].name=A,proxy.extraEnv[0].value=b",
         "proxy.resources.limits.memory=128m",
@@ -257,34 +269,35 @@ fn copies_the_config_map_to_another_namespace(shell: &Shell) {
         "image.pullPolicy=Always",
     ] {
         let upgrade = format!("upgrade netplane {values},{change} --dry-run=server");
-        shell.prints(
+        shell.assert_prints(
             &upgrade,
             &["helm.sh/hook: pre-upgrade", "name: service-node-proxy-check\n"],
             &["pre-rollback"],
         );
     }
-    // No Job can complete on this server.
+    // A hook's Job would never complete on this server, so the rollback can succeed only if it runs no hook.
     shell.run("helm rollback test 1 --namespace netplane").unwrap();
 }
 
-/// Adds a StatefulSet for the webhook to the release in `netplane`, because chart 0.3.0 ran the webhook as a StatefulSet.
-fn keeps_the_previous_webhook_until_the_new_one_answers(shell: &Shell) {
+/// Simulates an upgrade from chart 0.3.0, which ran the webhook as a StatefulSet. The test adds such a StatefulSet to the release in the
+/// namespace `netplane`.
+fn keeps_the_previous_webhook_until_the_new_webhook_is_ready(shell: &Shell) {
     const CREATE_STATEFUL_SET: &str = r#"kubectl -n netplane get deployment service-webhook -o json |
         jq '{apiVersion, kind: "StatefulSet", metadata: (.metadata | {name, namespace, labels, annotations}),
             spec: (.spec | {replicas, selector, template})}' | kubectl apply --server-side --field-manager=helm -f -"#;
-    const READY: &str = r#"service-webhook --subresource=status -p '{"status": {"replicas": 1, "readyReplicas": 1, "availableReplicas": 1}}'"#;
+    const READY_STATUS_PATCH: &str = r#"service-webhook --subresource=status -p '{"status": {"replicas": 1, "readyReplicas": 1, "availableReplicas": 1}}'"#;
     const UPGRADE: &str = "upgrade netplane --reuse-values
         kubectl -n netplane get statefulsets -o jsonpath='generation {..metadata.generation}, replicas {..spec.replicas};'";
     shell.run(CREATE_STATEFUL_SET).unwrap();
-    shell.prints(UPGRADE, &["PREVIOUS WEBHOOK", "generation 1, replicas 2;"], &[]);
-    shell.run(&format!("kubectl -n netplane patch deployment {READY}")).unwrap();
+    shell.assert_prints(UPGRADE, &["PREVIOUS WEBHOOK", "generation 1, replicas 2;"], &[]);
+    shell.run(&format!("kubectl -n netplane patch deployment {READY_STATUS_PATCH}")).unwrap();
 
     // The failed revision must still contain the StatefulSet. Otherwise `helm uninstall` would not delete the StatefulSet, and Helm 3 could
     // not roll back to a revision that contains it.
-    shell.fails("upgrade netplane --reuse-values --set image.tag=absent --timeout=1s", "pre-upgrade");
-    shell.prints("helm get manifest test --namespace netplane", &["kind: StatefulSet"], &[]);
+    shell.assert_fails("upgrade netplane --reuse-values --set image.tag=absent --timeout=1s", "pre-upgrade");
+    shell.assert_prints("helm get manifest test --namespace netplane", &["kind: StatefulSet"], &[]);
 
-    shell.prints(UPGRADE, &["delete statefulset", "replicas 0;"], &["PREVIOUS WEBHOOK"]);
+    shell.assert_prints(UPGRADE, &["delete statefulset", "replicas 0;"], &["PREVIOUS WEBHOOK"]);
     shell.run("kubectl -n netplane delete statefulset service-webhook").unwrap();
-    shell.prints(UPGRADE, &["replicas ;"], &["delete statefulset"]);
+    shell.assert_prints(UPGRADE, &["replicas ;"], &["delete statefulset"]);
 }

@@ -1,4 +1,5 @@
-//! The static pod and the systemd unit agree with the Deployment and with each other. The cluster tests run the pod.
+//! Checks that the static pod and the systemd unit agree with the Deployment and with each other. These tests only read the manifests;
+//! the cluster tests run the static pod.
 
 use serde_json::{Value, json};
 use service_tests::require;

@@ -1,4 +1,5 @@
-//! Objects stored under the first release's CRDs survive `install-crds` and a rollback.
+//! Creates objects under the CRDs of the first release. Checks that the objects survive when `install-crds` upgrades the CRDs, and when the
+//! CRDs are rolled back.
 
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;

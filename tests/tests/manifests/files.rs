@@ -14,7 +14,7 @@ pub(crate) fn objects(yaml: &str) -> Vec<Value> {
     yaml.split("\n---\n").map(|text| serde_saphyr::from_str(text).unwrap()).collect()
 }
 
-/// Runs a script in the repository's root. Returns its standard output, or its standard error if it fails.
+/// Runs a script in the repository's root. Returns standard output on success, and standard error on failure.
 pub(crate) fn sh(script: &str) -> Result<String, String> {
     let output =
         Command::new("bash").args(["-euo", "pipefail", "-c", script]).current_dir(ROOT).output().unwrap();

@@ -1,4 +1,4 @@
-//! The Dockerfile's build context is complete, and the Dockerfile's image matches the image that the cluster tests run.
+//! Checks that the Dockerfile's build context is complete, and that its image matches the image used in the cluster tests.
 
 use serde_json::Value;
 
@@ -16,8 +16,9 @@ fn instructions(keyword: &str) -> Vec<String> {
 fn the_build_context_holds_the_whole_workspace() {
     let ignored = read(".dockerignore");
     let exceptions = ignored.strip_prefix("*\n").unwrap().lines();
-    let allowed: Vec<&str> =
-        exceptions.map(|line| line.strip_prefix('!').expect("only exceptions follow *")).collect();
+    let allowed: Vec<&str> = exceptions
+        .map(|line| line.strip_prefix('!').expect("every line of .dockerignore after * should start with !"))
+        .collect();
     let directory = tempfile::tempdir().unwrap();
     let stage = directory.path().display();
     for copy in instructions("COPY").iter().filter(|copy| !copy.starts_with("--from")) {

@@ -1,4 +1,4 @@
-//! Tests the decisions that the kind scripts make. Shell functions replace the programs that the scripts call.
+//! Tests the scripts that set up a `kind` cluster, such as `hack/kind-up.sh`. Shell functions replace the programs that the scripts call.
 
 use std::collections::BTreeSet;
 
@@ -7,16 +7,17 @@ use serde_json::Value;
 
 use crate::files::{kustomize, objects, read, sh};
 
-const REPLACED: &str = "FLAGS=-endpointslice-controller,-service-cidr-controller";
+/// Describes a cluster in which upstream's EndpointSlice and ServiceCIDR controllers are disabled.
+const UPSTREAM_CONTROLLERS_DISABLED: &str = "FLAGS=-endpointslice-controller,-service-cidr-controller";
 
-/// Shell functions that fake the programs. Each fake logs its arguments to file descriptor 3. Environment variables describe the cluster,
-/// and a command fails if it contains the value of `FAILS`.
+/// Shell functions that fake the programs. Each fake logs its arguments to file descriptor 3. Environment variables describe the cluster.
+/// A fake fails if its command line contains the value of `FAILS`.
 const FAKES: &str = r#"
 exec 3>&1
 record() { echo "$*" >&3; [[ $* != *"${FAILS-nothing}"* ]]; }
 engine() {
     record "$@" || return 2
-    # Otherwise the writer of a Dockerfile could get SIGPIPE.
+    # Read a Dockerfile that is piped in, so that its writer does not get SIGPIPE.
     case $* in *build*" -") cat >/dev/null ;; esac
     case $* in *" info") echo "Docker Root Dir: ${SNAP_ROOT-}/var/lib/docker" ;; esac
     case $* in *" ps "*) echo "${STOPPED-}" ;; *" verify "*) printf %s "${REPORT-}" ;; esac
@@ -54,13 +55,13 @@ fn kind_up(cluster: &str, mode: &str) -> Result<String, String> {
     sh(&format!("{FAKES} {cluster} hack/kind-up.sh {mode}"))
 }
 
-/// Runs the script, which must fail, and returns its standard output and standard error. The last line contains the exit status.
+/// Runs `kind-up.sh`, which must fail, and returns its standard output and standard error. The last line contains the exit status.
 fn failed_kind_up(cluster: &str, mode: &str) -> String {
     kind_up(cluster, &format!("{mode} 2>&1 && exit 1 || echo \"status $?\"")).unwrap()
 }
 
 #[test]
-fn the_guides_command_builds_first_keeps_kube_proxy_and_ends_with_verify() {
+fn the_documented_command_builds_first_keeps_kube_proxy_and_runs_verify_last() {
     let guide = read("docs/kind.md");
     let modes = guide.lines().find_map(|line| line.strip_prefix("hack/kind-up.sh ")).unwrap();
     let log = kind_up("", modes).unwrap();
@@ -101,30 +102,48 @@ fn a_missing_prerequisite_is_reported_before_the_build(#[case] machine: &str, #[
     assert!(log.contains(expected) && !log.contains("build -t") && !log.contains("kind create"), "{log}");
 }
 
-/// `FLAGS` stands for the manifest of kube-controller-manager in the running cluster.
+/// The fakes print `FLAGS` when the script reads the manifest of kube-controller-manager from the running cluster.
 #[rstest]
-#[case::new(REPLACED, "", "endpoints", true, true)]
-#[case::old_by_its_tag("", "KIND_NODE_IMAGE=kindest/node:v1.32.2 MINOR=32", "endpoints", false, false)]
-#[case::old_without_a_tag(REPLACED, "KIND_NODE_IMAGE=mine MINOR=32", "endpoints", true, false)]
+#[case::new_cluster(UPSTREAM_CONTROLLERS_DISABLED, "", "endpoints", true, true)]
+#[case::old_version_in_image_tag(
+    "",
+    "KIND_NODE_IMAGE=kindest/node:v1.32.2 MINOR=32",
+    "endpoints",
+    false,
+    false
+)]
+#[case::old_version_without_image_tag(
+    UPSTREAM_CONTROLLERS_DISABLED,
+    "KIND_NODE_IMAGE=mine MINOR=32",
+    "endpoints",
+    true,
+    false
+)]
 #[case::without_our_deployment("FLAGS=", "", "ledger webhook", false, false)]
-#[case::existing_with_upstreams("", "EXISTS=yes", "endpoints", false, false)]
-#[case::existing_with_ours(REPLACED, "EXISTS=yes", "endpoints", false, true)]
-fn our_service_cidr_controller_runs_only_in_place_of_upstreams(
+#[case::existing_cluster_with_upstream_controller("", "EXISTS=yes", "endpoints", false, false)]
+#[case::existing_cluster_with_our_controller(
+    UPSTREAM_CONTROLLERS_DISABLED,
+    "EXISTS=yes",
+    "endpoints",
+    false,
+    true
+)]
+fn our_service_cidr_controller_runs_only_if_the_upstream_controller_is_disabled(
     #[case] flags: &str,
     #[case] cluster: &str,
     #[case] mode: &str,
-    #[case] disables_upstreams: bool,
-    #[case] runs_ours: bool,
+    #[case] disables_upstream_controller: bool,
+    #[case] runs_our_controller: bool,
 ) {
     let log = kind_up(&format!("{flags} {cluster}"), mode).unwrap();
     // There is one patch for each version of kubeadm's configuration.
     assert_eq!(
         log.matches(",-service-cidr-controller").count(),
-        2 * usize::from(disables_upstreams),
+        2 * usize::from(disables_upstream_controller),
         "{log}"
     );
-    assert_eq!(log.contains("kustomize hack/kind-overlay"), runs_ours, "{log}");
-    assert_eq!(log.ends_with(" --service-cidrs\n"), runs_ours, "{log}");
+    assert_eq!(log.contains("kustomize hack/kind-overlay"), runs_our_controller, "{log}");
+    assert_eq!(log.ends_with(" --service-cidrs\n"), runs_our_controller, "{log}");
 }
 
 #[test]
@@ -140,7 +159,7 @@ fn the_overlay_adds_the_service_cidr_controller_and_only_its_permissions() {
 }
 
 #[test]
-fn dockers_snap_gets_a_temporary_directory_under_home() {
+fn with_docker_from_snap_the_temporary_directory_is_under_home() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().display();
     let log = kind_up(&format!("HOME='{path}' SNAP_ROOT=/var/snap/docker/common"), "all").unwrap();
@@ -242,7 +261,10 @@ fn an_unsuitable_cluster_or_mode_is_rejected(
 #[case("MISSING=deployment/service-controller-manager", "endpoints")]
 #[case("MISSING=deployment/service-controller-manager FLAGS=", "webhook")]
 #[case("MISSING=daemonset/service-node-proxy PROXY=yes", "ledger")]
-fn a_cluster_with_what_the_mode_needs_is_accepted(#[case] cluster: &str, #[case] mode: &str) {
+fn an_existing_cluster_is_accepted_if_it_meets_the_requirements_of_the_mode(
+    #[case] cluster: &str,
+    #[case] mode: &str,
+) {
     let log = kind_up(&format!("EXISTS=yes {cluster}"), mode).unwrap();
     assert_eq!(log.matches("rollout status").count(), 1, "{log}");
 }

@@ -1,4 +1,5 @@
-//! The guide's steps to replace kube-proxy survive `kubeadm upgrade`, and the guide's steps to return to kube-proxy undo the replacement.
+//! Tests the steps in `docs/on-a-cluster.md` that stop and start kube-proxy. A stopped kube-proxy must stay stopped after
+//! `kubeadm upgrade`, and starting it again must restore kubeadm's configuration.
 
 use service_tests::{
     cli::guide,
@@ -8,8 +9,8 @@ use service_tests::{
 
 use crate::chart_lookups::Shell;
 
-/// A script that creates the objects that `kubeadm init` of an earlier release stores. It also creates the Node and the API server's pod,
-/// because an upgrade reads them.
+/// A script that runs two phases of `kubeadm init` for Kubernetes v1.34.0: one stores the configuration, and the other installs kube-proxy.
+/// The script also creates the Node and the API server's pod, because an upgrade reads them.
 const INSTALL: &str = r#"
 node=$(uname -n | tr A-Z a-z)
 kubectl create -f - <<END
@@ -77,7 +78,7 @@ async fn kubeadm_upgrade_leaves_kube_proxy_stopped_until_it_is_enabled_again() {
     run_guide_step(&shell, "2. Start kube-proxy");
     assert_eq!(configuration(), original);
 
-    // An upgrade rewrites the setting that disables kube-proxy in another format, and the guide's steps must handle that format too.
+    // An upgrade changes the format of the setting that disables kube-proxy. The guide's steps must handle the new format too.
     run_guide_step(&shell, "2. Stop kube-proxy");
     upgrade(&shell, "v1.34.1");
     assert_kube_proxy(&shell, "v1.34.0", false);

@@ -1,4 +1,6 @@
 //! Checks that `manifests/ledger` matches the program: its flags parse, and its role matches the controllers' requests.
+//!
+//! The ledger is the Deployment of the controllers that track allocated IP addresses, node ports, node port ranges and pools.
 
 use std::collections::BTreeSet;
 
@@ -71,7 +73,8 @@ async fn exercise_controllers(cluster: &ExternalControllers) {
     cluster.send("POST", SERVICES, &web).await.unwrap();
     let renamed = json!({"spec": {"ports": [{"name": "b", "port": 80, "nodePort": 30080}]}});
     cluster.send("PATCH", &format!("{SERVICES}/web"), &renamed).await.unwrap();
-    // On the lab, the ledger adds the finalizer. On kube-apiserver, the ledger removes the finalizer that an older release added.
+    // Make the ledger patch the range's finalizers. On the lab (the product's built-in API server), the ledger adds a finalizer. On
+    // kube-apiserver, it only removes the finalizer of an older release, so the range must start with that finalizer.
     let finalizers = (!cluster.server.is_lab()).then_some([service_api::crds::nodeportrange::FINALIZER]);
     let range = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
         "metadata": {"name": "more", "finalizers": finalizers}, "spec": {"firstPort": 31000, "lastPort": 31009}});
@@ -93,17 +96,19 @@ async fn the_role_matches_the_requests_of_the_controllers() {
     exercise_controllers(&cluster).await;
     cluster.until_requested("update", "leases").await.unwrap();
     for token in [None, Some("a token")] {
-        cluster.ask_controllers("/metrics", token).await.unwrap();
+        cluster.get_from_controllers("/metrics", token).await.unwrap();
     }
     let requests = cluster.proxy.requests();
     cluster.stop().await.unwrap();
     let rules = Account::Ledger.rules().unwrap();
     let rejected: Vec<&RequestAttributes> = requests.iter().filter(|request| !rules.allow(request)).collect();
     assert!(rejected.is_empty(), "the role does not allow {rejected:#?}");
-    // The lab handles these resources itself, in the transaction that writes a Service, so the controllers need not request them here.
+    // The lab handles these resources itself, in the transaction that writes a Service, so their permissions may stay unused.
     let handled_by_lab = ["ipaddresses", "nodeports", "services", "events"];
-    let used: BTreeSet<String> =
-        requests.iter().map(|a| format_permission(a.verb, &a.group, &a.resource)).collect();
+    let used: BTreeSet<String> = requests
+        .iter()
+        .map(|request| format_permission(request.verb, &request.group, &request.resource))
+        .collect();
     let unused: Vec<String> = rules
         .all()
         .into_iter()

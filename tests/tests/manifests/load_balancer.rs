@@ -1,4 +1,5 @@
-//! Deleting `manifests/load-balancer` does not delete the user's pools, and its announcer can be upgraded without an interruption.
+//! Checks that deleting `manifests/load-balancer` does not delete the user's pools. Also checks that the announcer (the DaemonSet that
+//! announces load balancer addresses on the network) can be upgraded without an interruption.
 
 use serde_json::{Value, json};
 
@@ -6,7 +7,7 @@ use crate::files::{kustomize, objects, read};
 
 #[test]
 #[ignore = "needs kubectl"]
-fn the_folder_installs_the_crd_without_owning_it() {
+fn the_folder_installs_the_crd_only_through_an_init_container() {
     let all = kustomize("load-balancer");
     assert!(all.iter().all(|object| object["kind"] != "CustomResourceDefinition"));
     let init = all.iter().find_map(|object| object.pointer("/spec/template/spec/initContainers/0/args"));

@@ -1,4 +1,4 @@
-//! The manifests and install scripts agree with the program.
+//! Checks that the manifests and install scripts agree with the program.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

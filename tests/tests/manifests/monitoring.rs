@@ -95,13 +95,15 @@ fn the_kustomization_has_all_files_of_its_folder() {
 
 #[tokio::test]
 async fn every_queried_metric_exists() {
-    let open = "--authorization-always-allow-paths=/metrics,/readyz";
+    let allow_paths_flag = "--authorization-always-allow-paths=/metrics,/readyz";
     let cluster =
-        ExternalControllers::start(BINARY, Account::Admin, &[], &[open, LEDGER_CONTROLLERS]).await.unwrap();
+        ExternalControllers::start(BINARY, Account::Admin, &[], &[allow_paths_flag, LEDGER_CONTROLLERS])
+            .await
+            .unwrap();
     cluster.until_logged(&["leading"]).await.unwrap();
-    let (code, text) = cluster.ask_controllers("/metrics", None).await.unwrap();
+    let (code, text) = cluster.get_from_controllers("/metrics", None).await.unwrap();
     assert_eq!(code, 200, "{text}");
-    // Nothing has failed, but `rate` needs a sample from before the first failure.
+    // These counters must be exported from the start, because `rate` detects the first increase only if there is an earlier sample.
     for series in [
         r#"endpoint_slice_controller_syncs{result="error"} 0"#,
         r#"endpoints_controller_changes{operation="delete"} 0"#,
@@ -111,7 +113,7 @@ async fn every_queried_metric_exists() {
     ] {
         assert!(text.contains(series), "{series} is not in\n{text}");
     }
-    let known = families(&text);
+    let exported = families(&text);
     let rules = rules().into_iter().map(|(name, rule)| (name, rule["expr"].as_str().unwrap().to_owned()));
     let mut missing = Vec::new();
     for (source, expression) in rules.chain(panels()) {
@@ -119,9 +121,10 @@ async fn every_queried_metric_exists() {
         walk_expr(&mut queried, &parsed(&source, &expression)).unwrap();
         assert!(!queried.0.is_empty(), "{source}: {expression} queries no metric");
         for name in queried.0 {
-            let of_histogram = ["_bucket", "_sum", "_count"].iter().find_map(|end| name.strip_suffix(end));
-            let is_histogram = |name: &str| known.get(name).is_some_and(|family| family.kind == "histogram");
-            if !known.contains_key(&name) && !of_histogram.is_some_and(is_histogram) {
+            let histogram_name = ["_bucket", "_sum", "_count"].iter().find_map(|end| name.strip_suffix(end));
+            let is_histogram =
+                |name: &str| exported.get(name).is_some_and(|family| family.kind == "histogram");
+            if !exported.contains_key(&name) && !histogram_name.is_some_and(is_histogram) {
                 missing.push(format!("{source}: {name}"));
             }
         }

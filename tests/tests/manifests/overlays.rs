@@ -1,4 +1,4 @@
-//! Checks that the rendered overlays match the program: flags, ports, selectors, and the roles that its requests need.
+//! Checks that the rendered overlays match the program in their flags, ports, selectors and RBAC roles.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -33,7 +33,7 @@ fn read(text: &str) -> Vec<Value> {
     text.split("\n---\n").map(|text| serde_saphyr::from_str(text).unwrap()).collect()
 }
 
-fn file(path: &str) -> Vec<Value> {
+fn objects_in_file(path: &str) -> Vec<Value> {
     read(&std::fs::read_to_string(manifests().join(path)).unwrap())
 }
 
@@ -54,8 +54,10 @@ fn decode_all<T: DeserializeOwned>(objects: &[Value], kind: &str) -> Vec<T> {
 
 /// The pod template of the Deployment or DaemonSet among these objects.
 fn pod_template(objects: &[Value]) -> PodTemplateSpec {
-    let deployments = decode_all::<Deployment>(objects, "Deployment").into_iter().map(|d| d.spec.template);
-    let daemons = decode_all::<DaemonSet>(objects, "DaemonSet").into_iter().map(|d| d.spec.template);
+    let deployments =
+        decode_all::<Deployment>(objects, "Deployment").into_iter().map(|workload| workload.spec.template);
+    let daemons =
+        decode_all::<DaemonSet>(objects, "DaemonSet").into_iter().map(|workload| workload.spec.template);
     deployments.chain(daemons).next().unwrap()
 }
 
@@ -81,7 +83,8 @@ async fn every_folder_renders_unique_objects_and_its_service_account() {
             .map(|object| (object["kind"].to_string(), object["metadata"]["name"].to_string()))
             .collect();
         assert_eq!(names.len(), objects.len(), "{folder}: duplicate object");
-        let accounts: Vec<&Value> = objects.iter().filter(|o| o["kind"] == "ServiceAccount").collect();
+        let accounts: Vec<&Value> =
+            objects.iter().filter(|object| object["kind"] == "ServiceAccount").collect();
         if folder != "crds" {
             let pod_template = pod_template(&objects).spec.unwrap();
             assert_eq!(
@@ -97,11 +100,16 @@ async fn every_folder_renders_unique_objects_and_its_service_account() {
 async fn the_allocation_overlay_adds_one_controller_to_the_ledger() {
     let objects = rendered("allocation").await;
     let enabled = |objects: &[Value]| -> BTreeSet<String> {
-        run_args(objects).controllers.selection.enabled().map(|c| c.name().to_owned()).collect()
+        run_args(objects)
+            .controllers
+            .selection
+            .enabled()
+            .map(|controller| controller.name().to_owned())
+            .collect()
     };
-    let more: Vec<String> =
-        enabled(&objects).difference(&enabled(&file("ledger/deployment.yaml"))).cloned().collect();
-    assert_eq!(more, ["service-allocation-controller"]);
+    let added_controllers: Vec<String> =
+        enabled(&objects).difference(&enabled(&objects_in_file("ledger/deployment.yaml"))).cloned().collect();
+    assert_eq!(added_controllers, ["service-allocation-controller"]);
 }
 
 #[test]
@@ -114,11 +122,12 @@ fn policies_select_the_pods_and_open_the_served_ports() {
         ("load-balancer/deployment.yaml", "load-balancer/deployment.yaml"),
         ("endpoint-health/deployment.yaml", "endpoint-health/deployment.yaml"),
     ] {
-        let (policies, workload) = (policies.split(' ').flat_map(file).collect::<Vec<_>>(), file(workload));
+        let (policies, workload) =
+            (policies.split(' ').flat_map(objects_in_file).collect::<Vec<_>>(), objects_in_file(workload));
         let pod_template = pod_template(&workload);
         let labels = pod_template.metadata.unwrap().labels.unwrap();
         let policy = decode_all::<NetworkPolicy>(&policies, "NetworkPolicy").remove(0).spec.unwrap();
-        assert_eq!(policy.policy_types.unwrap(), ["Ingress"], "egress is not restricted");
+        assert_eq!(policy.policy_types.unwrap(), ["Ingress"], "the policy should restrict only ingress");
         let budgets = decode_all::<PodDisruptionBudget>(&policies, "PodDisruptionBudget");
         let budget_specs = budgets.into_iter().map(|budget| budget.spec.unwrap());
         let mut selectors = vec![policy.pod_selector.unwrap()];
@@ -155,9 +164,9 @@ fn service_monitors_select_the_metrics_port_of_their_pods() {
         ("load-balancer", "load-balancer/deployment.yaml"),
         ("endpoint-health", "endpoint-health/deployment.yaml"),
     ] {
-        let objects = file(&format!("{folder}/monitoring.yaml"));
+        let objects = objects_in_file(&format!("{folder}/monitoring.yaml"));
         let service: Service = decode_all(&objects, "Service").remove(0);
-        let pod_template = pod_template(&file(workload));
+        let pod_template = pod_template(&objects_in_file(workload));
         let (labels, spec) = (pod_template.metadata.unwrap().labels.unwrap(), service.spec.unwrap());
         assert!(spec.selector.unwrap().iter().all(|(key, value)| labels.get(key) == Some(value)));
         let port = spec.ports.unwrap().remove(0);
@@ -181,17 +190,20 @@ fn service_monitors_select_the_metrics_port_of_their_pods() {
 /// Returns the requests that the rules do not allow, and the permissions that no request used.
 fn compare(rules: &Rules, requests: &BTreeSet<RequestAttributes>) -> (Vec<RequestAttributes>, Vec<String>) {
     let rejected = requests.iter().filter(|request| !rules.allow(request)).cloned().collect();
-    let used: BTreeSet<String> =
-        requests.iter().map(|a| format_permission(a.verb, &a.group, &a.resource)).collect();
+    let used: BTreeSet<String> = requests
+        .iter()
+        .map(|request| format_permission(request.verb, &request.group, &request.resource))
+        .collect();
     (rejected, rules.all().into_iter().filter(|rule| !used.contains(rule)).collect())
 }
 
 #[tokio::test]
 async fn the_shadow_role_is_read_only_and_allows_its_requests() {
-    let objects = [file("shadow/rbac.yaml"), file("shadow/deployment.yaml")].concat();
+    let objects = [objects_in_file("shadow/rbac.yaml"), objects_in_file("shadow/deployment.yaml")].concat();
     let args = run_args(&objects);
     assert!(args.shadow);
-    let controllers = arguments(&objects).into_iter().find(|a| a.starts_with("--controllers")).unwrap();
+    let controllers =
+        arguments(&objects).into_iter().find(|argument| argument.starts_with("--controllers")).unwrap();
     let cluster = ExternalControllers::start(
         BINARY,
         Account::Shadow,
@@ -207,16 +219,16 @@ async fn the_shadow_role_is_read_only_and_allows_its_requests() {
         .await
         .unwrap();
     for token in [None, Some("a token")] {
-        cluster.ask_controllers("/metrics", token).await.unwrap();
+        cluster.get_from_controllers("/metrics", token).await.unwrap();
     }
     let requests = cluster.proxy.requests();
     cluster.stop().await.unwrap();
     let rules = Rules::read(objects).unwrap();
     let (rejected, unused) = compare(&rules, &requests);
     assert!(rejected.is_empty(), "the role does not allow {rejected:#?}");
-    // Shadow mode gets objects only to report a difference, so which `get` permissions it uses depends on the differences.
-    let writes: Vec<&String> = unused.iter().filter(|rule| !rule.starts_with("get ")).collect();
-    assert!(writes.is_empty(), "permissions that no request used: {writes:?}");
+    // `get` permissions may stay unused, because `run --shadow` sends a `get` request only when it reports a difference in an object.
+    let unused_except_get: Vec<&String> = unused.iter().filter(|rule| !rule.starts_with("get ")).collect();
+    assert!(unused_except_get.is_empty(), "permissions that no request used: {unused_except_get:?}");
     let verbs = ["create", "update", "patch", "delete", "deletecollection"];
     let writes = rules.all().into_iter().filter(|rule| verbs.iter().any(|verb| rule.starts_with(verb)));
     let harmless = ["tokenreviews", "subjectaccessreviews"];
@@ -227,7 +239,8 @@ async fn the_shadow_role_is_read_only_and_allows_its_requests() {
 #[ignore = "needs kubectl"]
 async fn the_allocation_role_allows_writing_services() {
     let objects = rendered("allocation").await;
-    let controllers = arguments(&objects).into_iter().find(|a| a.starts_with("--controllers")).unwrap();
+    let controllers =
+        arguments(&objects).into_iter().find(|argument| argument.starts_with("--controllers")).unwrap();
     let server = ApiServer::lab(BINARY, &["--controllers=none", "--allocation=reconcile"]).await.unwrap();
     let lease = "--leader-elect-resource-name=service-ledger";
     let cluster =
@@ -235,7 +248,10 @@ async fn the_allocation_role_allows_writing_services() {
     let spec = json!({"type": "NodePort", "ports": [{"port": 80}]});
     cluster.send("POST", SERVICES, &service("web", &spec)).await.unwrap();
     let path = format!("{SERVICES}/web");
-    cluster.until("the node port", &path, |s| s["spec"]["ports"][0]["nodePort"].is_number()).await.unwrap();
+    cluster
+        .until("the node port", &path, |service| service["spec"]["ports"][0]["nodePort"].is_number())
+        .await
+        .unwrap();
     cluster.send("PATCH", &path, &json!({"spec": {"type": "ClusterIP"}})).await.unwrap();
     cluster.until_requested("delete", "nodeports").await.unwrap();
     let requests = cluster.proxy.requests();

@@ -1,4 +1,4 @@
-//! Settings that all components share.
+//! Checks the pod settings that the manifests of several components must share.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -45,21 +45,26 @@ fn replicas_spread_and_leave_a_failed_node(
 ) {
     let pod = pod(file);
     let [spread] = &pod["topologySpreadConstraints"].as_array().unwrap()[..] else {
-        panic!("a second constraint excludes the nodes that lack its label")
+        panic!(
+            "expected exactly one spread constraint: each additional constraint excludes the nodes that lack its topology label"
+        )
     };
     assert_eq!(
         [&spread["topologyKey"], &spread["whenUnsatisfiable"], &spread["nodeTaintsPolicy"]],
         ["kubernetes.io/hostname", "DoNotSchedule", "Honor"]
     );
-    let toleration =
-        |key: &str| pod["tolerations"].as_array().unwrap().iter().find(|t| t["key"] == key).unwrap();
+    let toleration = |key: &str| {
+        pod["tolerations"].as_array().unwrap().iter().find(|toleration| toleration["key"] == key).unwrap()
+    };
     assert_eq!(toleration("node-role.kubernetes.io/control-plane")["effect"], "NoSchedule");
     assert_eq!(toleration("node.kubernetes.io/unreachable")["tolerationSeconds"], 30);
 }
 
 #[rstest]
 #[ignore = "needs kubectl"]
-fn a_folder_installs_the_crds_without_owning_them(#[values("ledger", "webhook", "allocation")] folder: &str) {
+fn a_folder_installs_the_crds_only_through_an_init_container(
+    #[values("ledger", "webhook", "allocation")] folder: &str,
+) {
     let all = kustomize(folder);
     assert!(all.iter().all(|object| object["kind"] != "CustomResourceDefinition"));
     let init = all.iter().find_map(|object| object.pointer("/spec/template/spec/initContainers/0/args"));

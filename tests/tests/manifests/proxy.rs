@@ -28,7 +28,7 @@ fn container() -> Container {
 
 fn arguments() -> ProxyArgs {
     let words = container().args.unwrap();
-    let words = words.into_iter().map(|word| word.replace("$(NODE_NAME)", "one"));
+    let words = words.into_iter().map(|word| word.replace("$(NODE_NAME)", "node-1"));
     match Cli::try_parse_from(std::iter::once("service-controller-manager".to_owned()).chain(words)) {
         Ok(Cli { command: Command::Proxy(args), .. }) => args,
         other => panic!("{other:?}"),
@@ -38,8 +38,12 @@ fn arguments() -> ProxyArgs {
 #[test]
 fn the_arguments_of_the_daemon_set_parse() {
     let args = arguments();
-    assert_eq!(args.hostname_override.as_deref(), Some("one"));
-    assert!(KUSTOMIZATION.contains("--cluster-cidr="), "pod traffic is recognised by its CIDR");
+    assert_eq!(args.hostname_override.as_deref(), Some("node-1"));
+    assert!(
+        KUSTOMIZATION.contains("--cluster-cidr="),
+        "the proxy needs --cluster-cidr to recognise pod traffic"
+    );
+    // The field `instead` groups the flags that make the command do something other than run the proxy.
     assert!(!args.instead.cleanup && !args.instead.dry_run);
     let variables = container().env.unwrap();
     let node = variables.iter().find(|entry| entry.name == "NODE_NAME").unwrap();
@@ -57,8 +61,8 @@ fn the_proxy_runs_on_every_node_with_host_network_and_net_admin() {
     assert_eq!(context.capabilities.unwrap().add.unwrap(), ["NET_ADMIN"]);
 }
 
-/// The probes do not use `/healthz` on port 10256. That path fails on a node that is being drained, and kube-proxy or its configuration may
-/// control that port.
+/// The probes do not use `/healthz` on port 10256. That path fails on a node that is being drained. Also, kube-proxy or its configuration
+/// may control that port.
 #[test]
 fn the_probes_use_the_proxys_own_port() {
     let container = container();

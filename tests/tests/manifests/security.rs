@@ -1,4 +1,4 @@
-//! Checks the claims that `docs/security.md` makes about the installed components against kube-apiserver.
+//! Installs the chart on kube-apiserver, and checks that `docs/security.md` describes the installed components correctly.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,8 @@ const INSTALL: &str = "helm upgrade --install test $CHART --namespace kube-syste
 const AS_WEBHOOK: &str = "--as=system:serviceaccount:kube-system:service-webhook";
 const CRDS: &str = "customresourcedefinitions";
 
-/// Returns the last two cells of each row of the table in `docs/security.md`, keyed by the row's service account.
+/// Returns the last two cells of each row of the table in `docs/security.md`, keyed by the row's service account. The cells list the
+/// resources that the account may write, and the privileges of its pods.
 fn table() -> BTreeMap<String, Vec<String>> {
     let page = read("docs/security.md");
     let rows = page.lines().filter(|line| line.starts_with("| ") && line.contains("`service-"));
@@ -68,7 +69,8 @@ fn accounts_write_only_what_the_table_lists(shell: &Shell, except: &[&str]) {
         let readable = resources(&rules, |_| true);
         assert!(!readable.contains("secrets") && !readable.contains("*"), "{account}: {readable:?}");
         let mut written = resources(&rules, |verb| !["get", "list", "watch"].contains(&verb));
-        // Creating a review stores nothing, and a finalizer permission only lets an owner reference block a deletion.
+        // Ignore Events, Leases and two harmless permissions. Creating a review, such as a TokenReview, stores nothing. A `/finalizers`
+        // permission only allows the account to set `blockOwnerDeletion` in an owner reference.
         written.retain(|resource| {
             !["events", "leases"].contains(&&**resource)
                 && !resource.ends_with("reviews")
@@ -108,11 +110,12 @@ async fn the_webhook_changes_only_its_ca_bundle(shell: &Shell) {
                     kubectl replace --validate=false --dry-run=server -f - {user}"
             ))
         };
-        let secrets =
+        let intercept_secrets_as =
             |user| change("replace", "/webhooks/0/rules/0/resources", json!(["secrets", "pods"]), user);
-        let denial = eventually("the policy is in force", async || secrets(AS_WEBHOOK).err()).await;
+        let denial =
+            eventually("the policy is in force", async || intercept_secrets_as(AS_WEBHOOK).err()).await;
         assert!(denial.contains("may change only caBundle"), "{denial}");
-        secrets("").unwrap();
+        intercept_secrets_as("").unwrap();
         change("add", "/webhooks/0/clientConfig/caBundle", json!("YQ=="), AS_WEBHOOK).unwrap();
         for (operation, path, value) in [
             ("replace", "/webhooks/0/clientConfig/service/name", json!("other")),

@@ -1,10 +1,10 @@
-//! Every mention of the product's version matches the workspace's version, and that version has not been released yet.
+//! Checks that every mention of the product's version matches the workspace's version, and that this version has not been released yet.
 
 use crate::files::{objects, read, sh};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Add each version to this list when it is released. A released version must not be reused, because nodes do not pull the same tag again
-/// and `install-crds` compares versions.
+/// Add each version to this list when it is released. A released version must not be reused, for two reasons: nodes do not pull an image
+/// tag that they already have, and `install-crds` uses the version to tell releases apart.
 const RELEASED: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 #[test]
@@ -13,7 +13,7 @@ fn the_version_is_newer_than_every_release() {
         |version: &str| version.split(['.', '-']).map_while(|part| part.parse().ok()).collect::<Vec<u32>>();
     assert!(
         RELEASED.iter().all(|released| numbers(released) < numbers(VERSION)),
-        "raise the version {VERSION}"
+        "version {VERSION} is not newer than the last release; raise the workspace's version"
     );
 }
 

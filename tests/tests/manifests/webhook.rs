@@ -1,4 +1,4 @@
-//! `manifests/webhook` agrees with the program: its flags, its names, its configurations and the kinds that it reads.
+//! Checks that `manifests/webhook` agrees with the program: its flags, its names, its configurations and the kinds that it reads.
 
 use clap::Parser as _;
 use k8s_openapi::api::admissionregistration::v1::{
@@ -64,18 +64,25 @@ fn the_configurations_point_to_the_webhook() {
     }
     let port = &service.spec.unwrap().ports.unwrap()[0];
     let container = &deployment().spec.template.spec.unwrap().containers[0];
-    let target =
-        container.ports.as_ref().unwrap().iter().find(|p| p.name.as_deref() == Some("webhook")).unwrap();
+    let target = container
+        .ports
+        .as_ref()
+        .unwrap()
+        .iter()
+        .find(|port| port.name.as_deref() == Some("webhook"))
+        .unwrap();
     assert_eq!((port.port, target.container_port), (443, i32::from(args.webhook_port)));
 }
 
 #[test]
-fn a_terminating_pod_outlasts_a_slow_proxy_and_completes_its_requests() {
+fn the_shutdown_delay_covers_a_slow_proxy_and_fits_in_the_grace_period() {
     let grace = deployment().spec.template.spec.unwrap().termination_grace_period_seconds.unwrap_or(30);
     let mutating: MutatingWebhookConfiguration = object(CONFIGURATION, "MutatingWebhookConfiguration");
-    let request = i64::from(mutating.webhooks.unwrap()[0].timeout_seconds.unwrap());
+    let request_timeout = i64::from(mutating.webhooks.unwrap()[0].timeout_seconds.unwrap());
     let delay = i64::try_from(service_controllers::webhook::server::SHUTDOWN_DELAY.as_secs()).unwrap();
-    assert!((15..=grace - request).contains(&delay));
+    // The webhook keeps serving for `delay` seconds after SIGTERM. The delay must be at least 15 s, so that a slow Service proxy has time
+    // to stop sending requests to the pod. It must also be short enough for the last request to finish within the grace period.
+    assert!((15..=grace - request_timeout).contains(&delay));
 }
 
 #[test]

@@ -1,16 +1,17 @@
-//! New Services carry traffic, whether the lab or the allocation controller allocates their cluster IPs and node ports.
+//! Tests that new Services carry traffic in both allocation modes. In `transaction` mode, the lab (this project's local API server)
+//! allocates the cluster IPs and node ports. In `reconcile` mode, the allocation controller allocates them.
 
 use std::fmt::Write as _;
 
 use rstest::rstest;
 use serde_json::Value;
-use service_tests::cli::user::Person;
+use service_tests::cli::user::LabUser;
 use service_tests::eventually::eventually;
 use service_tests::require;
 use service_tests::servers::launch::start_controllers;
 use tokio::process::Command;
 
-use crate::networked::{curl, prepare, until_prints, until_responses};
+use crate::networked::{curl, isolate_and_find_kubectl, until_prints, until_responses};
 
 const SERVICES: usize = 20;
 /// The address of the node that runs the only pod.
@@ -52,14 +53,14 @@ async fn new_services_that_select_a_ready_pod_respond(
     #[values("transaction", "reconcile")] allocation: &str,
     #[values("ours", "kube-proxy")] proxy: &str,
 ) {
-    let kubectl = prepare().await;
+    let kubectl = isolate_and_find_kubectl().await;
     let mut flags = vec!["--nodes=1", "--network", "--allocation", allocation];
     flags.push("--controllers=*,-service-allocation-controller,-endpointslice-controller");
     let kube_proxy = require::variable("KUBE_PROXY_BINARY");
     if proxy == "kube-proxy" {
         flags.extend(["--proxy-command", &kube_proxy]);
     }
-    let lab = Person::start(&binary(), kubectl, &flags).await;
+    let lab = LabUser::start(&binary(), kubectl, &flags).await;
 
     let mut run = Command::new(binary());
     run.arg("run").arg("--kubeconfig").arg(&lab.kubectl.kubeconfig).arg("--controllers");

@@ -26,7 +26,7 @@ use crate::node::{
 #[case::bind_address("mode: nftables\nbindAddress: 192.0.2.9", "")]
 #[tokio::test]
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]
-async fn a_configuration_has_the_effect_that_it_has_on_kube_proxy(
+async fn a_configuration_has_the_same_effect_as_with_kube_proxy(
     #[case] fields: &str,
     #[case] conntrack: &str,
 ) {
@@ -80,13 +80,13 @@ async fn migration_loses_no_connection_and_leaves_no_rule(#[case] mode: &str, #[
     node.configure(&format!("mode: {mode}"), "");
     node.use_iptables(variant);
     sh(&format!("iptables-{variant} -t nat -N KUBE-KUBELET-CANARY"));
-    let assert_no_iptables_rules_but = |kept: &[&str]| {
+    let assert_no_iptables_rules_except = |kept: &[&str]| {
         let saved = sh(&format!("iptables-{variant}-save; ip6tables-{variant}-save"));
-        let left: Vec<_> = saved
+        let leftovers: Vec<_> = saved
             .lines()
             .filter(|line| line.contains("KUBE-") && !kept.iter().any(|chain| line.contains(chain)))
             .collect();
-        assert_eq!(left, [":KUBE-KUBELET-CANARY - [0:0]"]);
+        assert_eq!(leftovers, [":KUBE-KUBELET-CANARY - [0:0]"]);
     };
     let upstream = node.start_kube_proxy().await;
     let (stop, stopped) = mpsc::channel::<()>();
@@ -100,7 +100,7 @@ async fn migration_loses_no_connection_and_leaves_no_rule(#[case] mode: &str, #[
     upstream.terminate().await.unwrap();
     for flags in ["--rule-layout=shared", ""] {
         node.start_our_proxy(flags).await.terminate().await.unwrap();
-        assert_no_iptables_rules_but(&["KUBE-FIREWALL", "KUBE-FORWARD"]);
+        assert_no_iptables_rules_except(&["KUBE-FIREWALL", "KUBE-FORWARD"]);
         has(&sh(&format!("{BINARY} proxy --show-endpoints default/web")), &["10.244.1.2:8080"]);
     }
     if mode == "iptables" {
@@ -115,7 +115,7 @@ async fn migration_loses_no_connection_and_leaves_no_rule(#[case] mode: &str, #[
     until("kube-proxy applies changes", || from_client(NODE_PORT).is_none()).await;
     upstream.terminate().await.unwrap();
     assert!(node.spawn(BINARY, "proxy --cleanup").ended().await.unwrap().0.success());
-    assert_no_iptables_rules_but(&["KUBE-FIREWALL"]);
+    assert_no_iptables_rules_except(&["KUBE-FIREWALL"]);
     assert!(!sh("nft list tables").contains("kube-proxy"));
 }
 
@@ -132,7 +132,10 @@ async fn localhost_node_ports_do_not_expose_loopback(#[case] flags: &str) {
     sh("ip netns exec client sh -c 'echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet'");
     assert!(from_client("127.0.0.1:9999").is_none());
     sh("nft flush ruleset");
-    assert!(from_client("127.0.0.1:9999").is_some(), "only the rules block it");
+    assert!(
+        from_client("127.0.0.1:9999").is_some(),
+        "without the rules, the client should reach the loopback port"
+    );
 }
 
 #[tokio::test]
@@ -170,8 +173,8 @@ async fn rules_that_cannot_be_removed_are_reported() {
     assert!(from_client(NODE_PORT).is_some() && !sh("iptables-save").contains("KUBE-SVC"));
 }
 
-/// The test kernel may have no IPVS, so this test creates the interface and the chains of mode `ipvs` by hand. The tests in the module
-/// `guest` use real IPVS.
+/// The test kernel may have no IPVS, so this test creates the interface and the chains that kube-proxy would create in `ipvs` mode. The
+/// tests in the module `guest` use real IPVS.
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
 async fn mode_ipvs_replaces_the_leftovers_of_kube_proxy() {
@@ -186,8 +189,8 @@ async fn mode_ipvs_replaces_the_leftovers_of_kube_proxy() {
     has(&ours.output(), &["removed kube-ipvs0", "answering ARP"]);
     assert_eq!(sh("cd /proc/sys/net/ipv4/conf/all; cat arp_ignore arp_announce"), "1\n2\n");
     assert_eq!(ours.output().matches("using round robin").count(), 1);
-    let left = sh("ip addr; iptables-save | grep -v KUBE-FORWARD");
-    assert!(!left.contains("kube-ipvs0") && !left.contains("KUBE-"), "{left}");
+    let state = sh("ip addr; iptables-save | grep -v KUBE-FORWARD");
+    assert!(!state.contains("kube-ipvs0") && !state.contains("KUBE-"), "{state}");
     has(&sh("nft list table ip kube-proxy"), &["numgen inc mod 1"]);
     assert!([CLUSTER_IP, NODE_PORT, "192.0.2.9:30077"].into_iter().all(|to| from_client(to).is_some()));
     assert!(connect("127.0.0.1:30077").is_err());
@@ -214,8 +217,10 @@ async fn node_ports_are_closed_on_service_addresses_while_ipvs_drains() {
     assert!(!ours.output().contains(warning), "{}", ours.output());
 
     node.lab.ok(r#"patch service web --type=json -p [{"op":"replace","path":"/spec/ports/0/port","value":30077}]"#).await;
-    until("a Service's own port with that number is open", || from_client("10.96.0.77:30077").is_some())
-        .await;
+    until("the cluster IP accepts connections on its Service port 30077", || {
+        from_client("10.96.0.77:30077").is_some()
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -263,7 +268,7 @@ async fn an_announced_address_refuses_unused_ports() {
         "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
     node.lab.ok(&format!("patch service web --subresource=status --type=merge -p {status}")).await;
     until("the address works", || from_client("198.51.100.7:80").is_some()).await;
-    // The node's default route leads back to this client.
+    // The node must reject a port that the Service does not have. Otherwise its default route would send the packet back to the client.
     let unused = in_namespace("client", || connect("198.51.100.7:81")).join().unwrap();
     assert_eq!(unused.unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
 }
@@ -272,7 +277,8 @@ async fn an_announced_address_refuses_unused_ports() {
 #[ignore = "needs root, kubectl and network tools"]
 async fn health_checks_reflect_node_changes_and_ports_in_use_are_retried() {
     let node = Node::start().await;
-    let taken = ["127.0.0.1:10249", "0.0.0.0:30078"].map(|address| TcpListener::bind(address).unwrap());
+    let occupied_ports =
+        ["127.0.0.1:10249", "0.0.0.0:30078"].map(|address| TcpListener::bind(address).unwrap());
     let mut ours = node.start_our_proxy("--sync-period=1h").await;
     for (suffix, status) in [("", "503"), ("-", "200")] {
         node.lab.ok(&format!("taint node n1 ToBeDeletedByClusterAutoscaler:NoSchedule{suffix}")).await;
@@ -286,7 +292,7 @@ async fn health_checks_reflect_node_changes_and_ports_in_use_are_retried() {
         node.lab.ok("describe service web").await.find("FailedToStartServiceHealthcheck")
     })
     .await;
-    drop(taken);
+    drop(occupied_ports);
     until_status("192.0.2.1:30078", "200").await;
     until_status(METRICS, "200").await;
     node.lab

@@ -1,4 +1,6 @@
 //! Tests `lab --network` and `proxy` with real packets, and tests faults in the connection to the API server.
+//!
+//! The lab is this project's local API server. With `--network`, it also simulates nodes and pods in network namespaces.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]

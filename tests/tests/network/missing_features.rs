@@ -1,4 +1,4 @@
-//! Tests the proxy and its preflight check on kernels that lack a part of nftables, and with other settings that cannot work.
+//! Tests the proxy and its preflight check on kernels that lack a part of nftables. It also tests the preflight check with unusable flags.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::node::{
 const FLAGS: &str = "--cluster-cidr=10.244.0.0/16 --probe-bind-address=127.0.0.1:10300";
 const STARTUP: &str = "127.0.0.1:10300/startupz";
 const READY: &str = "127.0.0.1:10300/readyz";
-const HASHED: &str = "10.96.0.78:80";
+const HASHED_ADDRESS: &str = "10.96.0.78:80";
 /// Together with `web`, this Service makes the proxy use every nftables expression that it can generate.
 const HASHED_SERVICE: &str = "
 apiVersion: v1
@@ -29,9 +29,9 @@ ports: [{name: '', port: 8080}]
 endpoints: [{addresses: [10.244.1.2], nodeName: n1}, {addresses: [10.244.1.3], nodeName: n1}]
 ";
 
-/// Returns the kernel option or the chain that the proxy must report when `part` of nftables is missing, and whether the proxy still works
-/// without that part.
-fn expected(part: &str) -> (&'static str, bool) {
+/// Returns the expected behaviour when the kernel lacks this part of nftables. The string is the text that the proxy must log, which names
+/// a kernel option or a chain. The flag is true if the proxy must still work.
+fn expected_without(part: &str) -> (&'static str, bool) {
     match part {
         "hash" | "byteorder" => ("CONFIG_NFT_HASH", true),
         "redir" => ("CONFIG_NFT_REDIR", true),
@@ -61,7 +61,7 @@ async fn node_using_every_feature() -> Node {
 }
 
 /// Whether the process succeeded, and its output.
-async fn finished(process: Process) -> (bool, String) {
+async fn wait_for_exit(process: Process) -> (bool, String) {
     let (status, output) = process.ended().await.unwrap();
     (status.success(), output)
 }
@@ -70,14 +70,14 @@ fn warnings(log: &str) -> Vec<&str> {
     log.lines().filter(|line| line.contains("WARN")).collect()
 }
 
-/// The test covers every part of nftables that the proxy is observed to use.
+/// The test first records which parts of nftables the proxy uses, and then runs the proxy without each part in turn.
 ///
-/// If the proxy starts to use a new expression, this test fails until `nodeproxy/src/nft/features.rs` has a trial transaction for that
-/// expression.
+/// If the proxy starts to use a new expression, this test fails until `nodeproxy/src/nft/features.rs` checks whether the kernel
+/// supports that expression.
 #[rstest]
 #[tokio::test]
 #[ignore = "needs root, kubectl, Python and network tools"]
-async fn a_missing_kernel_feature_disables_only_itself_or_leaves_the_previous_rules(
+async fn a_missing_optional_feature_warns_and_a_missing_required_feature_keeps_the_old_rules(
     #[values("kube-proxy", "shared")] layout: &str,
 ) {
     let node = node_using_every_feature().await;
@@ -91,12 +91,13 @@ async fn a_missing_kernel_feature_disables_only_itself_or_leaves_the_previous_ru
         ["numgen", "hash", "redir", "dynset", "nat@0"].iter().all(|part| parts.contains(part)),
         "{parts:?}"
     );
-    let (optional, required): (Vec<&str>, Vec<&str>) = parts.into_iter().partition(|part| expected(part).1);
+    let (optional, required): (Vec<&str>, Vec<&str>) =
+        parts.into_iter().partition(|part| expected_without(part).1);
 
     node.start_our_proxy("--backend=iptables").await.terminate().await.unwrap();
     let previous = sh("nft -s list ruleset");
     for part in required {
-        let (option, _) = expected(part);
+        let (option, _) = expected_without(part);
         let mut ours = node.spawn_without(&format!("ip/{part}"), &flags);
         until_logged(&mut ours, "failed to sync").await;
         until(&format!("{option} for {part} in /readyz"), || get(READY).contains(option)).await;
@@ -115,11 +116,11 @@ async fn a_missing_kernel_feature_disables_only_itself_or_leaves_the_previous_ru
         until_status(READY, "200").await;
         let log = ours.output();
         assert!(
-            matches!(warnings(&log)[..], [only] if only.contains(expected(part).0)),
+            matches!(warnings(&log)[..], [only] if only.contains(expected_without(part).0)),
             "without {part}: {log}"
         );
         assert!(
-            [CLUSTER_IP, HASHED, "203.0.113.7:80"].into_iter().all(|to| from_client(to).is_some()),
+            [CLUSTER_IP, HASHED_ADDRESS, "203.0.113.7:80"].into_iter().all(|to| from_client(to).is_some()),
             "without {part}"
         );
         ours.terminate().await.unwrap();
@@ -129,7 +130,7 @@ async fn a_missing_kernel_feature_disables_only_itself_or_leaves_the_previous_ru
 
 #[tokio::test]
 #[ignore = "needs root, kubectl, kube-proxy, Python and network tools"]
-async fn a_waiting_proxy_that_could_not_take_over_does_not_start() {
+async fn a_waiting_proxy_fails_its_startup_probe_if_a_required_feature_is_missing() {
     let node = Node::start().await;
     let upstream = node.start_kube_proxy().await;
     let mut ours = node.spawn_without("numgen", FLAGS);
@@ -159,7 +160,7 @@ async fn a_family_needs_its_features_only_once_it_has_services() {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl, kube-proxy, Python and network tools"]
-async fn the_previous_rules_stay_while_they_serve_a_rejected_service() {
+async fn kube_proxy_rules_are_kept_until_our_proxy_can_program_every_service() {
     let node = Node::start().await;
     let set_policy = async |policy: &str| {
         node.lab
@@ -168,7 +169,7 @@ async fn the_previous_rules_stay_while_they_serve_a_rejected_service() {
     };
     set_policy("Local").await;
     node.start_kube_proxy().await.terminate().await.unwrap();
-    // When node ports are only on the primary address, only the traffic policy Local needs the `fib` expression.
+    // With `--nodeport-addresses=primary`, the `fib` expression is needed only for the traffic policy Local.
     let _ours = node.spawn_without("fib", &format!("{FLAGS} --nodeport-addresses=primary"));
     until("the Service in /readyz", || get(READY).contains("default/web")).await;
     until_status(STARTUP, "200").await;
@@ -185,7 +186,7 @@ async fn the_preflight_reports_each_problem_and_changes_nothing() {
     let node = Node::start().await;
     let serving = node.start_our_proxy(FLAGS).await;
     let before = sh("nft -a list ruleset");
-    for (missing, flags, passes, text) in [
+    for (missing, flags, should_pass, text) in [
         ("nothing", "--rule-layout=shared", true, "the proxy can run on node n1"),
         ("nothing", "--backend=iptables", true, "the proxy can run on node n1"),
         ("nothing", "--masquerade-all", true, "built the rules"),
@@ -199,12 +200,13 @@ async fn the_preflight_reports_each_problem_and_changes_nothing() {
         ("nothing", "--hostname-override=absent", false, "check --hostname-override"),
         ("nothing", "--nodeport-addresses=198.51.100.0/24", true, "check --nodeport-addresses"),
     ] {
-        let (passed, output) = finished(node.spawn_without(missing, &format!("--preflight {flags}"))).await;
-        assert!(passed == passes && output.contains(text), "{flags} without {missing}: {output}");
+        let (passed, output) =
+            wait_for_exit(node.spawn_without(missing, &format!("--preflight {flags}"))).await;
+        assert!(passed == should_pass && output.contains(text), "{flags} without {missing}: {output}");
     }
     let without_tools =
         node.spawn("env", &format!("PATH=/nowhere {BINARY} proxy --preflight --backend=iptables"));
-    let (passed, output) = finished(without_tools).await;
+    let (passed, output) = wait_for_exit(without_tools).await;
     assert!(!passed && output.contains("cannot run iptables-save"), "{output}");
     assert_eq!(sh("nft -a list ruleset"), before);
     assert_eq!(warnings(&serving.output()), [""; 0]);

@@ -1,4 +1,5 @@
-//! `lab --network`: packets reach Services, pod logs show their source, commands run in pods, and nothing is left behind.
+//! Tests `lab --network`, the local cluster whose nodes and pods are network namespaces. Packets must reach Services, pod logs must show
+//! each request's source address, commands must run in pods, and the lab must clean up after itself.
 
 use std::{
     process::Stdio,
@@ -6,7 +7,7 @@ use std::{
 };
 
 use service_tests::cli::kubectl::program;
-use service_tests::cli::user::{Person as Lab, has};
+use service_tests::cli::user::{LabUser, has};
 use service_tests::eventually::eventually;
 use tokio::process::Command;
 
@@ -35,7 +36,7 @@ metadata: {name: web}
 spec: {type: NodePort, clusterIP: 10.96.0.77, selector: {app: web}, ports: [{port: 80, targetPort: http, nodePort: 30077}]}
 ";
 
-/// A pool of the user's own, and a dual-stack Service that only the second node can serve.
+/// A user-defined LoadBalancerPool, and a dual-stack Service that only the second node can serve.
 const LOAD_BALANCER: &str = r#"
 apiVersion: service-control-plane.io/v1alpha1
 kind: LoadBalancerPool
@@ -67,7 +68,7 @@ pub(crate) async fn curl(url: &str) -> (String, Option<i32>) {
     run("curl", &["-s", "-m", "5", url]).await
 }
 
-/// Repeats a request until it has had each of the `wanted` responses.
+/// Repeats a request until each of the `wanted` responses has been received at least once.
 pub(crate) async fn until_responses(url: &str, wanted: &[&str]) {
     let deadline = Instant::now() + TIMEOUT;
     let mut missing: Vec<&str> = wanted.to_vec();
@@ -92,7 +93,7 @@ async fn network_resources(id: u32) -> Vec<String> {
 }
 
 /// Isolates the test from the host and returns kubectl.
-pub(crate) async fn prepare() -> std::path::PathBuf {
+pub(crate) async fn isolate_and_find_kubectl() -> std::path::PathBuf {
     service_tests::require::private_namespaces();
     service_tests::require::programs(&["curl", "setpriv"]);
     program().await
@@ -101,8 +102,8 @@ pub(crate) async fn prepare() -> std::path::PathBuf {
 #[tokio::test]
 #[ignore = "needs root, kubectl, curl and setpriv"]
 async fn services_carry_traffic_and_nothing_is_left_behind() {
-    let program = prepare().await;
-    let lab = Lab::start(BINARY, program.clone(), &["--nodes", "2", "--network", "--demo"]).await;
+    let program = isolate_and_find_kubectl().await;
+    let lab = LabUser::start(BINARY, program.clone(), &["--nodes", "2", "--network", "--demo"]).await;
     let id = lab.server.process.id().unwrap();
     lab.ok_with("apply -f -", PODS).await;
     // The host is not a pod: its requests to the cluster IP reach both pods, which see a node's address as the source.
@@ -124,34 +125,35 @@ async fn services_carry_traffic_and_nothing_is_left_behind() {
     // The last command that the demo suggests works. A pool that the user creates also works.
     let suggestion = "curl http://192.168.10.200:80/";
     eventually(suggestion, async || lab.server.process.output().contains(suggestion).then_some(())).await;
-    let responses =
+    let demo_responds =
         async || curl("http://192.168.10.200:80/").await.0.starts_with("hello from hello-").then_some(());
-    eventually("a response from the demo's load balancer", responses).await;
+    eventually("a response from the demo's load balancer", demo_responds).await;
     lab.ok_with("apply -f -", LOAD_BALANCER).await;
     until_responses("http://192.168.10.100/", &["hello from two"]).await;
     until_responses("http://[fd00:192:168:10::100]/", &["hello from two"]).await;
     // `exec` passes on a command's exit status and standard input.
     has(&lab.refused("exec client -- sh -c 'exit 7'", "").await, &["exit code 7"]);
-    assert_eq!(lab.ok_with("exec -i client -- cat", "as it came").await, "as it came");
+    assert_eq!(lab.ok_with("exec -i client -- cat", "sample input").await, "sample input");
     assert_eq!(lab.ok("exec client -- hostname").await.trim(), "client");
     assert!(!network_resources(id).await.is_empty());
     lab.server.stop().await.unwrap();
     assert_eq!(network_resources(id).await, Vec::<String>::new());
 
     // After a lab is killed, the next lab removes the network resources that the killed lab left behind.
-    let killed = Lab::start(BINARY, program.clone(), &["--nodes", "1", "--network"]).await;
+    let killed = LabUser::start(BINARY, program.clone(), &["--nodes", "1", "--network"]).await;
     let id = killed.server.process.id().unwrap();
     killed.server.process.kill().await.unwrap();
     assert!(!network_resources(id).await.is_empty());
-    let next = Lab::start(BINARY, program, &["--nodes", "1", "--network"]).await;
+    let next = LabUser::start(BINARY, program, &["--nodes", "1", "--network"]).await;
     assert_eq!(network_resources(id).await, Vec::<String>::new());
     next.server.stop().await.unwrap();
 }
 
-/// Runs a lab that cannot create its network, asserts that it fails, and returns its standard error.
-async fn failed_lab_stderr(before: &[&str]) -> String {
+/// Runs a lab that cannot create its network, asserts that it fails, and returns its standard error. `wrapper` is a command, such as
+/// `setpriv`, through which the lab is started.
+async fn failed_lab_stderr(wrapper: &[&str]) -> String {
     let lab = ["lab", "--nodes", "1", "--network", "--secure-port", "0"];
-    let words = [before, &[BINARY], &lab].concat();
+    let words = [wrapper, &[BINARY], &lab].concat();
     let mut command = Command::new(words[0]);
     service_tests::servers::process::clear_settings(&mut command);
     command.args(&words[1..]).stdin(Stdio::null()).kill_on_drop(true);
@@ -163,9 +165,9 @@ async fn failed_lab_stderr(before: &[&str]) -> String {
 #[tokio::test]
 #[ignore = "needs root, kubectl, curl and setpriv"]
 async fn a_lab_that_cannot_create_its_network_exits_with_an_error() {
-    prepare().await;
-    let nobody = ["setpriv", "--reuid", "65534", "--regid", "65534", "--clear-groups"];
-    has(&failed_lab_stderr(&nobody).await, &["error: --network requires root"]);
+    isolate_and_find_kubectl().await;
+    let as_nobody = ["setpriv", "--reuid", "65534", "--regid", "65534", "--clear-groups"];
+    has(&failed_lab_stderr(&as_nobody).await, &["error: --network requires root"]);
     // Simulate a host whose network already uses the lab's addresses.
     let name = format!("scm-taken-{}", std::process::id());
     let ip = async |line: &str| run("ip", &line.split(' ').collect::<Vec<_>>()).await.1 == Some(0);
@@ -183,7 +185,7 @@ async fn a_lab_that_cannot_create_its_network_exits_with_an_error() {
     );
 }
 
-const PROGRAMS: &str = r#"
+const PODS_WITH_COMMANDS: &str = r#"
 apiVersion: v1
 kind: Pod
 metadata: {name: server}
@@ -204,7 +206,7 @@ metadata: {name: done}
 spec:
   nodeName: k8s-node-1
   restartPolicy: Never
-  containers: [{name: c, image: busybox, command: [sh, -c, "echo $WHAT; touch /etc/changed || echo kept"], env: [{name: WHAT, value: it ran}]}]
+  containers: [{name: c, image: busybox, command: [sh, -c, "echo $MESSAGE; touch /etc/changed || echo kept"], env: [{name: MESSAGE, value: it ran}]}]
 ---
 apiVersion: v1
 kind: Pod
@@ -227,7 +229,7 @@ spec:
 "#;
 
 /// Repeats a kubectl command until it prints `wanted`.
-pub(crate) async fn until_prints(lab: &Lab, line: &str, wanted: &str) {
+pub(crate) async fn until_prints(lab: &LabUser, line: &str, wanted: &str) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let output = lab.ok(line).await;
@@ -241,9 +243,9 @@ pub(crate) async fn until_prints(lab: &Lab, line: &str, wanted: &str) {
 #[tokio::test]
 #[ignore = "needs root, kubectl, curl and setpriv"]
 async fn pods_run_the_commands_in_their_spec() {
-    let program = prepare().await;
-    let lab = Lab::start(BINARY, program, &["--nodes", "1", "--network"]).await;
-    lab.ok_with("apply -f -", PROGRAMS).await;
+    let program = isolate_and_find_kubectl().await;
+    let lab = LabUser::start(BINARY, program, &["--nodes", "1", "--network"]).await;
+    lab.ok_with("apply -f -", PODS_WITH_COMMANDS).await;
     let phase = |pod: &str| format!("get pod {pod} -o jsonpath={{.status.phase}}");
     // Commands run to completion, and cannot change the host.
     until_prints(&lab, &phase("done"), "Succeeded").await;
@@ -255,8 +257,8 @@ async fn pods_run_the_commands_in_their_spec() {
     let code = "get pod failing -o jsonpath={.status.containerStatuses[0].lastState.terminated.exitCode}";
     until_prints(&lab, code, "3").await;
     until_prints(&lab, "get pod greedy -o jsonpath={.status.phase}/{.status.reason}", "Failed/Evicted").await;
-    let left = run("pgrep", &["-f", "sleep 10077"]).await.0;
-    assert_eq!(left, "", "the evicted pod's processes have exited");
+    let survivors = run("pgrep", &["-f", "sleep 10077"]).await.0;
+    assert_eq!(survivors, "", "the evicted pod's processes should have exited");
 
     // A pod serves TLS to clients that do not verify its name, both directly and through the API server's proxy.
     let ready = "get pod probed -o jsonpath={.status.containerStatuses[0].ready}";
@@ -270,10 +272,10 @@ async fn pods_run_the_commands_in_their_spec() {
     let form = ["-sk", "-m", "5", "-F", "file=@-", &format!("{url}/upload")];
     let mut send =
         Command::new("curl").args(form).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    tokio::io::AsyncWriteExt::write_all(&mut send.stdin.take().unwrap(), b"as it came").await.unwrap();
+    tokio::io::AsyncWriteExt::write_all(&mut send.stdin.take().unwrap(), b"sample input").await.unwrap();
     let sent = String::from_utf8(send.wait_with_output().await.unwrap().stdout).unwrap();
     assert_eq!(sent, r#"{"output":"/uploads/upload1"}"#);
-    assert_eq!(lab.ok("exec server -- cat /uploads/upload1").await, "as it came");
+    assert_eq!(lab.ok("exec server -- cat /uploads/upload1").await, "sample input");
     let dial = format!("{url}/dial?host={ip}&port=8081&request=echo%20it&protocol=udp&tries=2");
     assert_eq!(run("curl", &["-sk", "-m", "5", &dial]).await.0, r#"{"responses":["it","it"]}"#);
 
@@ -282,9 +284,9 @@ async fn pods_run_the_commands_in_their_spec() {
     let exec =
         lab.kubectl.run_with(&["exec", "-i", "server", "--", "cat"], "over SPDY", &spdy_env).await.unwrap();
     assert_eq!((exec.out.as_str(), exec.success), ("over SPDY", true), "{}", exec.err);
-    let failing = ["exec", "server", "--", "sh", "-c", "echo told >&2; exit 7"];
+    let failing = ["exec", "server", "--", "sh", "-c", "echo error-output >&2; exit 7"];
     let failed = lab.kubectl.run_with(&failing, "", &spdy_env).await.unwrap();
-    has(&failed.err, &["told", "exit code 7"]);
+    has(&failed.err, &["error-output", "exit code 7"]);
     for env in [&spdy_env[..], &[]] {
         check_attach(&lab, env, &url).await;
     }
@@ -297,7 +299,7 @@ async fn pods_run_the_commands_in_their_spec() {
 }
 
 /// Checks that `kubectl attach` shows a container's new output.
-async fn check_attach(lab: &Lab, env: &[(&str, &str)], url: &str) {
+async fn check_attach(lab: &LabUser, env: &[(&str, &str)], url: &str) {
     let mut command = Command::new(&lab.kubectl.program);
     command
         .arg("--kubeconfig")

@@ -12,7 +12,7 @@ use std::{
 };
 
 use service_tests::{
-    cli::{kubectl, user::Person},
+    cli::{kubectl, user::LabUser},
     eventually::eventually,
     require,
     servers::process::Process,
@@ -48,7 +48,9 @@ status: {addresses: [{type: InternalIP, address: 192.0.2.1}]}
 pub(super) const CLUSTER_IP: &str = "10.96.0.77:80";
 pub(super) const NODE_PORT: &str = "192.0.2.1:30077";
 pub(super) const METRICS: &str = "127.0.0.1:10249/metrics";
+/// The message that our proxy logs after its first sync.
 pub(super) const SERVING: &str = "the rules are in the kernel";
+/// The message that our proxy logs while another proxy serves the node.
 pub(super) const WAITING: &str = "waiting: another proxy serves this node";
 
 pub(super) fn sh(script: &str) -> String {
@@ -89,7 +91,7 @@ pub(super) fn connect(address: &str) -> io::Result<String> {
     exchange(address, "", 2)
 }
 
-/// Sends a request and reads to the end. `seconds` limits the wait for the connection.
+/// Sends a request and reads the whole response. `seconds` is the timeout for connecting.
 pub(super) fn exchange(address: &str, request: &str, seconds: u64) -> io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&address.parse().unwrap(), Duration::from_secs(seconds))?;
     stream.write_all(request.as_bytes())?;
@@ -98,12 +100,14 @@ pub(super) fn exchange(address: &str, request: &str, seconds: u64) -> io::Result
     stream.read_to_string(&mut source).map(|_| source)
 }
 
+/// Like [`connect`], but from the namespace `client`. Returns `None` if the connection fails.
 pub(super) fn from_client(address: &'static str) -> Option<String> {
     in_namespace("client", || connect(address).ok()).join().unwrap()
 }
 
 pub(super) struct Node {
-    pub(super) lab: Person,
+    /// The local API server, and a kubectl that is configured for it.
+    pub(super) lab: LabUser,
     pub(super) dir: tempfile::TempDir,
     /// The configuration file that the last call of [`Self::configure`] wrote.
     pub(super) configuration: RefCell<PathBuf>,
@@ -128,7 +132,7 @@ impl Node {
         require::private_namespaces();
         require::programs(&["nft", "iptables", "conntrack"]);
         sh(network);
-        let lab = Person::start(BINARY, kubectl::program().await, &[]).await;
+        let lab = LabUser::start(BINARY, kubectl::program().await, &[]).await;
         lab.ok_with("create -f -", objects).await;
         let node = Self { lab, dir: tempfile::tempdir().unwrap(), configuration: RefCell::default() };
         node.configure("", "");
@@ -157,7 +161,7 @@ impl Node {
         Process::start(command, &dir.join(format!("log-{}", dir.read_dir().unwrap().count()))).unwrap()
     }
 
-    /// Starts our proxy on a kernel that seems to lack these parts of nftables; see `hack/kernel-without.py`.
+    /// Starts our proxy through `hack/kernel-without.py`, which simulates a kernel without these parts of nftables.
     pub(super) fn spawn_without(&self, parts: &str, flags: &str) -> Process {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../hack/kernel-without.py");
         self.spawn(script, &format!("{parts} {BINARY} proxy {flags}"))
@@ -183,8 +187,8 @@ impl Node {
 
     /// Starts kube-proxy without waiting for a sync.
     pub(super) fn spawn_kube_proxy(&self) -> Process {
-        // Start kube-proxy under another name, so that our proxy cannot find its process. A proxy that runs in a pod cannot see that
-        // process either.
+        // Start kube-proxy under another name, so that our proxy cannot find its process. This simulates production, where our
+        // proxy runs in a pod and cannot see the processes of other pods.
         let link = self.dir.path().join("upstream");
         let _ = std::os::unix::fs::symlink(require::variable("KUBE_PROXY_BINARY"), &link);
         self.spawn(link.to_str().unwrap(), "--v=2")
@@ -196,6 +200,7 @@ impl Node {
 }
 
 async fn until_synced(mut kube_proxy: Process) -> Process {
+    // The first letter of the message is omitted, so that it matches in upper or lower case.
     for family in ["IPv4", "IPv6"] {
         until_logged(&mut kube_proxy, &format!("yncProxyRules complete\" ipFamily=\"{family}\"")).await;
     }

@@ -1,4 +1,5 @@
-//! Tests `proxy` as a separate process in a network namespace. The proxy reaches the lab through a relay that the test opens and closes.
+//! Tests `proxy` as a separate process in a network namespace. The proxy reaches the lab (the local API server) through a TCP relay that
+//! the test opens and closes.
 //!
 //! The tests cover an unreachable API server, a second proxy on the same node, a Node without an address, and shutdown.
 
@@ -11,7 +12,7 @@ use std::{
 };
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use service_tests::cli::user::Person;
+use service_tests::cli::user::LabUser;
 use service_tests::{cli::kubectl::program, servers::process::Process};
 use tokio::{
     io::copy_bidirectional,
@@ -53,21 +54,24 @@ impl Namespace {
     }
 
     /// Runs `nft` in the namespace, and returns its output.
-    async fn nft(&self, words: &[&str]) -> String {
-        run("ip", &[&["netns", "exec", &self.0, "nft"], words].concat()).await.0
+    async fn nft(&self, args: &[&str]) -> String {
+        run("ip", &[&["netns", "exec", &self.0, "nft"], args].concat()).await.0
     }
 
-    /// Repeats an `nft` command until its output contains all of `has` and none of `lacks`.
-    async fn until(&self, words: &[&str], has: &[&str], lacks: &[&str]) -> String {
+    /// Repeats an `nft` command until its output contains all of `present` and none of `absent`.
+    async fn until(&self, args: &[&str], present: &[&str], absent: &[&str]) -> String {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let text = self.nft(words).await;
-            let holds =
-                has.iter().all(|part| text.contains(part)) && !lacks.iter().any(|part| text.contains(part));
+            let text = self.nft(args).await;
+            let holds = present.iter().all(|part| text.contains(part))
+                && !absent.iter().any(|part| text.contains(part));
             if holds {
                 return text;
             }
-            assert!(Instant::now() < deadline, "never {has:?} without {lacks:?} in\n{text}");
+            assert!(
+                Instant::now() < deadline,
+                "expected all of {present:?} and none of {absent:?} in\n{text}"
+            );
         }
     }
 
@@ -114,7 +118,13 @@ fn start_relay(namespace: &Namespace, port: u16) -> JoinSet<()> {
     tasks
 }
 
-fn proxy(namespace: &Namespace, kubeconfig: &Path, node: &str, more: &[&str], log: &Path) -> Process {
+fn start_proxy(
+    namespace: &Namespace,
+    kubeconfig: &Path,
+    node: &str,
+    extra_flags: &[&str],
+    log: &Path,
+) -> Process {
     let mut command = Command::new("ip");
     command.args([
         "netns",
@@ -126,21 +136,21 @@ fn proxy(namespace: &Namespace, kubeconfig: &Path, node: &str, more: &[&str], lo
         node,
         "--kubeconfig",
     ]);
-    command.arg(kubeconfig).args(more);
+    command.arg(kubeconfig).args(extra_flags);
     Process::start(command, log).unwrap()
 }
 
-async fn until_logged(process: &mut Process, words: &str) {
+async fn until_logged(process: &mut Process, text: &str) {
     let deadline = Instant::now() + TIMEOUT;
-    while !process.output().contains(words) {
+    while !process.output().contains(text) {
         process.check_running().unwrap();
-        assert!(Instant::now() < deadline, "never {words:?} in\n{}", process.output());
+        assert!(Instant::now() < deadline, "{text:?} did not appear in\n{}", process.output());
         tokio::task::yield_now().await;
     }
 }
 
 /// Isolates the test from the host and returns kubectl.
-async fn prepare() -> PathBuf {
+async fn isolate_and_find_kubectl() -> PathBuf {
     service_tests::require::private_namespaces();
     service_tests::require::programs(&["nft", "setpriv"]);
     program().await
@@ -149,8 +159,8 @@ async fn prepare() -> PathBuf {
 #[tokio::test]
 #[ignore = "needs root, kubectl, nft and setpriv"]
 async fn rules_stay_while_the_api_server_is_unreachable() {
-    let program = prepare().await;
-    let lab = Person::start(BINARY, program, &["--nodes", "1"]).await;
+    let program = isolate_and_find_kubectl().await;
+    let lab = LabUser::start(BINARY, program, &["--nodes", "1"]).await;
     lab.ok_with("apply -f -", OBJECTS).await;
     let (namespace, kubeconfig) = (Namespace::new().await, lab.kubectl.kubeconfig.clone());
     let url = lab.ok("config view -o jsonpath={.clusters[0].cluster.server}").await;
@@ -159,7 +169,7 @@ async fn rules_stay_while_the_api_server_is_unreachable() {
     let relay = start_relay(&namespace, port);
     // A hundredth of the default sync period, so that many resyncs happen while the API server is unreachable.
     let flags = ["--cluster-cidr", "10.244.0.0/16", "--sync-period", "300ms"];
-    let mut ours = proxy(&namespace, &kubeconfig, "k8s-node-1", &flags, &dir.path().join("ours"));
+    let mut ours = start_proxy(&namespace, &kubeconfig, "k8s-node-1", &flags, &dir.path().join("ours"));
     let table = ["list", "table", "ip", "kube-proxy"];
     let expected_rules =
         ["10.244.1.2 . 8080", "10.244.2.2 . 8080", "10.96.0.77 . tcp . 80", "tcp . 30077", "192.168.10.20"];
@@ -181,8 +191,8 @@ async fn rules_stay_while_the_api_server_is_unreachable() {
     namespace.until(&table, &["10.244.1.2 . 8080"], &["10.244.2.2 . 8080"]).await;
 
     // A second proxy, whose Node has no address, reports the missing address and does not change the table.
-    let other = ["--cluster-cidr", "10.245.0.0/16"];
-    let mut other = proxy(&namespace, &kubeconfig, "bare", &other, &dir.path().join("other"));
+    let other_flags = ["--cluster-cidr", "10.245.0.0/16"];
+    let mut other = start_proxy(&namespace, &kubeconfig, "bare", &other_flags, &dir.path().join("other"));
     until_logged(&mut other, "the Node has no address; node ports are unreachable until it has one").await;
     until_logged(&mut other, crate::node::WAITING).await;
     other.terminate().await.unwrap();
@@ -201,8 +211,8 @@ async fn rules_stay_while_the_api_server_is_unreachable() {
 #[tokio::test]
 #[ignore = "needs root, kubectl, nft and setpriv"]
 async fn the_proxy_exits_with_an_error_without_root() {
-    let nobody = ["--reuid", "65534", "--regid", "65534", "--clear-groups", BINARY];
-    prepare().await;
+    let as_nobody = ["--reuid", "65534", "--regid", "65534", "--clear-groups", BINARY];
+    isolate_and_find_kubectl().await;
     // The proxy must fail before it needs the API server, so the kubeconfig points to a closed port.
     let config = serde_json::json!({"apiVersion": "v1", "kind": "Config", "current-context": "c",
         "clusters": [{"name": "c", "cluster": {"server": "http://127.0.0.1:1"}}],
@@ -213,7 +223,7 @@ async fn the_proxy_exits_with_an_error_without_root() {
     std::fs::set_permissions(file.path(), world_readable).unwrap();
     let flags = ["proxy", "--hostname-override", "x", "--kubeconfig", file.path().to_str().unwrap()];
     let mut command = Command::new("setpriv");
-    command.args(nobody).args(flags).kill_on_drop(true);
+    command.args(as_nobody).args(flags).kill_on_drop(true);
     let ended = tokio::time::timeout(TIMEOUT, command.output()).await.unwrap().unwrap();
     assert!(!ended.status.success());
     let stderr = String::from_utf8_lossy(&ended.stderr);

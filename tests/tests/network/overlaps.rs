@@ -1,4 +1,4 @@
-//! Pods and hosts whose addresses are inside the Service range, or are also addresses of a Service.
+//! Tests the proxy with pods and hosts whose IP addresses are inside the ServiceCIDR, or are also used by a Service.
 
 use std::{
     io::Write as _,
@@ -15,7 +15,7 @@ use crate::node::{
 
 const POD: &str = "10.100.1.2:8080";
 const CLUSTER_CIDR_CONFIG: &str = "clusterCIDR: 10.100.0.0/16";
-/// The connections that work with kube-proxy's mode `iptables`. Each entry is the client's namespace (`None` for the node itself) and the
+/// The connections that work with kube-proxy in mode `iptables`. Each entry is the client's namespace (`None` for the node itself) and the
 /// destination.
 const PATHS: [(Option<&str>, &str); 8] = [
     (Some("pod"), CLUSTER_IP),
@@ -80,7 +80,8 @@ async fn a_takeover_in_mode_iptables_cuts_off_no_pod_or_host() {
     }
 }
 
-/// Release 0.5.0 wrote the drop rule of mode `nftables` in every mode, so the change of mode also simulates an upgrade from that release.
+/// Mode `nftables` has a rule that drops traffic to unallocated cluster IPs. Release 0.5.0 wrote that rule in every mode, so the change of
+/// mode in this test also simulates an upgrade from 0.5.0.
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
 async fn mode_nftables_warns_of_an_overlap_and_the_other_modes_remove_its_rule() {
@@ -92,10 +93,10 @@ async fn mode_nftables_warns_of_an_overlap_and_the_other_modes_remove_its_rule()
     assert!(status.success(), "{output}");
     has(&output, &[WARNING]);
     for mode in ["iptables", "ipvs"] {
-        let strict = node.start_our_proxy("--proxy-mode=nftables").await;
-        has(&strict.output(), &[WARNING]);
+        let nftables_proxy = node.start_our_proxy("--proxy-mode=nftables").await;
+        has(&nftables_proxy.output(), &[WARNING]);
         has(&sh("nft list chain ip kube-proxy cluster-ips-check"), &["10.96.0.0/12 drop"]);
-        strict.terminate().await.unwrap();
+        nftables_proxy.terminate().await.unwrap();
         node.start_our_proxy(&format!("--proxy-mode={mode}")).await.terminate().await.unwrap();
         assert!(connect(POD).is_ok() && connect(CLUSTER_IP).is_ok(), "{mode}");
     }

@@ -12,7 +12,7 @@ use crate::node::{
 
 const CLUSTER_CIDR_FLAG: &str = "--cluster-cidr=10.244.0.0/16";
 
-/// Checks that the log has exactly one warning, with these parts.
+/// Checks that the log has exactly one warning, and that the warning contains all of `parts`.
 fn assert_one_warning(log: &str, parts: &[&str]) {
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("WARN")).collect();
     assert_eq!(warnings.len(), 1, "{log}");
@@ -83,7 +83,7 @@ async fn the_soft_limit_on_open_files_is_raised() {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
-async fn a_taken_port_is_reported() {
+async fn a_port_in_use_is_reported() {
     let node = Node::start().await;
     let _taken = TcpListener::bind("0.0.0.0:10256").unwrap();
     assert_one_warning(
@@ -101,16 +101,16 @@ async fn a_taken_port_is_reported() {
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]
 async fn node_ports_that_a_takeover_closes_are_reported(
     #[case] variant: &str,
-    #[case] served: &str,
-    #[case] lost: &str,
+    #[case] node_port_addresses: &str,
+    #[case] closed_addresses: &str,
 ) {
     let node = Node::start().await;
     node.use_iptables(variant);
-    node.configure(&format!("nodePortAddresses: {served}"), "");
+    node.configure(&format!("nodePortAddresses: {node_port_addresses}"), "");
     node.start_kube_proxy().await.terminate().await.unwrap();
     node.configure("mode: nftables", "");
     let log = node.start_our_proxy(CLUSTER_CIDR_FLAG).await.output();
-    assert_one_warning(&log, &[lost, "--nodeport-addresses"]);
+    assert_one_warning(&log, &[closed_addresses, "--nodeport-addresses"]);
     assert!(!log.contains("192.0.2.1"), "{log}");
 }
 
@@ -152,7 +152,7 @@ async fn a_firewall_reload_is_not_mistaken_for_kube_proxy(
 )]
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
-async fn a_failing_family_does_not_hold_up_the_other(#[case] flags: &str, #[case] fault: &str) {
+async fn ipv4_rules_are_updated_while_the_ipv6_sync_fails(#[case] flags: &str, #[case] fault: &str) {
     let node = Node::start().await;
     sh(&format!("cd {}; {fault}; ip -n pod addr add 10.244.1.3/24 dev eth0", node.dir.path().display()));
     let spec =
@@ -171,7 +171,7 @@ async fn a_failing_family_does_not_hold_up_the_other(#[case] flags: &str, #[case
         server.set_nonblocking(true).unwrap();
         node.lab.ok(&format!(r#"patch endpointslice web -p {{"endpoints":[{{"addresses":["{ip}"],"nodeName":"{node_name}"}}]}}"#)).await;
         until_status("192.0.2.1:30078", status).await;
-        until("the flow follows", || {
+        until("the UDP flow reaches the new endpoint", || {
             client.send_to(b"x", "10.96.0.77:53").is_ok() && server.recv(&mut [0]).is_ok()
         })
         .await;
@@ -186,6 +186,7 @@ async fn settings_of_newer_kube_proxies_are_honoured() {
     node.lab.ok(r#"patch service web -p {"spec":{"externalIPs":["203.0.113.7"]}}"#).await;
     node.lab.ok("label service web service.kubernetes.io/headless=").await;
     node.lab.ok("label endpointslice web service.kubernetes.io/service-proxy-name=other").await;
+    // Returns whether the client reaches the external IP, the primary address and the secondary address, and whether localhost works.
     let reachable = || {
         (
             ["203.0.113.7:80", NODE_PORT, "192.0.2.9:30077"].map(|to| from_client(to).is_some()),

@@ -1,4 +1,4 @@
-//! Commands in the pods of `lab --network` leave the host alone, and never lock the terminal.
+//! Tests that commands in the pods of `lab --network` (the local cluster) cannot affect the host, and never make the user's terminal hang.
 //!
 //! Every command targets only scratch files and processes that the test created, so a regression harms nothing else.
 
@@ -6,13 +6,13 @@ use std::{fs, os::unix::net::UnixListener, process::Stdio, time::Duration};
 
 use serde_json::{Value, json};
 use service_tests::{
-    cli::user::{Person as Lab, has},
+    cli::user::{LabUser, has},
     eventually::eventually,
     require,
 };
 use tokio::process::Command;
 
-use crate::networked::{prepare, until_prints};
+use crate::networked::{isolate_and_find_kubectl, until_prints};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const FLAGS: [&str; 3] = ["--nodes", "1", "--network"];
@@ -25,14 +25,14 @@ async fn on_host(script: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-async fn create_pod(lab: &Lab, name: &str, mut container: Value) {
+async fn create_pod(lab: &LabUser, name: &str, mut container: Value) {
     container["name"] = json!("c");
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {"containers": [container]}});
     lab.ok_with("create -f -", &pod.to_string()).await;
     until_status(lab, name, "ready", "true").await;
 }
 
-async fn until_status(lab: &Lab, pod: &str, field: &str, value: &str) {
+async fn until_status(lab: &LabUser, pod: &str, field: &str, value: &str) {
     let line = format!("get pod {pod} -o jsonpath={{.status.containerStatuses[0].{field}}}");
     until_prints(lab, &line, value).await;
 }
@@ -40,8 +40,8 @@ async fn until_status(lab: &Lab, pod: &str, field: &str, value: &str) {
 #[tokio::test]
 #[ignore = "needs root, kubectl, curl and setpriv"]
 async fn no_command_reaches_the_files_processes_or_environment_of_the_host() {
-    let kubectl = prepare().await;
-    // The lab inherits this variable.
+    let kubectl = isolate_and_find_kubectl().await;
+    // The lab inherits this variable, and the script below checks that pods do not inherit it from the lab.
     require::variable("CARGO_MANIFEST_DIR");
     let scratch =
         ["/var/tmp", "/tmp", "/run", "/dev/shm"].map(|parent| tempfile::tempdir_in(parent).unwrap());
@@ -74,14 +74,14 @@ async fn no_command_reaches_the_files_processes_or_environment_of_the_host() {
         echo "finished $OWN") 2>/dev/null"#,
         files.join("\" \"")
     );
-    let harmless = "finished value\n";
+    let expected_output = "finished value\n";
     let env = json!([{"name": "OWN", "value": "value"}]);
-    let lab = Lab::start(BINARY, kubectl, &FLAGS).await;
+    let lab = LabUser::start(BINARY, kubectl, &FLAGS).await;
 
     for image in ["nginx", "busybox", "agnhost"] {
         let args = (image == "agnhost").then_some(["netexec"]);
         create_pod(&lab, image, json!({"image": image, "env": env, "args": args})).await;
-        assert_eq!(lab.ok_with(&format!("exec -i {image} -- sh"), &script).await, harmless, "{image}");
+        assert_eq!(lab.ok_with(&format!("exec -i {image} -- sh"), &script).await, expected_output, "{image}");
     }
     fs::write(format!("{tmp}/other"), "copied").unwrap();
     has(&lab.refused(&format!("cp {tmp}/other nginx:{disk}/notes"), "").await, &["tar:", "notes"]);
@@ -91,10 +91,10 @@ async fn no_command_reaches_the_files_processes_or_environment_of_the_host() {
     let container = json!({"image": "busybox", "env": env, "command": ["sh", "-c", command],
         "readinessProbe": {"periodSeconds": 1, "timeoutSeconds": 60, "exec": {"command": ["sh", "-c", probe]}}});
     create_pod(&lab, "probed", container).await;
-    assert_eq!(lab.ok("exec probed -- cat /command /probe").await, harmless.repeat(2));
+    assert_eq!(lab.ok("exec probed -- cat /command /probe").await, expected_output.repeat(2));
 
     let request = "exec -i agnhost -- curl -sG --data-urlencode cmd@- http://127.0.0.1:8080/shell";
-    assert_eq!(lab.ok_with(request, &script).await, json!({"output": harmless}).to_string());
+    assert_eq!(lab.ok_with(request, &script).await, json!({"output": expected_output}).to_string());
 
     on_host(&format!("mkdir '{nested}/late'; mount -t tmpfs tmpfs '{nested}/late'")).await;
     has(&lab.refused(&format!("exec nginx -- touch '{nested}/late/file'"), "").await, &["Read-only"]);
@@ -110,7 +110,7 @@ async fn no_command_reaches_the_files_processes_or_environment_of_the_host() {
 #[tokio::test]
 #[ignore = "needs root, kubectl, curl and setpriv"]
 async fn a_container_keeps_its_files_and_processes_until_it_terminates() {
-    let lab = Lab::start(BINARY, prepare().await, &FLAGS).await;
+    let lab = LabUser::start(BINARY, isolate_and_find_kubectl().await, &FLAGS).await;
     let scratch = tempfile::tempdir_in("/tmp").unwrap();
     let dir = scratch.path().display();
     let command =
@@ -158,9 +158,9 @@ async fn a_container_keeps_its_files_and_processes_until_it_terminates() {
 #[tokio::test]
 #[ignore = "needs root, kubectl, curl and setpriv"]
 async fn pods_get_their_resolv_conf_when_the_host_file_is_a_symlink_into_run() {
-    let kubectl = prepare().await;
+    let kubectl = isolate_and_find_kubectl().await;
     on_host("mount -t tmpfs tmpfs /etc; ln -s ../run/absent/stub-resolv.conf /etc/resolv.conf").await;
-    let lab = Lab::start(BINARY, kubectl, &FLAGS).await;
+    let lab = LabUser::start(BINARY, kubectl, &FLAGS).await;
     create_pod(&lab, "client", json!({"image": "nginx"})).await;
     has(&lab.ok("exec client -- cat /etc/resolv.conf").await, &["default.svc.cluster.local"]);
     lab.server.stop().await.unwrap();
@@ -170,7 +170,7 @@ async fn pods_get_their_resolv_conf_when_the_host_file_is_a_symlink_into_run() {
 #[ignore = "needs root, kubectl, curl, setpriv and script"]
 async fn interactive_sessions_fail_and_suggest_an_alternative() {
     require::programs(&["script"]);
-    let lab = Lab::start(BINARY, prepare().await, &FLAGS).await;
+    let lab = LabUser::start(BINARY, isolate_and_find_kubectl().await, &FLAGS).await;
     create_pod(&lab, "client", json!({"image": "nginx"})).await;
     for line in [
         "exec -it client -- sh",

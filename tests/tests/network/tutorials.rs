@@ -1,29 +1,31 @@
-//! The steps of Kubernetes' tutorials on Services either work in `lab --network`, or fail with a message that suggests an alternative.
+//! Follows the Kubernetes tutorials about Services, using this project's local cluster (`lab --network`). Each step must either work, or
+//! fail with a message that suggests an alternative.
 
 use serde_json::json;
 use service_tests::{
-    cli::user::{Person as Lab, has},
+    cli::user::{LabUser, has},
     eventually::eventually,
     servers::process::clear_settings,
 };
 use tokio::process::Command;
 
-use crate::networked::{prepare, until_prints};
+use crate::networked::{isolate_and_find_kubectl, until_prints};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const HOST: &str = "192.168.10.50";
 const NODES: [&str; 2] = ["192.168.10.20", "192.168.10.21"];
 
-async fn start(flags: &[&str]) -> Lab {
-    Lab::start(BINARY, prepare().await, &[&["--nodes=2", "--network"], flags].concat()).await
+async fn start(flags: &[&str]) -> LabUser {
+    LabUser::start(BINARY, isolate_and_find_kubectl().await, &[&["--nodes=2", "--network"], flags].concat())
+        .await
 }
 
-async fn field(lab: &Lab, object: &str, path: &str) -> String {
+async fn field(lab: &LabUser, object: &str, path: &str) -> String {
     lab.ok(&format!("get {object} -o jsonpath={{{path}}}")).await
 }
 
 /// Runs a pod on the first node, and returns its address once it is ready.
-async fn run_pod(lab: &Lab, name: &str, flags: &str) -> String {
+async fn run_pod(lab: &LabUser, name: &str, flags: &str) -> String {
     lab.ok(&format!(r#"run {name} {flags} --overrides={{"spec":{{"nodeName":"k8s-node-1"}}}}"#)).await;
     lab.ok(&format!("wait --for=condition=Ready --timeout=1m pod/{name}")).await;
     field(lab, &format!("pod {name}"), ".status.podIP").await
@@ -39,7 +41,7 @@ async fn until_responds(url: &str, part: &str) {
 }
 
 /// Repeats a command in a pod until it succeeds, and returns its output.
-async fn exec(lab: &Lab, pod: &str, command: &str) -> String {
+async fn exec(lab: &LabUser, pod: &str, command: &str) -> String {
     let line = format!("exec {pod} -- {command}");
     eventually(&line, async || Some(lab.run(&line, "").await).filter(|output| output.success)).await.out
 }
@@ -72,11 +74,12 @@ async fn an_application_is_found_and_reached_without_declaring_ports() {
     lab.ok("label pod client app=shop").await;
     until_responds(&format!("http://{ip}"), "hello from client").await;
 
-    let verified = lab.refused("exec client -- curl -m5 --cacert /keys/tls.crt https://shop", "").await;
-    has(&verified, &["does not mount the volume at /keys", "curl -k"]);
+    let verification_error =
+        lab.refused("exec client -- curl -m5 --cacert /keys/tls.crt https://shop", "").await;
+    has(&verification_error, &["does not mount the volume at /keys", "curl -k"]);
     has(&exec(&lab, "client", "curl -m2 -k https://shop").await, &["hello from"]);
-    let balanced = lab.run(r#"patch service shop -p {"spec":{"type":"LoadBalancer"}}"#, "").await;
-    has(&balanced.err, &["Warning", "--demo"]);
+    let patch_output = lab.run(r#"patch service shop -p {"spec":{"type":"LoadBalancer"}}"#, "").await;
+    has(&patch_output.err, &["Warning", "--demo"]);
     lab.server.stop().await.unwrap();
 }
 
@@ -89,14 +92,14 @@ async fn an_echo_server_shows_the_source_address_for_each_type_of_service() {
         run_pod(&lab, "client", "--image=busybox")
     );
     lab.ok("expose pod echo --port=80 --target-port=8080 --type=LoadBalancer").await;
-    let from = |address: &str| format!("client_address={address}\n");
+    let source_line = |address: &str| format!("client_address={address}\n");
     has(&exec(&lab, "client", "ip addr").await, &[&client]);
-    has(&exec(&lab, "client", "wget -T2 -qO - echo").await, &[&from(&client)]);
+    has(&exec(&lab, "client", "wget -T2 -qO - echo").await, &[&source_line(&client)]);
     let port = field(&lab, "service echo", ".spec.ports[0].nodePort").await;
-    until_responds(&format!("{}:{port}", NODES[1]), &from(NODES[1])).await;
+    until_responds(&format!("{}:{port}", NODES[1]), &source_line(NODES[1])).await;
 
     lab.ok(r#"patch service echo -p {"spec":{"externalTrafficPolicy":"Local"}}"#).await;
-    until_responds(&format!("{}:{port}", NODES[0]), &from(HOST)).await;
+    until_responds(&format!("{}:{port}", NODES[0]), &source_line(HOST)).await;
     let health = field(&lab, "service echo", ".spec.healthCheckNodePort").await;
     for (node, endpoints) in NODES.iter().zip([1, 0]) {
         until_responds(&format!("{node}:{health}/healthz"), &format!("\"localEndpoints\": {endpoints}"))
@@ -104,7 +107,7 @@ async fn an_echo_server_shows_the_source_address_for_each_type_of_service() {
     }
     let ingress = ".status.loadBalancer.ingress[0].ip";
     let assigned = async || Some(field(&lab, "service echo", ingress).await).filter(|ip| !ip.is_empty());
-    until_responds(&eventually("a load balancer address", assigned).await, &from(HOST)).await;
+    until_responds(&eventually("a load balancer address", assigned).await, &source_line(HOST)).await;
 
     let node = format!("scm-lab-{}-k8s-node-1", lab.server.process.id().unwrap());
     let on_node = ["netns", "exec", &node, "curl", "-s", "--noproxy", "*", "localhost:10249/proxyMode"];
@@ -125,7 +128,7 @@ async fn a_terminating_endpoint_serves_while_its_hook_sleeps() {
     let ip = field(&lab, "service web", ".spec.clusterIP").await;
     until_responds(&ip, "hello from slow").await;
 
-    // Without the hook, the pod that is deleted first would also be gone first.
+    // `slow` is deleted first, but its hook keeps it running after `quick` is gone.
     lab.ok("delete pod slow --wait=false").await;
     lab.ok("delete pod quick").await;
     let conditions = "get endpointslices -l kubernetes.io/service-name=web -o jsonpath={..conditions}";

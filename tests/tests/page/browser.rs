@@ -1,7 +1,7 @@
 //! Tests the web UI in headless Chromium.
 //!
-//! The tests open the link that the lab prints, use the mouse and the keyboard, and cover light and dark themes in narrow and wide windows.
-//! With `PAGE_PICTURES=DIR` they save screenshots.
+//! The tests open the link that the lab (our own API server) prints, and use the mouse and the keyboard. They cover light and dark themes
+//! in narrow and wide windows. With `PAGE_PICTURES=DIR` they save screenshots.
 //!
 //! They need Debian's `chromium` and `chromium-driver` packages, or the same programs from another source.
 
@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 use service_tests::eventually::eventually;
 use service_tests::servers::lab::{SERVICES, service};
 
-use crate::viewer::{Host, Viewer};
+use crate::viewer::{UiServer, Viewer};
 
 const POOLS: &str = "/apis/service-control-plane.io/v1alpha1/servicepools";
 
-/// The text of the panel that describes the selected cell of the map.
+/// The text of the panel that describes the selected cell. A *map* is a grid whose cells stand for the addresses or ports of a range.
 const PANEL: &str = "document.querySelector('.panel').textContent";
 
 #[tokio::test]
@@ -21,11 +21,15 @@ const PANEL: &str = "document.querySelector('.panel').textContent";
 async fn the_address_and_port_maps_work_with_keyboard_and_mouse() {
     let viewer = Viewer::start(&[]).await;
     viewer.browser.set_viewport(1400, 1000, false).await.unwrap();
-    viewer.create("web", &json!({"type": "NodePort", "clusterIP": "10.96.0.77", "ports": [{"port": 80, "nodePort": 30080}]})).await;
+    viewer.create_service("web", &json!({"type": "NodePort", "clusterIP": "10.96.0.77", "ports": [{"port": 80, "nodePort": 30080}]})).await;
     viewer.open().await;
-    assert_eq!(viewer.value("location.hash").await, "", "the key does not stay in the address");
+    assert_eq!(
+        viewer.evaluate("location.hash").await,
+        "",
+        "the link's one-time key should be removed from the URL"
+    );
     viewer.until("document.querySelector('h1').textContent === 'Services'").await;
-    viewer.go("#/addresses").await;
+    viewer.navigate("#/addresses").await;
     viewer.until("document.querySelectorAll('.cards .card').length === 2").await;
     viewer.until("document.querySelector('h1').textContent === 'Addresses'").await;
     // A search selects the address on the map, and shows it in the panel.
@@ -33,7 +37,7 @@ async fn the_address_and_port_maps_work_with_keyboard_and_mouse() {
     viewer.browser.press(&["1", "0", ".", "9", "6", ".", "0", ".", "7", "7", "Enter"]).await.unwrap();
     viewer.until(&format!("{PANEL}.includes('10.96.0.77') && {PANEL}.includes('default/web')")).await;
     viewer.screenshot("address-light").await;
-    // The keys move the selection to the next address, back to the allocated address, and up one level of the map.
+    // The right arrow selects the next address, `p` goes back to the allocated address, and Escape goes up one level of the map.
     viewer.browser.run("document.querySelector('.cells').focus()").await.unwrap();
     viewer.browser.press(&["ArrowRight"]).await.unwrap();
     viewer.until(&format!("{PANEL}.includes('10.96.0.78') && {PANEL}.includes('Free')")).await;
@@ -45,17 +49,17 @@ async fn the_address_and_port_maps_work_with_keyboard_and_mouse() {
     viewer.browser.press(&["Escape"]).await.unwrap();
     viewer.until("document.querySelectorAll('.path li').length === 1").await;
     // Hovering over a cell shows its tooltip.
-    let at = viewer.value("(() => { const box = document.querySelector('.cells canvas').getBoundingClientRect(); return [box.left + 110, box.top + 4]; })()").await;
-    let [x, y] = [0, 1].map(|n| at[n].as_f64().unwrap_or_default().round());
-    #[allow(clippy::cast_possible_truncation)] // a window is some thousand points wide
+    let position = viewer.evaluate("(() => { const box = document.querySelector('.cells canvas').getBoundingClientRect(); return [box.left + 110, box.top + 4]; })()").await;
+    let [x, y] = [0, 1].map(|axis| position[axis].as_f64().unwrap_or_default().round());
+    #[allow(clippy::cast_possible_truncation)] // a window is only a few thousand pixels wide
     viewer.browser.point(x as i64, y as i64, false).await.unwrap();
     viewer.until("!document.querySelector('.tip').hidden && document.querySelector('.tip').textContent.startsWith('10.96.0.0 to 10.96.1.255: 2 of 512 allocated')").await;
-    // An address that is allocated while the view is open appears in it.
-    viewer.create("late", &json!({"clusterIP": "10.96.0.99", "ports": [{"port": 80}]})).await;
+    // The open view shows a newly allocated address without a reload.
+    viewer.create_service("late", &json!({"clusterIP": "10.96.0.99", "ports": [{"port": 80}]})).await;
     viewer.until("document.querySelector('main p').textContent.startsWith('3 addresses allocated')").await;
     viewer.browser.set_viewport(1400, 1000, true).await.unwrap();
     viewer.screenshot("addresses-dark").await;
-    viewer.go("#/find/port/30080").await;
+    viewer.navigate("#/find/port/30080").await;
     viewer
         .until(&format!(
             "document.querySelector('h1').textContent === 'Node ports' && {PANEL}.includes('default/web')"
@@ -69,13 +73,13 @@ async fn the_address_and_port_maps_work_with_keyboard_and_mouse() {
     viewer.screenshot("why-dark").await;
     viewer.browser.press(&["Escape"]).await.unwrap();
     viewer.until("!document.querySelector('dialog').open").await;
-    let foreign_requests = "performance.getEntriesByType('resource').filter((one) => !one.name.startsWith(location.origin)).map((one) => one.name)";
+    let foreign_requests = "performance.getEntriesByType('resource').filter((entry) => !entry.name.startsWith(location.origin)).map((entry) => entry.name)";
     assert_eq!(
-        viewer.value(foreign_requests).await,
+        viewer.evaluate(foreign_requests).await,
         json!([]),
         "the web UI sends no request to another origin"
     );
-    viewer.end().await;
+    viewer.finish().await;
 }
 
 #[tokio::test]
@@ -84,7 +88,7 @@ async fn the_service_and_reconcile_views_show_live_changes() {
     let viewer = Viewer::start(&["--nodes=3", "--zones=a,b,c"]).await;
     viewer.browser.set_viewport(1400, 1100, false).await.unwrap();
     let spec = json!({"selector": {"app": "web"}, "trafficDistribution": "PreferSameZone", "ports": [{"name": "http", "port": 80}]});
-    viewer.create("web", &spec).await;
+    viewer.create_service("web", &spec).await;
     for n in 0..6 {
         let pod = json!({"metadata": {"name": format!("web-{n}"), "labels": {"app": "web"}}, "spec": {"nodeName": format!("k8s-node-{}", n % 3 + 1), "containers": [{"name": "c", "image": "x"}]}});
         let (code, response) =
@@ -92,14 +96,14 @@ async fn the_service_and_reconcile_views_show_live_changes() {
         assert_eq!(code, 201, "{response}");
     }
     viewer.open().await;
-    viewer.create("alias", &json!({"type": "ExternalName", "externalName": "db.example"})).await;
-    viewer.go("#/services?search=alias").await;
+    viewer.create_service("alias", &json!({"type": "ExternalName", "externalName": "db.example"})).await;
+    viewer.navigate("#/services?search=alias").await;
     viewer.until_text(".services-list [data-label=External]", "db.example").await;
-    assert_eq!(viewer.value("document.querySelector('[data-label=Endpoints]').textContent").await, "");
+    assert_eq!(viewer.evaluate("document.querySelector('[data-label=Endpoints]').textContent").await, "");
     let pod = "/api/v1/namespaces/default/pods/web-0";
     let address =
         async || viewer.lab.client.get(pod).await.unwrap().1["status"]["podIP"].as_str().map(str::to_owned);
-    viewer.go(&format!("#/find/address/{}", eventually("a pod address", address).await)).await;
+    viewer.navigate(&format!("#/find/address/{}", eventually("a pod address", address).await)).await;
     viewer.until("document.querySelector('.services-list .list-body').textContent.includes('6/6')").await;
     viewer.screenshot("services-light").await;
     viewer.browser.run("document.querySelector('.services-list .object').click()").await.unwrap();
@@ -109,7 +113,7 @@ async fn the_service_and_reconcile_views_show_live_changes() {
     viewer.browser.set_viewport(390, 844, true).await.unwrap();
     viewer.screenshot("service-narrow-dark").await;
     let fits_window = "document.documentElement.scrollWidth <= document.documentElement.clientWidth";
-    assert_eq!(viewer.value(fits_window).await, true, "a narrow window needs no scrolling sideways");
+    assert_eq!(viewer.evaluate(fits_window).await, true, "a narrow window needs no scrolling sideways");
     viewer.browser.set_viewport(1400, 1100, false).await.unwrap();
     // The view shows the deletion of a pod without a reload.
     viewer
@@ -119,7 +123,7 @@ async fn the_service_and_reconcile_views_show_live_changes() {
         .await
         .unwrap();
     viewer.until("document.querySelector('.slice').textContent.includes('5 of 100 endpoints')").await;
-    viewer.go("#/reconciles?search=default%2Fweb+endpointslice").await;
+    viewer.navigate("#/reconciles?search=default%2Fweb+endpointslice").await;
     viewer.until("document.querySelectorAll('.lines-list .list-body .list-row').length > 0").await;
     viewer.screenshot("reconciles-light").await;
     viewer.browser.run("document.querySelector('.lines-list .list-body button').click()").await.unwrap();
@@ -128,12 +132,12 @@ async fn the_service_and_reconcile_views_show_live_changes() {
             "document.querySelector('dialog[open] [aria-label=\"Selected line\"]').textContent.includes('endpointslice')",
         )
         .await;
-    viewer.end().await;
+    viewer.finish().await;
 }
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn the_maps_show_values_that_are_reserved_or_cooling_down() {
+async fn the_maps_show_addresses_and_ports_that_are_reserved_or_cooling_down() {
     let viewer = Viewer::start(&[]).await;
     viewer.browser.set_viewport(1400, 1000, false).await.unwrap();
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "banks"}, "spec": {
@@ -144,7 +148,7 @@ async fn the_maps_show_values_that_are_reserved_or_cooling_down() {
     let (code, response) = viewer.lab.client.call("POST", POOLS, &pool).await.unwrap();
     assert_eq!(code, 201, "{response}");
     viewer.open().await;
-    viewer.go("#/find/address/10.96.4.9").await;
+    viewer.navigate("#/find/address/10.96.4.9").await;
     viewer
         .until(&format!("{PANEL}.includes('reserved for default/bank') && {PANEL}.includes('by pool banks')"))
         .await;
@@ -156,7 +160,7 @@ async fn the_maps_show_values_that_are_reserved_or_cooling_down() {
     viewer.until(&format!("{PANEL}.includes('10.96.4.10') && !{PANEL}.includes('reserved for')")).await;
     viewer.browser.press(&["Escape"]).await.unwrap();
     viewer.until("document.querySelector('.cells [aria-live]') && document.querySelectorAll('.path li').length === 1").await;
-    viewer.go("#/find/port/30111").await;
+    viewer.navigate("#/find/port/30111").await;
     viewer
         .until(&format!("{PANEL}.includes('30111') && {PANEL}.includes('reserved for default/bank')"))
         .await;
@@ -172,13 +176,13 @@ async fn the_maps_show_values_that_are_reserved_or_cooling_down() {
         {"value": "192.0.2.11", "service": "default/older", "since": 1},
     ]);
     viewer.send("PATCH", &format!("{pools}/lan/status"), &json!({"status": {"coolingDown": cooling}})).await;
-    viewer.go("#/addresses").await;
+    viewer.navigate("#/addresses").await;
     viewer.until("document.querySelector('.cards').textContent.includes('192.0.2.10')").await;
-    viewer.go("#/find/address/192.0.2.10").await;
+    viewer.navigate("#/find/address/192.0.2.10").await;
     viewer.until(&format!("{PANEL}.includes('Cooling down') && {PANEL}.includes('default/old') && !{PANEL}.includes('Free.')")).await;
-    viewer.go("#/find/address/192.0.2.11").await;
+    viewer.navigate("#/find/address/192.0.2.11").await;
     viewer.until(&format!("{PANEL}.includes('192.0.2.11') && {PANEL}.includes('Free.')")).await;
-    viewer.end().await;
+    viewer.finish().await;
 }
 
 #[tokio::test]
@@ -200,20 +204,24 @@ async fn full_ranges_and_pools_are_shown_as_full() {
     viewer.send("POST", POOLS, &object("ServicePool", "pair", pool)).await;
     viewer.open().await;
 
-    viewer.go("#/addresses").await;
+    viewer.navigate("#/addresses").await;
     viewer.until(&format!("{SUMMARY}.includes('no allocation problems')")).await;
-    viewer.create("a", &json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 28000}]})).await;
+    viewer
+        .create_service("a", &json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 28000}]}))
+        .await;
     viewer.until(&format!("{SUMMARY}.includes('ServicePool pair is full')")).await;
 
-    viewer.go("#/ports").await;
+    viewer.navigate("#/ports").await;
     viewer.until(&format!("{STATES} === 'ready,ready,ready'")).await;
-    viewer.create("b", &json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 28001}]})).await;
+    viewer
+        .create_service("b", &json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 28001}]}))
+        .await;
     viewer
         .until(&format!("{STATES} === 'full,ready,ready' && {SUMMARY}.includes('28000–28002 is full')"))
         .await;
     viewer.until("document.querySelector('.cards .fill').textContent === '2 of 2 allocated'").await;
     viewer.screenshot("full-range").await;
-    viewer.end().await;
+    viewer.finish().await;
 }
 
 #[tokio::test]
@@ -239,21 +247,21 @@ async fn a_user_without_a_session_is_asked_for_a_token() {
     // The server rejects the requests that were sent before the sign-in. It also rejects the invalid Service name, and that rejection may
     // arrive at any time.
     let is_invalid_name = |error: &str| error.contains("/web%252") && error.contains("status of 400");
-    viewer.end_ignoring_errors(|error| error.contains("status of 401") || is_invalid_name(error)).await;
+    viewer.finish_ignoring_errors(|error| error.contains("status of 401") || is_invalid_name(error)).await;
 }
 
 #[rstest::rstest]
-#[case::lab(Host::Lab)]
-#[case::run(Host::Run)]
+#[case::lab(UiServer::Lab)]
+#[case::run(UiServer::Run)]
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn every_view_has_its_content_accessible_names_and_keyboard_navigation(#[case] host: Host) {
-    let viewer = Viewer::start_on(host, &["--nodes=1"]).await;
+async fn every_view_has_its_content_accessible_names_and_keyboard_navigation(#[case] ui_server: UiServer) {
+    let viewer = Viewer::start_on(ui_server, &["--nodes=1"]).await;
     viewer.browser.set_viewport(1400, 1000, false).await.unwrap();
     let ports = json!([{"port": 80, "nodePort": 30080}]);
     let spec =
         json!({"type": "NodePort", "clusterIP": "10.96.0.77", "selector": {"app": "none"}, "ports": ports});
-    viewer.create("web", &spec).await;
+    viewer.create_service("web", &spec).await;
     viewer.open().await;
     viewer.click("[aria-label='Explain Service default/web']").await;
     viewer.until_text(".explained", "NoPods").await;
@@ -264,21 +272,21 @@ async fn every_view_has_its_content_accessible_names_and_keyboard_navigation(#[c
         ("#/service/default/web", "matches no pods"),
         ("#/reconciles", "default/web"),
     ] {
-        viewer.go(hash).await;
+        viewer.navigate(hash).await;
         viewer.until_text("main", content).await;
-        assert_eq!(viewer.value("document.querySelector('#trouble').textContent").await, "", "{hash}");
+        assert_eq!(viewer.evaluate("document.querySelector('#trouble').textContent").await, "", "{hash}");
         viewer
             .until(&format!(
                 "location.hash === '{hash}' && document.querySelectorAll('main h1').length === 1"
             ))
             .await;
-        let unlabelled = "[...document.querySelectorAll('button, a, input, select, [role=application], [role=table], main section')].filter((one) => \
-            !(one.textContent.trim() || one.getAttribute('aria-label') || one.labels?.length)).map((one) => one.outerHTML)";
-        assert_eq!(viewer.value(unlabelled).await, json!([]), "{hash}");
-        let duplicate_ids = "[...document.querySelectorAll('[id]')].map((one) => one.id).filter((id, at, all) => all.indexOf(id) !== at)";
-        assert_eq!(viewer.value(duplicate_ids).await, json!([]), "{hash}");
-        let levels = "[...document.querySelectorAll('main h1, main h2, main h3')].map((one) => Number(one.tagName[1]))";
-        let levels: Vec<i64> = serde_json::from_value(viewer.value(levels).await).unwrap();
+        let unlabelled = "[...document.querySelectorAll('button, a, input, select, [role=application], [role=table], main section')].filter((element) => \
+            !(element.textContent.trim() || element.getAttribute('aria-label') || element.labels?.length)).map((element) => element.outerHTML)";
+        assert_eq!(viewer.evaluate(unlabelled).await, json!([]), "{hash}");
+        let duplicate_ids = "[...document.querySelectorAll('[id]')].map((element) => element.id).filter((id, at, all) => all.indexOf(id) !== at)";
+        assert_eq!(viewer.evaluate(duplicate_ids).await, json!([]), "{hash}");
+        let levels = "[...document.querySelectorAll('main h1, main h2, main h3')].map((element) => Number(element.tagName[1]))";
+        let levels: Vec<i64> = serde_json::from_value(viewer.evaluate(levels).await).unwrap();
         assert!(levels[0] == 1 && levels.windows(2).all(|pair| pair[1] <= pair[0] + 1), "{hash}: {levels:?}");
     }
     viewer
@@ -290,14 +298,14 @@ async fn every_view_has_its_content_accessible_names_and_keyboard_navigation(#[c
     for _ in 0..6 {
         viewer.browser.press(&["Tab"]).await.unwrap();
         reached.push(
-            viewer.value("document.activeElement.textContent.trim() || document.activeElement.id").await,
+            viewer.evaluate("document.activeElement.textContent.trim() || document.activeElement.id").await,
         );
     }
     assert_eq!(
         reached,
         ["Service control plane", "Services", "Addresses", "Node ports", "Reconciles", "go-to"]
     );
-    viewer.end().await;
+    viewer.finish().await;
 }
 
 #[tokio::test]
@@ -305,17 +313,21 @@ async fn every_view_has_its_content_accessible_names_and_keyboard_navigation(#[c
 async fn the_javascript_model_computes_addresses_cells_and_problems() {
     let viewer = Viewer::start(&[]).await;
     viewer.open().await;
+    // Wraps a script so that it can use the module `model.js` as `m`.
     let model =
         |script: &str| format!("return import(location.origin + '/page/model.js').then((m) => ({script}))");
-    let addresses = "['10.96.0.1', '::', '::1', 'fd00:10:96::1', '1:0:0:2::3', '2001:db8::1:0:0:1', '1:2:3:4:5:6:7:8'].filter((text) => { \
+    let failed_round_trips = "['10.96.0.1', '::', '::1', 'fd00:10:96::1', '1:0:0:2::3', '2001:db8::1:0:0:1', '1:2:3:4:5:6:7:8'].filter((text) => { \
         const { family, number } = m.parseAddress(text); return m.formatAddress(family, number) !== text; })";
-    assert_eq!(viewer.browser.run(&model(addresses)).await.unwrap(), json!([]));
+    assert_eq!(viewer.browser.run(&model(failed_round_trips)).await.unwrap(), json!([]));
     let wrongly_accepted = "['10.96.0', '256.1.1.1', '1::2::3', ':', 'g::1', '1:2:3:4:5:6:7:8:9', ''].filter((text) => m.parseAddress(text) !== null)";
     assert_eq!(viewer.browser.run(&model(wrongly_accepted)).await.unwrap(), json!([]));
-    let parts = "(() => { const range = { cidr: 'fd00::/64', usable: '18446744073709551615', band: 256 }; \
+    let cell_layouts = "(() => { const range = { cidr: 'fd00::/64', usable: '18446744073709551615', band: 256 }; \
         const space = m.addressSpace('k', range, {}, [], []); \
         return [m.window_(space), m.window_(space, 0n, 1n << 53n), m.window_(space, 0n, 512n)].map((view) => [view.cells, Number(view.bits)]); })()";
-    assert_eq!(viewer.browser.run(&model(parts)).await.unwrap(), json!([[2048, 53], [2048, 42], [512, 0]]));
+    assert_eq!(
+        viewer.browser.run(&model(cell_layouts)).await.unwrap(),
+        json!([[2048, 53], [2048, 42], [512, 0]])
+    );
     let shades = "[0, 1, 2, 511, 512].map((taken) => m.density(taken, 9n)).concat(m.density(1, 0n))";
     assert_eq!(viewer.browser.run(&model(shades)).await.unwrap(), json!([0, 1, 1, 4, 5, 4]));
     let problems_script = "(() => { const service = (name, ips) => [`d/${name}`, { ns: 'd', name, ips }]; \
@@ -325,7 +337,7 @@ async fn the_javascript_model_computes_addresses_cells_and_problems() {
         return m.addressHolders(rows, true).map((holder) => holder.problem); })()";
     let expected = json!([null, "unrecorded", "clash", "unowned", "clash"]);
     assert_eq!(viewer.browser.run(&model(problems_script)).await.unwrap(), expected);
-    viewer.end().await;
+    viewer.finish().await;
 }
 
 #[tokio::test]
@@ -334,12 +346,15 @@ async fn a_service_with_ready_pods_and_no_target_port_is_flagged_until_it_is_fix
     const LIST: &str = "document.querySelector('.services-list .list-body')?.textContent";
     let viewer = Viewer::start(&["--nodes=1"]).await;
     viewer
-        .create("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": "http"}]}))
+        .create_service(
+            "web",
+            &json!({"selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": "http"}]}),
+        )
         .await;
     let pod = json!({"metadata": {"name": "web", "labels": {"app": "web"}}, "spec": {"containers": [{"name": "c", "image": "x"}]}});
     viewer.lab.client.call("POST", "/api/v1/namespaces/default/pods", &pod).await.unwrap();
     viewer.open().await;
-    viewer.go("#/services?search=web").await;
+    viewer.navigate("#/services?search=web").await;
     viewer
         .until(&format!("['1/1', '80 -> http', 'NamedPortMissing'].every((text) => {LIST}?.includes(text))"))
         .await;
@@ -348,25 +363,26 @@ async fn a_service_with_ready_pods_and_no_target_port_is_flagged_until_it_is_fix
     viewer
         .until(&format!("{LIST}.includes('80 -> 80') && !document.querySelector('.services-list .tag')"))
         .await;
-    viewer.end().await;
+    viewer.finish().await;
 }
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn the_first_view_shows_a_broken_service_and_explains_in_plain_terms() {
+async fn the_start_view_flags_a_broken_service_and_opens_an_explanation() {
     const DRAWER: &str = "document.querySelector('.explained')";
     let viewer = Viewer::start(&[]).await;
     viewer.browser.set_viewport(1400, 900, false).await.unwrap();
-    viewer.create("web", &json!({"selector": {"app": "none"}, "ports": [{"port": 80}]})).await;
+    viewer.create_service("web", &json!({"selector": {"app": "none"}, "ports": [{"port": 80}]})).await;
     viewer.open().await;
     viewer.until("document.querySelector('main').textContent.includes('NoPods')").await;
     viewer.screenshot("first-light").await;
-    let why = "document.querySelector('[aria-label=\"Explain Service default/kubernetes\"]').click()";
-    viewer.browser.run(why).await.unwrap();
+    let click_explain =
+        "document.querySelector('[aria-label=\"Explain Service default/kubernetes\"]').click()";
+    viewer.browser.run(click_explain).await.unwrap();
     viewer
         .until(&format!("{DRAWER}.textContent.includes('Custom') && !{DRAWER}.querySelector('.problem')"))
         .await;
     viewer.until(&format!("{DRAWER}.querySelectorAll('[aria-label=Changes] th').length === 4")).await;
     viewer.screenshot("why-light").await;
-    viewer.end().await;
+    viewer.finish().await;
 }

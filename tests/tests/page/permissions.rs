@@ -1,4 +1,4 @@
-//! The web UI of `run --page` works with the controllers' default role, which kube-apiserver enforces.
+//! Tests that the web UI of `run --page` needs no permissions beyond the controllers' default RBAC role.
 
 use std::process::Command;
 
@@ -31,7 +31,7 @@ async fn a_service_is_shown_and_explained_with_the_default_role() {
         ("findings", "NoPods"),
     ] {
         let path = format!("/page/{}", cluster.server.at(path));
-        let (code, body) = cluster.ask_controllers(&path, token.as_deref()).await.unwrap();
+        let (code, body) = cluster.get_from_controllers(&path, token.as_deref()).await.unwrap();
         assert_eq!(code, 200, "{path}: {body}");
         has(&body, &[expected]);
     }
@@ -68,7 +68,7 @@ async fn a_user_set_up_by_the_guide_has_access_but_cannot_see_pod_environments()
     cluster.send("POST", PODS, &pod).await.unwrap();
     let (_, token) = run("kubectl -n default create token viewer");
     let path = cluster.server.at("/page/object/pods/{namespace}/web-1");
-    let (code, body) = cluster.ask_controllers(&path, Some(token.trim())).await.unwrap();
+    let (code, body) = cluster.get_from_controllers(&path, Some(token.trim())).await.unwrap();
     assert!(code == 200 && body.contains("web-1") && !body.contains("hunter2"), "{code}: {body}");
     cluster.stop().await.unwrap();
 }

@@ -1,10 +1,11 @@
-//! Tests in Chromium the diagram of a request's path on a Service's page, and the load balancer addresses in the other views.
+//! Tests the web UI's diagram of the path that a request takes through a Service. Also tests how the other views show load balancer
+//! addresses. The tests run in Chromium.
 
 use rstest::rstest;
 use serde_json::{Value, json};
 use service_tests::servers::lab::SERVICES;
 
-use crate::viewer::{FITS_WINDOW, Host, Viewer};
+use crate::viewer::{FITS_WINDOW, UiServer, Viewer};
 
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const POOLS: &str = "/apis/service-control-plane.io/v1alpha1/loadbalancerpools";
@@ -16,8 +17,8 @@ fn template(version: &str) -> Value {
     json!({"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [container]}})
 }
 
-/// Writes the status that the load balancer controller and an announcer would write.
-async fn announce(viewer: &Viewer, status: &str, message: &str) {
+/// Gives the Service `web` a load balancer address, and sets the condition that says whether a node announces that address on the network.
+async fn write_announced_status(viewer: &Viewer, status: &str, message: &str) {
     let condition = |name: &str, status: &str, message: &str| {
         json!({"type": format!("service-control-plane.io/{name}"), "status": status, "message": message,
             "reason": if status == "True" { "Assigned" } else { "NoInterface" }, "lastTransitionTime": "2026-01-01T00:00:00Z"})
@@ -31,9 +32,9 @@ async fn announce(viewer: &Viewer, status: &str, message: &str) {
     viewer.send("PATCH", &format!("{SERVICES}/web/status"), &status).await;
 }
 
-/// Starts a browser and a lab. The lab has a LoadBalancer Service `web` with four pods in two zones.
-async fn viewer_with_load_balancer(host: Host) -> Viewer {
-    let viewer = Viewer::start_on(host, &["--nodes=2", "--zones=a,b"]).await;
+/// Starts a browser and a lab (our own API server). The lab has a LoadBalancer Service `web` with four pods in two zones.
+async fn viewer_with_load_balancer(ui_server: UiServer) -> Viewer {
+    let viewer = Viewer::start_on(ui_server, &["--nodes=2", "--zones=a,b"]).await;
     viewer.browser.set_viewport(1400, 900, false).await.unwrap();
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "LoadBalancerPool",
         "metadata": {"name": "lan"}, "spec": {"addresses": ["192.0.2.10-192.0.2.29"]}});
@@ -44,20 +45,20 @@ async fn viewer_with_load_balancer(host: Host) -> Viewer {
     let spec = json!({"type": "LoadBalancer", "clusterIP": "10.96.0.77", "ipFamilyPolicy": "RequireDualStack",
         "selector": {"app": "web"}, "trafficDistribution": "PreferSameZone",
         "ports": [{"port": 80, "targetPort": "http", "nodePort": 30080}]});
-    viewer.create("web", &spec).await;
-    announce(&viewer, "True", "node k8s-node-2 announces 192.0.2.10 on eth0").await;
+    viewer.create_service("web", &spec).await;
+    write_announced_status(&viewer, "True", "node k8s-node-2 announces 192.0.2.10 on eth0").await;
     viewer.open().await;
     viewer
 }
 
 #[rstest]
-#[case::lab(Host::Lab)]
-#[case::run(Host::Run)]
+#[case::lab(UiServer::Lab)]
+#[case::run(UiServer::Run)]
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn the_request_path_updates_during_a_rollout_and_marks_the_failing_step(#[case] host: Host) {
-    let viewer = viewer_with_load_balancer(host).await;
-    viewer.go("#/service/default/web").await;
+async fn the_request_path_updates_during_a_rollout_and_marks_the_failing_step(#[case] ui_server: UiServer) {
+    let viewer = viewer_with_load_balancer(ui_server).await;
+    viewer.navigate("#/service/default/web").await;
     // Each pod has an endpoint in both IP families, and is drawn once.
     viewer.until("document.querySelectorAll('.pod.ready').length === 4").await;
     viewer.until("document.querySelectorAll('.slice').length === 2").await;
@@ -74,18 +75,18 @@ async fn the_request_path_updates_during_a_rollout_and_marks_the_failing_step(#[
     viewer.screenshot("path-light").await;
 
     // The arrow keys move within a zone, and the focus survives a redraw.
-    viewer.value("document.querySelector('.zone-card button').focus()").await;
+    viewer.evaluate("document.querySelector('.zone-card button').focus()").await;
     viewer.browser.press(&["ArrowRight", "Enter"]).await.unwrap();
     viewer.until_text("dialog[open] h2", "Pod default/web-").await;
     viewer.browser.press(&["Escape"]).await.unwrap();
-    viewer.value("document.querySelector('.zone-card button').focus()").await;
+    viewer.evaluate("document.querySelector('.zone-card button').focus()").await;
     let names = "[...document.querySelectorAll('.pod-name')].map((name) => name.textContent)";
-    let old = viewer.value(names).await;
+    let old = viewer.evaluate(names).await;
     viewer.send("PATCH", &format!("{DEPLOYMENTS}/web"), &json!({"spec": {"template": template("v2")}})).await;
     viewer.until(&format!("{names}.length === 4 && {names}.every((name) => !{old}.includes(name))")).await;
-    assert_eq!(viewer.value("document.activeElement.dataset.key").await, "node k8s-node-1");
+    assert_eq!(viewer.evaluate("document.activeElement.dataset.key").await, "node k8s-node-1");
 
-    announce(&viewer, "False", "no node has an interface for 192.0.2.10").await;
+    write_announced_status(&viewer, "False", "no node has an interface for 192.0.2.10").await;
     viewer.until_text("[data-step=balancer].broken", "AddressNotAnnounced").await;
     viewer
         .until(
@@ -97,8 +98,8 @@ async fn the_request_path_updates_during_a_rollout_and_marks_the_failing_step(#[
     viewer.until_text(".fixes", "Fix: ").await;
     viewer.browser.set_viewport(390, 844, true).await.unwrap();
     viewer.screenshot("path-broken-narrow-dark").await;
-    assert_eq!(viewer.value(FITS_WINDOW).await, true);
-    viewer.end().await;
+    assert_eq!(viewer.evaluate(FITS_WINDOW).await, true);
+    viewer.finish().await;
 }
 
 #[tokio::test]
@@ -106,10 +107,10 @@ async fn the_request_path_updates_during_a_rollout_and_marks_the_failing_step(#[
 async fn slice_bars_show_capacity_and_findings_agree_with_pod_readiness() {
     let viewer = Viewer::start(&["--nodes=1", "--max-endpoints-per-slice=4"]).await;
     viewer.browser.set_viewport(1400, 900, false).await.unwrap();
-    viewer.create("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]})).await;
+    viewer.create_service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]})).await;
     viewer.create_pod("web-0", &json!({"lab.service-controller-manager.io/never-ready": "true"})).await;
     viewer.open().await;
-    viewer.go("#/service/default/web").await;
+    viewer.navigate("#/service/default/web").await;
     viewer.until_text(".request-path", "The only pod, web-0, is not ready").await;
     let observe = "const path = document.querySelector('.request-path'); window.contradictions = []; \
         new MutationObserver(() => { \
@@ -124,17 +125,17 @@ async fn slice_bars_show_capacity_and_findings_agree_with_pod_readiness() {
     }
     let bars = "[...document.querySelectorAll('.capacity')].map((bar) => \
         [Math.round(100 * bar.firstChild.offsetWidth / bar.offsetWidth), bar.nextSibling.textContent]).sort()";
-    assert_eq!(viewer.value(bars).await, json!([[100, "4 of 4 endpoints"], [25, "1 of 4 endpoints"]]));
-    assert_eq!(viewer.value("contradictions").await, json!([]));
-    viewer.end().await;
+    assert_eq!(viewer.evaluate(bars).await, json!([[100, "4 of 4 endpoints"], [25, "1 of 4 endpoints"]]));
+    assert_eq!(viewer.evaluate("contradictions").await, json!([]));
+    viewer.finish().await;
 }
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn five_thousand_endpoints_fit_a_screen_and_one_bad_one_stands_out() {
+async fn five_thousand_endpoints_fit_a_screen_and_one_unready_endpoint_stands_out() {
     let viewer = Viewer::start(&[]).await;
     viewer.browser.set_viewport(1400, 900, true).await.unwrap();
-    viewer.create("big", &json!({"ports": [{"port": 80}]})).await;
+    viewer.create_service("big", &json!({"ports": [{"port": 80}]})).await;
     for slice in 0..50 {
         let endpoint = |index: usize| {
             let node = (slice * 100 + index) % 1000;
@@ -148,36 +149,36 @@ async fn five_thousand_endpoints_fit_a_screen_and_one_bad_one_stands_out() {
         viewer.send("POST", SLICES, &object).await;
     }
     viewer.open().await;
-    viewer.go("#/service/default/big").await;
+    viewer.navigate("#/service/default/big").await;
     viewer.until_text(".slice", "50 slices4,999/5,000 ready").await;
     viewer.until_text(".slice", "5,000 of 50,000 endpoints").await;
     viewer.screenshot("path-large-dark").await;
-    let height = viewer.value("document.querySelector('.stages').offsetHeight").await;
+    let height = viewer.evaluate("document.querySelector('.stages').offsetHeight").await;
     assert!(height.as_u64().unwrap() < 900, "{height}");
     viewer.click("button.tile.condition-unready").await;
     viewer.until("document.querySelector('.endpoints-list').getAttribute('aria-rowcount') === '6'").await;
     viewer.until_text(".endpoints-list", "10.1.49.99not ready").await;
     viewer.browser.set_viewport(390, 844, true).await.unwrap();
-    assert_eq!(viewer.value(FITS_WINDOW).await, true);
-    viewer.end().await;
+    assert_eq!(viewer.evaluate(FITS_WINDOW).await, true);
+    viewer.finish().await;
 }
 
 #[tokio::test]
 #[ignore = "needs chromedriver"]
 async fn load_balancer_addresses_and_pools_are_listed_and_found() {
-    let viewer = viewer_with_load_balancer(Host::Lab).await;
+    let viewer = viewer_with_load_balancer(UiServer::Lab).await;
     viewer.until_text(".services-list", "192.0.2.10").await;
-    viewer.create("legacy", &json!({"externalIPs": ["198.51.100.7"], "ports": [{"port": 80}]})).await;
+    viewer.create_service("legacy", &json!({"externalIPs": ["198.51.100.7"], "ports": [{"port": 80}]})).await;
     for (text, selector, expected) in [
         ("192.0.2.10", ".panel", "default/web"),
         ("198.51.100.7", "main", "1 shown of 3 Services"),
         ("lan", ".chosen", "load balancer poollan"),
         ("203.0.113.1", "main", "No Service matches “203.0.113.1”"),
     ] {
-        viewer.value(&format!("document.querySelector('#go-to').value = '{text}'")).await;
-        viewer.value("document.querySelector('#search').requestSubmit()").await;
+        viewer.evaluate(&format!("document.querySelector('#go-to').value = '{text}'")).await;
+        viewer.evaluate("document.querySelector('#search').requestSubmit()").await;
         viewer.until_text(selector, expected).await;
     }
-    assert_eq!(viewer.value("document.querySelector('.nothing').hidden").await, false);
-    viewer.end().await;
+    assert_eq!(viewer.evaluate("document.querySelector('.nothing').hidden").await, false);
+    viewer.finish().await;
 }

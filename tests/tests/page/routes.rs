@@ -1,4 +1,5 @@
-//! Tests the web UI of `lab` and `run --page` over HTTP: access control, data and live updates.
+//! Tests the web UI over HTTP: access control, data and live updates. Two commands serve the UI: `lab` (our own API server) and
+//! `run --page`.
 
 use std::time::Duration;
 
@@ -37,7 +38,7 @@ fn anonymous_client(target: &Target) -> Client {
     Client::new(Target { token: None, ..target.clone() })
 }
 
-/// The web UI's stream of server-sent events. Events that no call has consumed yet are buffered.
+/// The web UI's stream of server-sent events. An event stays buffered until a call to `until` consumes it.
 pub(crate) struct Events {
     body: Incoming,
     text: String,
@@ -52,11 +53,12 @@ impl Events {
         Self { body: response.into_body(), text: String::new(), buffered: Vec::new() }
     }
 
-    /// Waits for the first event of this name whose data satisfies `holds`. Consumes the event, and returns its data.
-    pub(crate) async fn until(&mut self, name: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    /// Waits for the first event of this name whose data satisfies `is_match`. Consumes the event, and returns its data.
+    pub(crate) async fn until(&mut self, name: &str, is_match: impl Fn(&Value) -> bool) -> Value {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let found = self.buffered.iter().position(|(event_name, data)| event_name == name && holds(data));
+            let found =
+                self.buffered.iter().position(|(event_name, data)| event_name == name && is_match(data));
             if let Some(at) = found {
                 return self.buffered.remove(at).1;
             }
@@ -77,9 +79,9 @@ impl Events {
     }
 }
 
-/// Returns the web UI's data once `kinds` are current and no other kind is still loading. If a kind finished loading later, the UI would
-/// reload all data.
-pub(crate) async fn rows(client: &Client, events: &mut Events, kinds: &[&str]) -> Value {
+/// Returns the web UI's data once the resources in `kinds` are up to date. This also waits until all other resources have loaded, because
+/// the UI reloads all data whenever a resource finishes loading.
+pub(crate) async fn wait_for_data(client: &Client, events: &mut Events, kinds: &[&str]) -> Value {
     loop {
         let (code, all) = client.get("/page/data").await.unwrap();
         assert_eq!(code, 200, "{all}");
@@ -89,6 +91,7 @@ pub(crate) async fn rows(client: &Client, events: &mut Events, kinds: &[&str]) -
         {
             return all;
         }
+        // The event `anew` tells the client to reload all data.
         events.until("anew", |_| true).await;
     }
 }
@@ -129,7 +132,7 @@ async fn the_printed_link_works_once_and_grants_access_only_to_the_web_ui() {
 async fn changes_and_reconciles_are_streamed_as_they_happen() {
     let lab = Lab::start_with(BINARY, RANGES, "30000-32767", &["--nodes=1", "--zones=a"]).await.unwrap();
     let mut events = Events::follow(&lab.client).await;
-    let all = rows(
+    let all = wait_for_data(
         &lab.client,
         &mut events,
         &["services", "ipaddresses", "servicecidrs", "nodeportranges", "nodes"],
@@ -167,16 +170,16 @@ async fn changes_and_reconciles_are_streamed_as_they_happen() {
         (&json!("ready"), &json!("default/web-1"), &json!("a"))
     );
 
-    let (code, why) = lab.client.get("/page/explain/service/default/web").await.unwrap();
+    let (code, explanation) = lab.client.get("/page/explain/service/default/web").await.unwrap();
     assert_eq!(
-        (code, &why["kind"], &why["pods"][0]["state"]),
+        (code, &explanation["kind"], &explanation["pods"][0]["state"]),
         (200, &json!("ServiceExplanation"), &json!("Ready"))
     );
-    let (_, why) = lab.client.get("/page/explain/ip/10.96.0.77").await.unwrap();
-    assert_eq!(why["holding"], "Held", "{why}");
-    let (code, why) = lab.client.get("/page/explain/service/default/wed").await.unwrap();
+    let (_, explanation) = lab.client.get("/page/explain/ip/10.96.0.77").await.unwrap();
+    assert_eq!(explanation["holding"], "Held", "{explanation}");
+    let (code, explanation) = lab.client.get("/page/explain/service/default/wed").await.unwrap();
     assert_eq!(code, 404);
-    assert!(why["error"].as_str().unwrap().contains("did you mean web?"), "{why}");
+    assert!(explanation["error"].as_str().unwrap().contains("did you mean web?"), "{explanation}");
 
     lab.client.call("DELETE", &format!("{SERVICES}/web"), &Value::Null).await.unwrap();
     events.until("changes", |payload| payload["gone"]["services"] == json!(["default/web"])).await;
@@ -184,14 +187,14 @@ async fn changes_and_reconciles_are_streamed_as_they_happen() {
 }
 
 #[tokio::test]
-async fn the_web_ui_of_run_admits_only_users_that_the_api_server_authorizes() {
+async fn the_web_ui_of_the_run_command_admits_only_users_that_the_api_server_authorizes() {
     let lab = Lab::start(BINARY, RANGES, "30000-32767").await.unwrap();
     let dir = lab.server.dir.path();
     let kubeconfig = dir.join("run.kubeconfig");
     std::fs::write(&kubeconfig, kubeconfig_text(&lab.server.target.url())).unwrap();
-    for (more, code) in [(&["--page"][..], 200), (&[], 404)] {
+    for (flags, code) in [(&["--page"][..], 200), (&[], 404)] {
         let mut command = Command::new(BINARY);
-        command.arg("run").arg(format!("--kubeconfig={}", kubeconfig.display())).args(more);
+        command.arg("run").arg(format!("--kubeconfig={}", kubeconfig.display())).args(flags);
         let process = start_controllers(command, &dir.join("run.log")).await.unwrap();
         let target = secure_port(&process).unwrap();
         let authorized = Client::new(Target { token: lab.server.target.token.clone(), ..target.clone() });
@@ -199,7 +202,7 @@ async fn the_web_ui_of_run_admits_only_users_that_the_api_server_authorizes() {
         assert_eq!(process.output().contains(&format!("{}/page/", target.url())), code == 200);
         if code == 200 {
             let mut events = Events::follow(&authorized).await;
-            let all = rows(&authorized, &mut events, &["services", "servicecidrs"]).await;
+            let all = wait_for_data(&authorized, &mut events, &["services", "servicecidrs"]).await;
             assert_eq!(all["rows"]["services"][0]["name"], "kubernetes");
             for path in [
                 "app.js",

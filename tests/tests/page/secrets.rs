@@ -1,4 +1,5 @@
-//! No route of the web UI reveals a pod's environment or arguments, or an annotation or message that repeats them.
+//! Tests that no route of the web UI reveals a pod's environment or arguments. Annotations and messages can contain copies of that data,
+//! so the tests cover them too.
 
 use serde_json::{Value, json};
 use service_tests::{
@@ -6,7 +7,7 @@ use service_tests::{
     servers::lab::{Lab, SERVICES},
 };
 
-use crate::routes::{Events, rows};
+use crate::routes::{Events, wait_for_data};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const PASSWORD: &str = "hunter2";
@@ -94,7 +95,7 @@ async fn send(lab: &Lab, method: &str, path: &str, body: &Value) {
     assert!(code < 300, "{method} {path}: {response}");
 }
 
-async fn plant_passwords(lab: &Lab) {
+async fn store_password_everywhere(lab: &Lab) {
     let mut paths = vec![
         "/apis/networking.k8s.io/v1/ipaddresses/10.96.0.77".to_owned(),
         "/apis/networking.k8s.io/v1/servicecidrs/kubernetes".to_owned(),
@@ -121,13 +122,13 @@ async fn plant_passwords(lab: &Lab) {
     send(lab, "PATCH", &format!("{PODS}/web-1/status"), &status).await;
 }
 
-/// The lab's UI has permission to read everything, so a missing permission cannot hide a leak.
+/// This test uses the UI of the lab (our own API server). That UI may read every object, so a missing permission cannot hide a leak.
 #[tokio::test]
 async fn no_route_reveals_a_password() {
     let lab = Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", &[]).await.unwrap();
     let mut events = Events::follow(&lab.client).await;
-    rows(&lab.client, &mut events, &["services"]).await;
-    plant_passwords(&lab).await;
+    wait_for_data(&lab.client, &mut events, &["services"]).await;
+    store_password_everywhere(&lab).await;
 
     let changes = events.until("changes", |changes| changes["set"]["services"][0]["name"] == "web").await;
     let is_published =

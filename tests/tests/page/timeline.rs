@@ -1,13 +1,13 @@
-//! A Service's timeline, and the log lines that the web UI shows, in Chromium.
+//! Tests how the web UI shows a Service's timeline and log lines. The tests run in Chromium.
 
 use rstest::rstest;
 use serde_json::{Value, json};
 use service_tests::servers::lab::{SERVICES, service};
 
-use crate::viewer::{FITS_WINDOW, Host, PODS, Viewer};
+use crate::viewer::{FITS_WINDOW, PODS, UiServer, Viewer};
 
 /// Clicks the middle of an element with the mouse.
-async fn point_at(viewer: &Viewer, selector: &str) {
+async fn click_with_mouse(viewer: &Viewer, selector: &str) {
     let script = format!(
         "[document.querySelector({})].map((found) => {{ found.scrollIntoView({{ block: 'center' }}); \
          const box = found.getBoundingClientRect(); \
@@ -20,17 +20,17 @@ async fn point_at(viewer: &Viewer, selector: &str) {
 }
 
 #[rstest]
-#[case::lab(Host::Lab)]
-#[case::run(Host::Run)]
+#[case::lab(UiServer::Lab)]
+#[case::run(UiServer::Run)]
 #[tokio::test]
 #[ignore = "needs chromedriver"]
-async fn the_timeline_shows_an_outage_and_the_lines_of_a_selected_change(#[case] host: Host) {
-    let viewer = Viewer::start_on(host, &["--nodes=1"]).await;
+async fn the_timeline_shows_an_outage_and_the_lines_of_a_selected_change(#[case] ui_server: UiServer) {
+    let viewer = Viewer::start_on(ui_server, &["--nodes=1"]).await;
     viewer.browser.set_viewport(1400, 1100, false).await.unwrap();
     viewer.open().await;
-    viewer.go("#/service/default/web").await;
+    viewer.navigate("#/service/default/web").await;
     viewer.until_text(".timeline-note", "its history is unknown").await;
-    viewer.create("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]})).await;
+    viewer.create_service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]})).await;
     viewer.create_pod("web-1", &json!({})).await;
     viewer.until("document.querySelector('.lane.endpoint .span.ready') !== null").await;
     viewer.send("DELETE", &format!("{PODS}/web-1?gracePeriodSeconds=0"), &Value::Null).await;
@@ -41,13 +41,13 @@ async fn the_timeline_shows_an_outage_and_the_lines_of_a_selected_change(#[case]
     viewer.until_text(".outages li", "no ready endpoint for").await;
     viewer.until_text(".outages li", "web-1").await;
 
-    point_at(&viewer, ".mark.endpoints:last-child").await;
+    click_with_mouse(&viewer, ".mark.endpoints:last-child").await;
     viewer.until_text(".timeline-log h3", " at ").await;
     viewer.until_text(".log-lines", "joined web-2").await;
     viewer.screenshot("timeline-light").await;
     viewer.browser.press(&["Home"]).await.unwrap();
     viewer.until("!document.querySelector('.log-lines').textContent.includes('web-2')").await;
-    assert_eq!(viewer.value("document.activeElement.ariaPressed").await, "true");
+    assert_eq!(viewer.evaluate("document.activeElement.ariaPressed").await, "true");
     viewer.browser.press(&["Escape"]).await.unwrap();
     viewer.until_text(".timeline-log h3", "Latest log lines").await;
 
@@ -55,8 +55,8 @@ async fn the_timeline_shows_an_outage_and_the_lines_of_a_selected_change(#[case]
     viewer.until("!document.querySelector('.timeline [aria-disabled=true]')").await;
     viewer.browser.set_viewport(390, 844, true).await.unwrap();
     viewer.screenshot("timeline-narrow-dark").await;
-    assert_eq!(viewer.value(FITS_WINDOW).await, true);
-    viewer.end().await;
+    assert_eq!(viewer.evaluate(FITS_WINDOW).await, true);
+    viewer.finish().await;
 }
 
 #[tokio::test]
@@ -65,9 +65,9 @@ async fn the_chart_keeps_a_short_outage_visible_and_escapes_html_in_names() {
     let viewer = Viewer::start(&[]).await;
     viewer.open().await;
     let (day, markup) = (86_400_000, "<img src=x>");
-    let count = |start: i64, end: i64, ready: u32| json!({"start": start, "end": end, "value": {"ready": ready, "total": 1}});
+    let ready_span = |start: i64, end: i64, ready: u32| json!({"start": start, "end": end, "value": {"ready": ready, "total": 1}});
     let timeline = json!({"start": 0, "end": day, "outages": [],
-        "ready": [{"spans": [count(0, 5000, 1), count(5000, 5001, 0), count(5001, day, 1)]}],
+        "ready": [{"spans": [ready_span(0, 5000, 1), ready_span(5000, 5001, 0), ready_span(5001, day, 1)]}],
         "rows": [{"name": markup, "reason": markup, "spans": []}],
         "changes": [{"at": 0, "kind": "refusal", "summary": markup, "lines": [1]}]});
     let script = format!(
@@ -77,8 +77,12 @@ async fn the_chart_keeps_a_short_outage_visible_and_escapes_html_in_names() {
          lanes.append(...new module.Chart({timeline}, 600).draw().flat()); \
          return [lanes.querySelector('.zero').offsetWidth >= 4, lanes.querySelector('.endpoint').textContent]; }})"
     );
-    assert_eq!(viewer.value(&script).await, json!([true, markup.repeat(2)]), "the name and the reason");
-    viewer.end().await;
+    assert_eq!(
+        viewer.evaluate(&script).await,
+        json!([true, markup.repeat(2)]),
+        "the outage should be visible, and the name and the reason should appear as plain text"
+    );
+    viewer.finish().await;
 }
 
 #[tokio::test]
@@ -87,13 +91,13 @@ async fn the_demo_shows_allocations_releases_and_rejections_despite_its_log_leve
     let viewer = Viewer::start(&["--demo", "--nodes=1"]).await;
     viewer.browser.set_viewport(1400, 900, false).await.unwrap();
     let spec = json!({"clusterIP": "10.96.0.77", "ports": [{"port": 80}]});
-    viewer.create("web-old", &spec).await;
+    viewer.create_service("web-old", &spec).await;
     let (code, response) = viewer.lab.client.call("POST", SERVICES, &service("web", &spec)).await.unwrap();
     assert_eq!(code, 422, "{response}");
     viewer.send("DELETE", &format!("{SERVICES}/web-old"), &Value::Null).await;
     viewer.open().await;
 
-    viewer.go("#/service/default/web-old").await;
+    viewer.navigate("#/service/default/web-old").await;
     viewer.click(".mark.allocation").await;
     viewer
         .until_text(".timeline-log:has(> .head button:not([hidden]))", "allocated clusterIP 10.96.0.77")
@@ -101,12 +105,12 @@ async fn the_demo_shows_allocations_releases_and_rejections_despite_its_log_leve
     viewer.click(".timeline-log a").await;
     viewer.until_text(".lines-list", "released clusterIP 10.96.0.77").await;
 
-    viewer.go("#/service/default/web").await;
+    viewer.navigate("#/service/default/web").await;
     viewer.click(".mark.refusal").await;
     viewer.until_text(".log-lines", "already allocated").await;
     viewer.click(".timeline-log a").await;
     viewer.until_text(".lines-list", "rejected a Service").await;
     let objects = "[...document.querySelectorAll('.lines-list .object')].map((link) => link.textContent)";
-    assert_eq!(viewer.value(objects).await, json!(["default/web"]), "a full name selects one Service");
-    viewer.end().await;
+    assert_eq!(viewer.evaluate(objects).await, json!(["default/web"]), "a full name selects one Service");
+    viewer.finish().await;
 }

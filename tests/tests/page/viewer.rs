@@ -1,4 +1,4 @@
-//! A lab, a process that serves the web UI, and a browser that shows it.
+//! The fixture of the browser tests: a lab (our own API server), a process that serves the web UI, and a browser that shows the UI.
 
 use std::path::PathBuf;
 
@@ -22,38 +22,41 @@ pub(crate) const FITS_WINDOW: &str =
 
 /// The command that runs the endpoint controllers and serves the web UI.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Host {
+pub(crate) enum UiServer {
     Lab,
     Run,
 }
 
+/// A browser, together with the servers whose web UI it shows.
 pub(crate) struct Viewer {
     pub(crate) lab: Lab,
     pub(crate) browser: Browser,
+    /// The process of the `run` command, if that command serves the web UI.
     run: Option<Process>,
 }
 
 impl Viewer {
     pub(crate) async fn start(lab_flags: &[&str]) -> Self {
-        Self::start_on(Host::Lab, lab_flags).await
+        Self::start_on(UiServer::Lab, lab_flags).await
     }
 
-    pub(crate) async fn start_on(host: Host, lab_flags: &[&str]) -> Self {
+    pub(crate) async fn start_on(ui_server: UiServer, lab_flags: &[&str]) -> Self {
         assert!(browser::is_installed().await, "this test needs chromedriver on PATH");
         let mut flags = lab_flags.to_vec();
-        if host == Host::Run {
+        if ui_server == UiServer::Run {
             flags.push("--controllers=*,-endpointslice-controller,-endpoints-controller,-endpointslice-mirroring-controller");
         }
         let ranges = ["10.96.0.0/12", "fd00:10:96::/112"];
         let lab = Lab::start_with(BINARY, &ranges, "30000-32767", &flags).await.unwrap();
-        let run = match host {
-            Host::Lab => None,
-            Host::Run => Some(start_run(&lab).await),
+        let run = match ui_server {
+            UiServer::Lab => None,
+            UiServer::Run => Some(start_run(&lab).await),
         };
         Self { lab, browser: Browser::start().await.unwrap(), run }
     }
 
-    /// Opens the link that the lab printed or, if `run` serves the web UI, a link that is requested from `run`.
+    /// Opens the web UI with a sign-in link. If the `run` command serves the UI, the link is requested from that process. Otherwise the
+    /// link comes from the lab's output.
     pub(crate) async fn open(&self) {
         let link = if let Some(run) = &self.run {
             let token = self.lab.server.target.token.clone();
@@ -68,16 +71,20 @@ impl Viewer {
         self.until("document.querySelector('#state').textContent === 'live'").await;
     }
 
-    pub(crate) async fn go(&self, hash: &str) {
+    pub(crate) async fn navigate(&self, hash: &str) {
         self.browser.run(&format!("location.hash = {}", Value::from(hash))).await.unwrap();
     }
 
     /// Waits until a JavaScript expression is true. The expression may refer to elements that do not exist yet.
     pub(crate) async fn until(&self, script: &str) -> Value {
-        let absent = "if (error instanceof TypeError) return false; throw error";
-        match self.browser.until(&format!("try {{ return {script} }} catch (error) {{ {absent} }}")).await {
+        let ignore_missing_element = "if (error instanceof TypeError) return false; throw error";
+        match self
+            .browser
+            .until(&format!("try {{ return {script} }} catch (error) {{ {ignore_missing_element} }}"))
+            .await
+        {
             Ok(value) => value,
-            Err(error) => panic!("{error}\n{}", self.value("document.body.innerText").await),
+            Err(error) => panic!("{error}\n{}", self.evaluate("document.body.innerText").await),
         }
     }
 
@@ -92,7 +99,7 @@ impl Viewer {
             .await;
     }
 
-    pub(crate) async fn value(&self, script: &str) -> Value {
+    pub(crate) async fn evaluate(&self, script: &str) -> Value {
         self.browser.run(&format!("return {script}")).await.unwrap()
     }
 
@@ -110,7 +117,7 @@ impl Viewer {
         assert!(code < 300, "{method} {path}: {response}");
     }
 
-    pub(crate) async fn create(&self, name: &str, spec: &Value) {
+    pub(crate) async fn create_service(&self, name: &str, spec: &Value) {
         self.send("POST", SERVICES, &service(name, spec)).await;
     }
 
@@ -122,12 +129,12 @@ impl Viewer {
     }
 
     /// Checks that the browser logged no errors, and stops everything.
-    pub(crate) async fn end(self) {
-        self.end_ignoring_errors(|_| false).await;
+    pub(crate) async fn finish(self) {
+        self.finish_ignoring_errors(|_| false).await;
     }
 
-    /// Like [`end`](Self::end), for a test that causes errors on purpose.
-    pub(crate) async fn end_ignoring_errors(self, is_expected: impl Fn(&str) -> bool) {
+    /// Like [`finish`](Self::finish), for a test that causes errors on purpose.
+    pub(crate) async fn finish_ignoring_errors(self, is_expected: impl Fn(&str) -> bool) {
         let mut console_errors = self.browser.console_errors().await.unwrap();
         console_errors.retain(|error| !is_expected(error));
         assert!(console_errors.is_empty(), "{console_errors:#?}");

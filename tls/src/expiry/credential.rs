@@ -8,9 +8,8 @@ use crate::Validity;
 
 /// How long before its expiry a credential should be renewed.
 pub(super) const NOTICE_PERIOD: SignedDuration = SignedDuration::from_hours(30 * 24);
-/// A credential with at most this lifetime counts as short-lived: a tool may wait until the notice period has begun before renewing it.
-///
-/// This includes cert-manager's default lifetime of 90 days. cert-manager renews such a certificate 30 days before it expires.
+/// A credential with at most this lifetime counts as short-lived. Its renewal is due when a tenth of its lifetime is left, because
+/// `NOTICE_PERIOD` would be too early: cert-manager, for example, renews a 90-day certificate only 30 days before it expires.
 const SHORT_LIFETIME: SignedDuration = SignedDuration::from_hours(100 * 24);
 
 /// What a credential is used for.

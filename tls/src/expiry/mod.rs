@@ -1,4 +1,4 @@
-//! Warns before a certificate or a token that the user supplied expires. See `docs/decisions/0052-expiry.md`.
+//! Warns when a user-supplied certificate or token is about to expire. See `docs/decisions/0052-expiry.md`.
 //!
 //! The code that loads credentials keeps them in a [`Monitor`], which logs the warnings. The metrics get the credentials from
 //! [`monitored`].
@@ -41,8 +41,7 @@ impl Monitor {
 
     /// Logs each credential that has expired or expires soon, once a day.
     ///
-    /// Call this method every minute. A single timer that waits for the day of the first warning would not advance while the machine is
-    /// suspended.
+    /// Call this method every minute instead of setting one long timer, because timers stop while the machine is suspended.
     pub fn log(&self, now: Timestamp) {
         for reminder in self.0.lock().iter_mut() {
             let Some(notice) = reminder.take_notice(now) else { continue };

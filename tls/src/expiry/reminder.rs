@@ -6,7 +6,7 @@ use super::credential::{Credential, NOTICE_PERIOD, Renewal};
 
 /// How often a notice is repeated.
 const REPEAT_INTERVAL: SignedDuration = SignedDuration::from_hours(24);
-/// A credential with at most this lifetime is too short-lived to be renewed by hand.
+/// A credential with at most this lifetime is assumed to be renewed automatically, because it is too short-lived to be renewed by hand.
 const AUTOMATIC_LIFETIME: SignedDuration = SignedDuration::from_hours(48);
 
 /// What is logged about a credential.
@@ -20,15 +20,16 @@ pub(super) enum Notice {
 #[derive(Debug, Clone)]
 pub(super) struct Reminder {
     pub(super) credential: Credential,
-    /// Whether the credential is known to be renewed. If so, the warnings start only when a renewal is overdue.
-    is_renewed: bool,
+    /// Whether a renewal is expected, because the credential was renewed before, is very short-lived, or comes from a plugin. If so, the
+    /// warnings start only when the renewal is overdue.
+    expects_renewal: bool,
     last_notice: Option<(Notice, Timestamp)>,
 }
 
 impl Reminder {
     /// Creates the reminder for a newly loaded credential. `previous` holds the reminders of the credentials that were in use until now.
     pub(super) fn new(credential: Credential, previous: &[Self]) -> Self {
-        let is_renewed = match previous.iter().find(|old| old.credential.has_same_source(&credential)) {
+        let expects_renewal = match previous.iter().find(|old| old.credential.has_same_source(&credential)) {
             Some(old) if old.credential == credential => return old.clone(),
             Some(old) if old.credential.validity.not_after < credential.validity.not_after => true,
             _ => match credential.renewal {
@@ -37,13 +38,13 @@ impl Reminder {
                 Renewal::Plugin => true,
             },
         };
-        Self { credential, is_renewed, last_notice: None }
+        Self { credential, expects_renewal, last_notice: None }
     }
 
     /// Returns the notice to log at `now`, unless the same notice was returned within the last day.
     pub(super) fn take_notice(&mut self, now: Timestamp) -> Option<Notice> {
         let notice = self.notice(now)?;
-        // The clock may have been set back since the last notice.
+        // The absolute difference is used, because the clock may have been set back since the last notice.
         let is_repetition = self
             .last_notice
             .is_some_and(|(last, at)| last == notice && now.duration_since(at).abs() < REPEAT_INTERVAL);
@@ -59,8 +60,11 @@ impl Reminder {
         if now > credential.validity.not_after {
             return Some(Notice::Expired);
         }
-        let first_warning =
-            if self.is_renewed { credential.renewal_due() } else { credential.before_expiry(NOTICE_PERIOD) };
+        let first_warning = if self.expects_renewal {
+            credential.renewal_due()
+        } else {
+            credential.before_expiry(NOTICE_PERIOD)
+        };
         (now > first_warning).then_some(Notice::ExpiresSoon)
     }
 }

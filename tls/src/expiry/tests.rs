@@ -1,4 +1,4 @@
-//! Tests of the expiry warnings. The tests pass the time as an argument, so the wall clock can jump while no monotonic time passes.
+//! Tests of the expiry warnings. The current time is an argument, so the tests can move the clock forward or back without waiting.
 
 use rstest::rstest;
 
@@ -23,10 +23,10 @@ fn credential(start: i64, lifetime: i64, renewal: Renewal) -> Credential {
 
 #[rstest]
 #[case::kubeadm(365 * DAY, Renewal::Manual, 30 * DAY)]
-#[case::a_year_in_a_file(365 * DAY, Renewal::Unknown, 30 * DAY)]
-#[case::a_short_one_that_was_never_renewed(60 * DAY, Renewal::Unknown, 30 * DAY)]
-#[case::a_day_in_a_kubeconfig(DAY, Renewal::Manual, 30 * DAY)]
-#[case::a_day_in_a_file(DAY, Renewal::Unknown, DAY / 10)]
+#[case::one_year_certificate_file(365 * DAY, Renewal::Unknown, 30 * DAY)]
+#[case::sixty_day_certificate_file(60 * DAY, Renewal::Unknown, 30 * DAY)]
+#[case::one_day_certificate_in_a_kubeconfig(DAY, Renewal::Manual, 30 * DAY)]
+#[case::one_day_certificate_file(DAY, Renewal::Unknown, DAY / 10)]
 fn the_first_warning_depends_on_the_lifetime_and_the_source(
     #[case] lifetime: i64,
     #[case] renewal: Renewal,
@@ -95,12 +95,12 @@ fn fault_message_includes_the_file_and_the_date() {
 #[test]
 fn monitored_lists_a_file_once_and_only_while_it_is_in_use() {
     let [earlier, later] = [DAY, 2 * DAY].map(|lifetime| credential(0, lifetime, Renewal::Manual));
-    let (one, other) = (Monitor::default(), Monitor::default());
-    one.set([later.clone()]);
-    other.set([earlier.clone()]);
+    let (first, second) = (Monitor::default(), Monitor::default());
+    first.set([later.clone()]);
+    second.set([earlier.clone()]);
     assert_eq!(monitored(), [earlier]);
-    drop(other);
+    drop(second);
     assert_eq!(monitored(), [later]);
-    one.set([]);
+    first.set([]);
     assert!(monitored().is_empty());
 }

@@ -28,8 +28,9 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 const WARNING_PERIOD: Duration = Duration::from_mins(1);
 /// The first byte of a TLS connection.
 const HANDSHAKE_RECORD: u8 = 0x16;
-/// The response of Go's server to a client that does not use TLS.
-const NOT_TLS: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
+/// The response to a client that does not use TLS. Go's HTTP server sends the same response.
+const PLAIN_HTTP_RESPONSE: &[u8] =
+    b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
 /// Receives the error and the client address of a failed connection.
 pub type ErrorHook = Arc<dyn Fn(&io::Error, SocketAddr) + Send + Sync>;
@@ -39,7 +40,7 @@ pub type ErrorHook = Arc<dyn Fn(&io::Error, SocketAddr) + Send + Sync>;
 pub struct Options {
     /// The maximum number of open connections. Further clients wait in the listen queue.
     pub max_connections: usize,
-    /// How long an HTTP/1 connection may go without a complete request header.
+    /// An HTTP/1 connection is closed if no complete request header arrives within this time.
     ///
     /// The default exceeds client-go's idle timeout of 90 s. If the server's timeout were shorter, a client could send a request on a
     /// connection that the server is closing.
@@ -73,7 +74,7 @@ pub async fn serve(
     options: Options,
     shutdown: CancellationToken,
 ) {
-    let (mut connections, mut warned) = (JoinSet::new(), None);
+    let (mut connections, mut last_warning) = (JoinSet::new(), None);
     loop {
         let has_room = connections.len() < options.max_connections;
         let accepted = tokio::select! {
@@ -88,8 +89,8 @@ pub async fn serve(
             }
             // The usual cause is that the process is out of file descriptors. Do not return, because the open connections must continue.
             Err(error) => {
-                if warned.is_none_or(|at: Instant| at.elapsed() >= WARNING_PERIOD) {
-                    warned = Some(Instant::now());
+                if last_warning.is_none_or(|at: Instant| at.elapsed() >= WARNING_PERIOD) {
+                    last_warning = Some(Instant::now());
                     tracing::warn!(%error, "failed to accept a connection; retrying");
                 }
                 sleep(ACCEPT_BACKOFF).await;
@@ -126,11 +127,11 @@ impl Connection {
         let (router, client, draining) = (self.router.clone(), self.client, self.options.draining.clone());
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(ConnectInfo(client));
-            let (router, draining, http1) =
+            let (router, draining, is_http1) =
                 (router.clone(), draining.clone(), request.version() < Version::HTTP_2);
             async move {
                 router.oneshot(request).await.map(|mut response| {
-                    if http1 && draining.is_cancelled() {
+                    if is_http1 && draining.is_cancelled() {
                         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
                     }
                     response
@@ -155,7 +156,7 @@ async fn handshake(mut stream: TcpStream, config: Arc<ServerConfig>) -> io::Resu
     if first[0] == HANDSHAKE_RECORD {
         return TlsAcceptor::from(config).accept(stream).await;
     }
-    stream.write_all(NOT_TLS).await?;
+    stream.write_all(PLAIN_HTTP_RESPONSE).await?;
     stream.shutdown().await?;
     Err(io::Error::other("the client does not use TLS"))
 }

@@ -17,18 +17,21 @@ impl Planner<'_> {
             self.check_sharing(address, holder)?;
         }
         let pool = self.allocator.pool_of(address).ok_or_else(|| {
-            Problem::new(Reason::OutsideOfPools, format!("{address} is in no pool; add it to one"))
-                .with_first_fault_of(self.allocator.pools())
+            Problem::new(
+                Reason::OutsideOfPools,
+                format!("{address} is in no pool; add the address to a pool"),
+            )
+            .with_first_fault_of(self.allocator.pools())
         })?;
         self.check_access(address, pool)?;
         Ok(pool)
     }
 
-    /// Checks an address that the Service does not have yet. More rules apply to such an address than to an address that the Service keeps.
+    /// Checks an address that the Service does not have yet. This applies the rules of [`Self::check`], and three rules for new addresses.
     pub(super) fn check_new(&self, address: IpAddr) -> Result<(), Problem> {
         let pool = self.check(address)?;
         if !self.request.accepts_pool(pool) {
-            let message = format!("{address} is in {pool}, but another pool is requested");
+            let message = format!("{address} is in {pool}, but the Service requests another pool");
             return Err(Problem::new(Reason::OutsideOfPools, message));
         }
         if pool.avoids_subnet_edges && address.is_ipv4() && is_subnet_edge(address) {
@@ -69,7 +72,8 @@ impl Planner<'_> {
     }
 
     fn address_in_use(&self, address: IpAddr, holder: &ServiceKey) -> Problem {
-        let mut remedy = "to share it, give both the same allow-shared-ip annotation".to_owned();
+        let mut remedy =
+            "to share the address, give both Services the same allow-shared-ip annotation".to_owned();
         let held = self.allocator.addresses(&self.key);
         if !held.is_empty() && !held.contains(&address) {
             remedy += "; to swap addresses, first let one of the Services request a free address";
@@ -83,7 +87,7 @@ impl Planner<'_> {
             if *owner == self.key {
                 return Ok(());
             }
-            // Once the Service for which the address is reserved holds it, other Services may share it.
+            // Other Services may share a reserved address, but only after the owner of the reservation has been assigned that address.
             if self.allocator.holders(address).all(|holder| holder != owner) {
                 let message = format!("{address} is reserved for Service {owner} in {pool}");
                 return Err(Problem::new(Reason::AddressReserved, message));

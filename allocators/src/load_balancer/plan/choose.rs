@@ -16,8 +16,12 @@ const MAX_NAME_LENGTH: usize = 253;
 impl Planner<'_> {
     /// Chooses an address of `family`. If an address is reserved for the Service, only that address is considered.
     ///
-    /// Otherwise the first permitted address in this order is chosen: an address that the Service had before, an address that it can share
-    /// with another Service, the lowest free address, and an address that a host outside the cluster was seen to use.
+    /// Otherwise the first permitted address is chosen, in this order:
+    ///
+    /// 1. An address that the Service had before.
+    /// 2. An address that the Service can share with another Service.
+    /// 3. The lowest free address.
+    /// 4. An address that is normally avoided, because it was seen on a host outside the cluster.
     pub(super) fn choose(&self, family: Family) -> Result<IpAddr, Problem> {
         if let Some(reserved) = self.reserved_address(family) {
             return self.check_new(reserved).map(|()| reserved);
@@ -39,7 +43,7 @@ impl Planner<'_> {
             .ok_or_else(|| self.pool_full_problem(&pools, family))
     }
 
-    /// The address that is reserved for the Service, unless the Service requests a pool that does not contain that address.
+    /// The address that is reserved for the Service. If the Service requests a pool, the address must be in that pool.
     fn reserved_address(&self, family: Family) -> Option<IpAddr> {
         let is_in_requested_pool = |address: &IpAddr| {
             let pool = self.allocator.pool_of(*address);
@@ -49,7 +53,7 @@ impl Planner<'_> {
         reserved.filter(|address| Family::of(*address) == family).find(is_in_requested_pool)
     }
 
-    /// The addresses of the Services that have the same sharing key.
+    /// The addresses of the Services that have the same `allow-shared-ip` annotation as this Service.
     fn shareable_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let services = self.sharing.key.iter().flat_map(|key| self.allocator.by_sharing_key.get(key));
         services.flat_map(|service| self.allocator.addresses(service)).copied()
@@ -65,7 +69,8 @@ impl Planner<'_> {
         })
     }
 
-    /// Whether the address is chosen last, because a Service requests it or because it may be the network or broadcast address of a subnet.
+    /// Whether the address is chosen last. There are two reasons: a Service requests it, or it may be the network or broadcast address of a
+    /// subnet.
     ///
     /// The second reason does not apply to MetalLB's pools, which have the setting `avoidBuggyIPs` instead.
     fn is_last_resort(&self, pool: &Pool, address: IpAddr) -> bool {
@@ -73,8 +78,8 @@ impl Planner<'_> {
             || (pool.kind == PoolKind::LoadBalancerPool && is_subnet_edge(address))
     }
 
-    /// The pools from which the Service may get an address of this family. If there is no such pool, the error names the first condition
-    /// that no remaining pool meets.
+    /// The pools from which the Service may get an address of this family. The pools are filtered by one condition after another. If a
+    /// condition removes the last pool, the error names that condition.
     fn usable_pools(&self, family: Family) -> Result<Vec<(PoolId, &Pool)>, Problem> {
         let mut pools: Vec<_> = self.allocator.pools.iter().map(|(id, pool)| (*id, pool)).collect();
         let mut require = |condition: &dyn Fn(&Pool) -> bool, message: String| {
@@ -99,7 +104,7 @@ impl Planner<'_> {
             require(&|_| true, message.to_owned())?;
             require(&selects, "no pool selects this Service; check the pools' selectors".to_owned())?;
             require(&has_family, format!("no pool that selects this Service has {family} addresses"))?;
-            let message = "the pools that select this Service have autoAssign: false; name one in the annotation \
+            let message = "the pools that select this Service have autoAssign: false; name a pool in the annotation \
                            service-control-plane.io/address-pool";
             require(&|pool| pool.auto_assign, message.to_owned())?;
         }
@@ -118,8 +123,8 @@ impl Planner<'_> {
         Problem::new(Reason::PoolFull, message).with_first_fault_of(pools)
     }
 
-    /// Names an exclusion or another pool that overlaps the full pools, because an overlap leaves those pools fewer addresses than they
-    /// list.
+    /// The advice for pools that are full. If a Node, a ServiceCIDR or another pool has addresses that overlap `pools`, the advice names
+    /// that object, because an overlap can leave a pool with fewer addresses than are listed in its spec.
     fn remedy_for_full_pools(&self, pools: &[&Pool], family: Family) -> String {
         let overlaps = |other: AddressRange| {
             pools.iter().flat_map(|pool| pool.ranges_of(family)).any(|range| range.overlaps(other))
@@ -133,8 +138,8 @@ impl Planner<'_> {
         }
         let mut others = self.allocator.pools().filter(|other| !pools.contains(other));
         match others.find(|other| other.ranges.iter().copied().any(overlaps)) {
-            Some(other) => format!("add addresses to it, or remove its overlap with {other}"),
-            None => "add addresses to it".to_owned(),
+            Some(other) => format!("add addresses to the pool, or remove its overlap with {other}"),
+            None => "add addresses to the pool".to_owned(),
         }
     }
 }

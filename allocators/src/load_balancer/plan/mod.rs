@@ -25,7 +25,7 @@ pub struct Assignment {
     pub addresses: Vec<IpAddr>,
     /// Why an address is missing or breaks a rule. A Service can have both addresses and a problem.
     pub problem: Option<Problem>,
-    /// Whether the Service still lacks an address that it wants, and would take it if it became available.
+    /// Whether the Service is still waiting for an address. If so, it should be planned again when addresses become available.
     pub is_waiting: bool,
 }
 
@@ -35,7 +35,7 @@ impl LoadBalancers {
         &self,
         service: &Service,
         current: &[IpAddr],
-        namespace: &Labels,
+        namespace_labels: &Labels,
         now: Seconds,
     ) -> Assignment {
         let request = match Request::of(service) {
@@ -50,7 +50,7 @@ impl LoadBalancers {
             }
         };
         let (key, sharing) = (spec::key(service), Sharing::of(service));
-        Planner { allocator: self, service, key, sharing, request, namespace, now }.plan(current)
+        Planner { allocator: self, service, key, sharing, request, namespace_labels, now }.plan(current)
     }
 }
 
@@ -61,7 +61,7 @@ struct Planner<'a> {
     key: ServiceKey,
     sharing: Sharing,
     request: Request<'a>,
-    namespace: &'a Labels,
+    namespace_labels: &'a Labels,
     now: Seconds,
 }
 
@@ -72,8 +72,8 @@ impl Planner<'_> {
         addresses.retain(|address| families.contains(&Family::of(*address)));
         let is_new = addresses.is_empty();
 
-        // The first problem with an IP family that the Service requires, and the first problem with a family that `PreferDualStack` makes
-        // optional.
+        // The first problem with a required IP family, and the first problem with an optional family. Only a `PreferDualStack` Service has
+        // optional families.
         let (mut required_problem, mut optional_problem) = (None, None);
         for &family in families {
             match self.new_address(family, &addresses) {
@@ -99,7 +99,7 @@ impl Planner<'_> {
         Assignment { addresses, problem, is_waiting }
     }
 
-    /// The address of a family that a Service with `addresses` should get, or `None` if nothing changes for that family.
+    /// The new address of `family` for a Service that currently has `addresses`, or `None` if nothing changes for that family.
     fn new_address(&self, family: Family, addresses: &[IpAddr]) -> Result<Option<IpAddr>, Problem> {
         let Request { needs_all_families, addresses: requested, .. } = &self.request;
         match (first_of_family(addresses, family), first_of_family(requested, family)) {
@@ -112,16 +112,16 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether the Service needs an address of this family, or already has or requests such an address.
+    /// Whether `family` is required. This is the case if the Service needs all of its families, or has or requests an address of `family`.
     fn requires(&self, family: Family, addresses: &[IpAddr]) -> bool {
         self.request.needs_all_families
             || first_of_family(addresses, family).is_some()
             || first_of_family(&self.request.addresses, family).is_some()
     }
 
-    /// Whether the Service names a pool other than the pool that the address `held` came from.
+    /// Whether the Service requests a pool, and its current address `held` came from a different pool.
     ///
-    /// If the address came from the named pool and was later removed from that pool, the result is false, so the Service keeps the address.
+    /// If the address came from the requested pool but was later removed from that pool, the result is false, so the Service keeps it.
     fn requests_another_pool(&self, held: IpAddr) -> bool {
         self.request.pool.is_some_and(|name| {
             !self.allocator.pools().any(|pool| pool.name == name && pool.contains(held))
@@ -131,7 +131,7 @@ impl Planner<'_> {
 
     fn is_selected_by(&self, pool: &Pool) -> bool {
         let labels = self.service.metadata.labels.as_ref();
-        pool.selects(self.key.namespace(), self.namespace, labels.unwrap_or(&Labels::new()))
+        pool.selects(self.key.namespace(), self.namespace_labels, labels.unwrap_or(&Labels::new()))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Tests of planning in two steps: the check of a Service's requests, and the choice of its missing values.
+//! Tests of planning in two steps: the check of a Service's requests, and the choice of its missing cluster IPs and node ports.
 
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -7,17 +7,18 @@ use service_api::crds::Role;
 use super::*;
 use crate::plan::{TakenBefore, WholeRanges};
 
-fn fill_missing(cluster: &Cluster, spec: Value, before: &TakenBefore) -> Result<Value, PlanError> {
+/// The spec after `plan_missing`. `reusable` has the values that an earlier attempt already allocated to the Service.
+fn fill_missing(cluster: &Cluster, spec: Value, reusable: &TakenBefore) -> Result<Value, PlanError> {
     let mut service = service("web", spec);
     let mut rng = StdRng::seed_from_u64(3);
-    cluster.ledger.plan_missing(&mut service, before, &mut WholeRanges(&mut rng))?;
+    cluster.ledger.plan_missing(&mut service, reusable, &mut WholeRanges(&mut rng))?;
     Ok(serde_json::to_value(service.spec.unwrap()).unwrap())
 }
 
 #[test]
 fn plan_missing_keeps_stored_values_and_reuses_earlier_allocations() {
     let cluster = Cluster::new(&["10.96.0.0/24", "fd00::/120"], "30000-30019");
-    let before = TakenBefore {
+    let reusable = TakenBefore {
         addresses: vec!["10.96.0.200".parse().unwrap(), "fd00::77".parse().unwrap()],
         ports: vec![30003],
         health_checks: vec![30004],
@@ -28,7 +29,7 @@ fn plan_missing_keeps_stored_values_and_reuses_earlier_allocations() {
         "ports": [{"name": "a", "port": 53, "protocol": "TCP"}, {"name": "b", "port": 53, "protocol": "UDP"},
             {"name": "c", "port": 80, "nodePort": 30010}],
     });
-    let filled = fill_missing(&cluster, local, &before).unwrap();
+    let filled = fill_missing(&cluster, local, &reusable).unwrap();
     assert_eq!(filled["clusterIPs"], json!(["10.96.0.9", "fd00::77"]));
     let ports: Vec<&Value> = filled["ports"].as_array().unwrap().iter().map(|p| &p["nodePort"]).collect();
     assert_eq!(ports, [&json!(30003), &json!(30003), &json!(30010)]);
@@ -55,7 +56,7 @@ fn plan_missing_does_not_convert_prefer_dual_stack_when_the_cluster_changes_fami
 }
 
 #[test]
-fn plan_missing_gives_both_families_to_prefer_dual_stack_without_families() {
+fn plan_missing_defaults_prefer_dual_stack_to_both_families() {
     let filled = fill_missing(
         &dual_stack_cluster(),
         json!({"ipFamilyPolicy": "PreferDualStack"}),
@@ -68,8 +69,9 @@ fn plan_missing_gives_both_families_to_prefer_dual_stack_without_families() {
 #[test]
 fn plan_missing_leaves_the_service_unchanged_in_a_full_range() {
     let cluster = Cluster::new(&["10.96.0.0/24"], "30000-30000");
-    let two = json!({"type": "NodePort", "ports": [{"name": "a", "port": 1}, {"name": "b", "port": 2}]});
-    let mut service = service("web", two.clone());
+    let two_ports =
+        json!({"type": "NodePort", "ports": [{"name": "a", "port": 1}, {"name": "b", "port": 2}]});
+    let mut service = service("web", two_ports.clone());
     let before = service.clone();
     let mut rng = StdRng::seed_from_u64(3);
     let error = cluster
@@ -99,16 +101,16 @@ fn plan_missing_skips_earlier_allocations_that_the_ranges_no_longer_allow() {
         .unwrap();
     cluster.ledger.ports.set_range("excluded", "30000-30000".parse().unwrap(), Role::Excluded, None);
     cluster.ledger.ports.set_range("static", "30001-30001".parse().unwrap(), Role::StaticOnly, None);
-    let before =
+    let reusable =
         TakenBefore { addresses: vec![ip("10.97.0.50")], ports: vec![30000, 30001], health_checks: vec![] };
     let filled =
-        fill_missing(&cluster, json!({"type": "NodePort", "ports": [{"port": 80}]}), &before).unwrap();
+        fill_missing(&cluster, json!({"type": "NodePort", "ports": [{"port": 80}]}), &reusable).unwrap();
     assert!(filled["clusterIP"].as_str().unwrap().starts_with("10.96.0."), "{filled}");
     assert_eq!(filled["ports"][0]["nodePort"], 30002);
 }
 
 #[test]
-fn plan_missing_does_not_share_a_node_port_whose_protocol_another_port_uses() {
+fn plan_missing_does_not_share_a_node_port_between_ports_of_the_same_protocol() {
     let cluster = Cluster::new(&["10.96.0.0/24"], "30000-30001");
     let spec = json!({"type": "NodePort", "ports": [
         {"name": "a", "port": 53, "nodePort": 30000},
@@ -119,7 +121,7 @@ fn plan_missing_does_not_share_a_node_port_whose_protocol_another_port_uses() {
 }
 
 #[test]
-fn plan_missing_does_not_share_a_node_port_whose_protocol_another_service_holds() {
+fn plan_missing_does_not_use_a_number_and_protocol_that_another_service_holds() {
     let ports = PortLedger::new("30000-30001".parse().unwrap(), PortSharing::PerProtocol);
     let mut cluster = Cluster::with(&["10.96.0.0/24"], ports);
     let other = json!({"type": "NodePort", "ports": [{"port": 9, "protocol": "UDP", "nodePort": 30000}]});

@@ -1,4 +1,4 @@
-//! Tests of whole plans and of cluster IPs, and the fake cluster that all tests of the planner use.
+//! Tests whole plans and the planning of cluster IPs. This file also defines the fake cluster for all tests of the planner.
 #![allow(unused_must_use, reason = "the cluster below has committed every plan that it returns")]
 #![allow(clippy::needless_pass_by_value, reason = "JSON literals read best as plain arguments")]
 
@@ -83,6 +83,7 @@ impl Cluster {
         self.services[name].spec.as_ref().unwrap().health_check_node_port.unwrap_or(0)
     }
 
+    /// The number of allocated addresses, and the number of allocated node ports.
     fn allocated(&self) -> (u64, u64) {
         (self.ledger.addresses.usage().map(|u| u.allocated).sum(), self.ledger.ports.allocated())
     }
@@ -155,7 +156,7 @@ fn create_accepts_requested_addresses_in_either_order() {
 fn create_with_one_bad_address_allocates_neither(
     #[case] ips: &[&str],
     #[case] bad_address: &str,
-    #[case] why: &str,
+    #[case] cause: &str,
 ) {
     let mut cluster = dual_stack_cluster();
     let taken = json!({
@@ -166,9 +167,9 @@ fn create_with_one_bad_address_allocates_neither(
     let list = format!("[\"{}\",\"{}\"]", ips[0], ips[1]);
     for _ in 0..3 {
         let before = cluster.allocated();
-        let error = cluster.create("bad", bad.clone()).unwrap_err();
+        let error = cluster.create("web", bad.clone()).unwrap_err();
         let expected =
-            format!("spec.clusterIPs: Invalid value: {list}: failed to allocate IP {bad_address}: {why}");
+            format!("spec.clusterIPs: Invalid value: {list}: failed to allocate IP {bad_address}: {cause}");
         assert_eq!(error.to_string(), expected);
         assert!(matches!(error, PlanError::Invalid(_)));
         assert_eq!(cluster.allocated(), before);
@@ -177,7 +178,7 @@ fn create_with_one_bad_address_allocates_neither(
     let good = json!({
         "clusterIP": "10.96.0.11", "clusterIPs": ["10.96.0.11", "fd00:10:96::b"], "ipFamilyPolicy": "RequireDualStack",
     });
-    cluster.create("bad", good).unwrap();
+    cluster.create("web", good).unwrap();
 }
 
 #[test]
@@ -219,7 +220,7 @@ fn create_in_a_full_range_is_an_internal_error() {
         assert_eq!(error, PlanError::Internal(text.to_owned()));
         assert_eq!(cluster.allocated(), (2, 0));
     }
-    cluster.create("six", json!({"ipFamilies": ["IPv6"]})).unwrap();
+    cluster.create("ipv6-only", json!({"ipFamilies": ["IPv6"]})).unwrap();
 }
 
 #[test]

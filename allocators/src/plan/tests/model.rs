@@ -1,5 +1,5 @@
-//! Random sequences of operations on Services. No value is allocated twice, no value leaks, and rebuilding the allocations from the
-//! Services gives the same allocations.
+//! Runs random sequences of operations on Services. Each allocated value (cluster IP or node port) must belong to exactly one Service,
+//! and rebuilding the allocations from the Services must give the same result.
 
 use std::collections::BTreeSet;
 
@@ -8,40 +8,52 @@ use service_api::service::{families, needs_cluster_ip, needs_health_check};
 
 use super::*;
 
+/// An operation on the cluster. The `u8` identifies a Service: 3 stands for the Service `s3`.
 #[derive(Debug, Clone)]
 enum Step {
     Create(u8, Manifest),
     Update(u8, Manifest),
     Delete(u8),
-    /// Adds or removes a second range.
-    Extra(bool),
+    /// Adds a second ServiceCIDR if true, and removes it if false.
+    SetExtraRange(bool),
 }
 
+/// A random Service spec. Its numbers are indexes and offsets, which [`Manifest::spec`] turns into field values.
 #[derive(Debug, Clone)]
 struct Manifest {
+    /// The index of the Service type.
     kind: u8,
+    /// The index of the `ipFamilyPolicy`.
     policy: u8,
     ip: Option<u8>,
+    /// For each port: the offset of its number, the offset of its requested node port, and whether it uses UDP.
     ports: Vec<(u8, Option<u8>, bool)>,
+    /// Whether `externalTrafficPolicy` is `Local`.
     local: bool,
-    health: Option<u8>,
+    health_check_port: Option<u8>,
 }
 
 fn manifest() -> impl Strategy<Value = Manifest> {
     let port = (0_u8..3, prop::option::weighted(0.4, 0_u8..22), any::<bool>());
     let ports = prop::collection::vec(port, 1..4);
-    let health = prop::option::weighted(0.3, 0_u8..22);
-    (0_u8..5, 0_u8..4, prop::option::weighted(0.3, 0_u8..18), ports, any::<bool>(), health).prop_map(
-        |(kind, policy, ip, ports, local, health)| Manifest { kind, policy, ip, ports, local, health },
-    )
+    let health_check_port = prop::option::weighted(0.3, 0_u8..22);
+    (0_u8..5, 0_u8..4, prop::option::weighted(0.3, 0_u8..18), ports, any::<bool>(), health_check_port)
+        .prop_map(|(kind, policy, ip, ports, local, health_check_port)| Manifest {
+            kind,
+            policy,
+            ip,
+            ports,
+            local,
+            health_check_port,
+        })
 }
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        5 => (0_u8..12, manifest()).prop_map(|(n, w)| Step::Create(n, w)),
-        5 => (0_u8..12, manifest()).prop_map(|(n, w)| Step::Update(n, w)),
+        5 => (0_u8..12, manifest()).prop_map(|(n, manifest)| Step::Create(n, manifest)),
+        5 => (0_u8..12, manifest()).prop_map(|(n, manifest)| Step::Update(n, manifest)),
         3 => (0_u8..12).prop_map(Step::Delete),
-        1 => any::<bool>().prop_map(Step::Extra),
+        1 => any::<bool>().prop_map(Step::SetExtraRange),
     ]
 }
 
@@ -73,7 +85,7 @@ impl Manifest {
             "clusterIP": ip, "ports": ports,
             "ipFamilyPolicy": if kind == "ExternalName" { None } else { policy },
             "externalTrafficPolicy": has_node_ports.then_some(if local { "Local" } else { "Cluster" }),
-            "healthCheckNodePort": self.health.filter(|_| local).map(|n| 29_999 + i32::from(n)),
+            "healthCheckNodePort": self.health_check_port.filter(|_| local).map(|n| 29_999 + i32::from(n)),
         })
     }
 }
@@ -101,10 +113,15 @@ fn held_values(cluster: &Cluster) -> Result<(BTreeSet<IpAddr>, BTreeSet<u16>), T
     for (name, service) in &cluster.services {
         let spec = service.spec.as_ref().unwrap();
         for address in spec::held_addresses(spec) {
-            prop_assert!(addresses.insert(address), "{} of {} is held twice", address, name);
+            prop_assert!(
+                addresses.insert(address),
+                "{} of Service {} also belongs to another Service",
+                address,
+                name
+            );
         }
         for port in spec::held_ports(spec).into_keys() {
-            prop_assert!(ports.insert(port), "{} of {} is held twice", port, name);
+            prop_assert!(ports.insert(port), "{} of Service {} also belongs to another Service", port, name);
         }
         let needs_two = spec.ip_family_policy.as_deref() == Some("RequireDualStack");
         if spec::holds_addresses(spec) {
@@ -140,7 +157,7 @@ fn usage(ledger: &Allocations) -> Vec<crate::RangeUsage> {
     ledger.addresses.usage().collect()
 }
 
-/// The usage of allocations that are rebuilt from the stored Services.
+/// Rebuilds the allocations from the stored Services, and returns the usage of the address ranges and the number of allocated ports.
 fn rebuilt_usage(cluster: &Cluster) -> (Vec<crate::RangeUsage>, u64) {
     let mut ledger = Cluster::new(&["10.96.0.0/28", "fd00::/125"], "30000-30019").ledger;
     let extra: Vec<_> = cluster.ledger.addresses.usage().skip(1).map(|u| u.prefix).collect();
@@ -193,12 +210,12 @@ proptest! {
                     }
                     false
                 }
-                Step::Extra(true) => {
+                Step::SetExtraRange(true) => {
                     let nets = ["10.96.0.8/29".parse().unwrap(), "fd00::8/125".parse().unwrap()];
                     cluster.ledger.addresses.set_range("extra", &nets, RangeState::Ready).unwrap();
                     false
                 }
-                Step::Extra(false) => {
+                Step::SetExtraRange(false) => {
                     cluster.ledger.addresses.remove_range("extra");
                     false
                 }

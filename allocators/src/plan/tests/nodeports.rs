@@ -8,8 +8,8 @@ fn node_port_spec(ports: Value) -> Value {
     json!({"type": "NodePort", "ports": ports})
 }
 
-fn local_policy_spec(ports: Value, health: i32) -> Value {
-    json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": health, "ports": ports})
+fn local_policy_spec(ports: Value, health_check_port: i32) -> Value {
+    json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": health_check_port, "ports": ports})
 }
 
 #[test]
@@ -17,11 +17,11 @@ fn create_shares_a_node_port_between_protocols() {
     let mut cluster = single_stack_cluster();
     let plan = cluster
         .create(
-            "d1",
+            "dns",
             node_port_spec(json!([{"name": "t", "port": 53}, {"name": "u", "port": 53, "protocol": "UDP"}])),
         )
         .unwrap();
-    let ports = cluster.node_ports("d1");
+    let ports = cluster.node_ports("dns");
     assert_eq!(ports[0], ports[1]);
     assert_eq!(plan.take_ports.len(), 1);
     assert_eq!(plan.take_ports[0].protocols.to_string(), "TCP and UDP");
@@ -35,7 +35,7 @@ fn create_shares_a_node_port_between_protocols() {
         assert_eq!(cluster.node_ports(name), vec![first.max(second); 2]);
     }
     assert_eq!(cluster.allocated().1, 3);
-    cluster.delete("d1");
+    cluster.delete("dns");
     assert_eq!(cluster.allocated().1, 2);
 }
 
@@ -46,21 +46,25 @@ fn update_keeps_a_shared_node_port_while_one_protocol_uses_it() {
         {"name": "t", "port": 53, "nodePort": 30053},
         {"name": "u", "port": 53, "protocol": "UDP", "nodePort": 30053},
     ]);
-    cluster.create("d2", node_port_spec(both)).unwrap();
-    let d3 = node_port_spec(json!([{"port": 5353, "protocol": "UDP", "nodePort": 30053}]));
-    let rejection = |holds| {
+    cluster.create("dns", node_port_spec(both)).unwrap();
+    let mdns_spec = node_port_spec(json!([{"port": 5353, "protocol": "UDP", "nodePort": 30053}]));
+    let rejection = |protocols| {
         format!(
             "spec.ports[0].nodePort: Invalid value: 30053: \
-             provided port is already allocated: Service default/d2 holds it for {holds}"
+             provided port is already allocated: Service default/dns holds it for {protocols}"
         )
     };
-    assert_eq!(cluster.create("d3", d3.clone()).unwrap_err().to_string(), rejection("TCP and UDP"));
+    assert_eq!(cluster.create("mdns", mdns_spec.clone()).unwrap_err().to_string(), rejection("TCP and UDP"));
     let tcp = json!([{"name": "t", "port": 53, "nodePort": 30053}]);
-    let plan = cluster.change("d2", json!({"ports": tcp})).unwrap();
-    assert_eq!((plan.take_ports.len(), plan.release_ports.len()), (1, 0), "the number stays, for TCP");
-    assert_eq!(cluster.create("d3", d3.clone()).unwrap_err().to_string(), rejection("TCP"));
-    assert_eq!(cluster.delete("d2").release_ports, [30053]);
-    cluster.create("d3", d3).unwrap();
+    let plan = cluster.change("dns", json!({"ports": tcp})).unwrap();
+    assert_eq!(
+        (plan.take_ports.len(), plan.release_ports.len()),
+        (1, 0),
+        "the Service keeps the node port for TCP"
+    );
+    assert_eq!(cluster.create("mdns", mdns_spec.clone()).unwrap_err().to_string(), rejection("TCP"));
+    assert_eq!(cluster.delete("dns").release_ports, [30053]);
+    cluster.create("mdns", mdns_spec).unwrap();
 }
 
 #[test]
@@ -69,17 +73,17 @@ fn create_shares_a_node_port_between_services_in_per_protocol_mode() {
     let mut cluster = Cluster::with(&["10.96.0.0/24"], ports);
     let tcp = json!({"name": "t", "port": 53, "nodePort": 30053});
     let udp = json!({"name": "u", "port": 53, "protocol": "UDP", "nodePort": 30053});
-    cluster.create("d2", node_port_spec(json!([tcp, udp]))).unwrap();
-    let d3 = node_port_spec(json!([{"port": 5353, "protocol": "UDP", "nodePort": 30053}]));
-    assert!(cluster.create("d3", d3.clone()).is_err());
-    cluster.change("d2", json!({"ports": [tcp]})).unwrap();
-    cluster.create("d3", d3).unwrap();
+    cluster.create("dns", node_port_spec(json!([tcp, udp]))).unwrap();
+    let mdns_spec = node_port_spec(json!([{"port": 5353, "protocol": "UDP", "nodePort": 30053}]));
+    assert!(cluster.create("mdns", mdns_spec.clone()).is_err());
+    cluster.change("dns", json!({"ports": [tcp]})).unwrap();
+    cluster.create("mdns", mdns_spec).unwrap();
     assert_eq!(cluster.allocated().1, 1);
-    let error = cluster.change("d2", json!({"ports": [tcp, udp]})).unwrap_err().to_string();
+    let error = cluster.change("dns", json!({"ports": [tcp, udp]})).unwrap_err().to_string();
     assert!(error.starts_with("spec.ports[1].nodePort: Invalid value: 30053:"), "{error}");
-    cluster.delete("d2");
+    cluster.delete("dns");
     assert_eq!(cluster.allocated().1, 1);
-    cluster.delete("d3");
+    cluster.delete("mdns");
     assert_eq!(cluster.allocated().1, 0);
 }
 
@@ -99,7 +103,7 @@ fn create_rejects_an_allocated_or_repeated_node_port(#[case] ports: Value, #[cas
     assert_eq!(cluster.allocated(), (1, 1));
 }
 
-/// Validation rejects the duplicate afterwards.
+/// Planning accepts a port that is listed twice. Validation rejects the duplicate afterwards.
 #[test]
 fn create_allocates_one_node_port_for_a_duplicate_port() {
     let mut cluster = single_stack_cluster();
@@ -128,31 +132,34 @@ fn create_never_chooses_a_node_port_that_a_later_port_requests() {
 #[test]
 fn create_in_a_full_range_is_an_internal_error() {
     let mut cluster = Cluster::new(&["10.96.0.0/24"], "30000-30001");
-    let full = |taken: &str| {
-        let text = format!("failed to allocate a nodePort: range is full: {taken}");
+    let range_full_error = |usage: &str| {
+        let text = format!("failed to allocate a nodePort: range is full: {usage}");
         Err(PlanError::Internal(text))
     };
     let requests_the_rest =
         "0 of the 2 node ports 30000-30001 are allocated, and the Service requests the rest";
-    let three = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}, {"name": "c", "port": 3}]);
-    assert_eq!(cluster.create("three", node_port_spec(three)), full(requests_the_rest));
-    assert_eq!(cluster.allocated(), (0, 0));
-    let two = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}]);
+    let three_ports = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}, {"name": "c", "port": 3}]);
     assert_eq!(
-        cluster.create("hc", local_policy_spec(two.clone(), 0)),
+        cluster.create("three-ports", node_port_spec(three_ports)),
+        range_full_error(requests_the_rest)
+    );
+    assert_eq!(cluster.allocated(), (0, 0));
+    let two_ports = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}]);
+    assert_eq!(
+        cluster.create("with-health-check", local_policy_spec(two_ports.clone(), 0)),
         Err(PlanError::Internal(format!(
             "failed to allocate a HealthCheck NodePort 0: range is full: {requests_the_rest}"
         )))
     );
-    cluster.create("two", node_port_spec(two)).unwrap();
+    cluster.create("two-ports", node_port_spec(two_ports)).unwrap();
     assert_eq!(
-        cluster.create("more", node_port_spec(json!([{"port": 1}]))),
-        full("2 of the 2 node ports 30000-30001 are allocated")
+        cluster.create("one-port", node_port_spec(json!([{"port": 1}]))),
+        range_full_error("2 of the 2 node ports 30000-30001 are allocated")
     );
     let without_node_ports =
         json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": [{"port": 1}]});
-    cluster.create("without", without_node_ports).unwrap();
-    assert_eq!(cluster.node_ports("without"), [0]);
+    cluster.create("no-node-ports", without_node_ports).unwrap();
+    assert_eq!(cluster.node_ports("no-node-ports"), [0]);
 }
 
 #[rstest]
@@ -161,8 +168,8 @@ fn create_in_a_full_range_is_an_internal_error() {
 fn create_explains_that_static_ports_are_not_chosen(#[case] static_only: &str, #[case] reason: &str) {
     let mut cluster = Cluster::new(&["10.96.0.0/24"], "30000-30009");
     cluster.ledger.ports.set_range("static", static_only.parse().unwrap(), Role::StaticOnly, None);
-    let two = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}]);
-    let error = cluster.create("a", node_port_spec(two)).unwrap_err().to_string();
+    let two_ports = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}]);
+    let error = cluster.create("a", node_port_spec(two_ports)).unwrap_err().to_string();
     assert!(error.contains("range is full: 0 of the 10 node ports"), "{error}");
     assert!(error.ends_with(&format!("{reason}, whose ports are allocated only on request")), "{error}");
 }
@@ -170,12 +177,12 @@ fn create_explains_that_static_ports_are_not_chosen(#[case] static_only: &str, #
 #[test]
 fn update_in_a_full_range_reuses_the_node_ports_that_it_releases() {
     let mut cluster = Cluster::new(&["10.96.0.0/24"], "30000-30001");
-    let two = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}]);
-    cluster.create("s", node_port_spec(two.clone())).unwrap();
+    let two_ports = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}]);
+    cluster.create("s", node_port_spec(two_ports.clone())).unwrap();
     cluster.change("s", local_policy_spec(json!([{"name": "c", "port": 3}]), 0)).unwrap();
     assert_eq!(cluster.allocated().1, 2);
     assert_eq!(
-        cluster.change("s", local_policy_spec(two, 0)),
+        cluster.change("s", local_policy_spec(two_ports, 0)),
         Err(PlanError::Internal(
             "failed to allocate a nodePort: range is full: 2 of the 2 node ports 30000-30001 are allocated"
                 .to_owned()
@@ -266,11 +273,11 @@ fn update_respects_the_allocate_load_balancer_node_ports_field() {
 fn update_of_the_traffic_policy_releases_and_allocates_the_health_check_port() {
     let mut cluster = single_stack_cluster();
     cluster.create("a", local_policy_spec(json!([{"port": 80}]), 0)).unwrap();
-    let health = cluster.health_port("a");
-    assert!(health >= 30086 && health != cluster.node_ports("a")[0]);
+    let health_check_port = cluster.health_port("a");
+    assert!(health_check_port >= 30086 && health_check_port != cluster.node_ports("a")[0]);
     assert_eq!(cluster.allocated().1, 2);
     let plan = cluster.change("a", json!({"externalTrafficPolicy": "Cluster"})).unwrap();
-    assert_eq!(plan.release_ports.iter().map(|p| i32::from(*p)).collect::<Vec<_>>(), [health]);
+    assert_eq!(plan.release_ports.iter().map(|p| i32::from(*p)).collect::<Vec<_>>(), [health_check_port]);
     let to_local = json!({"externalTrafficPolicy": "Local", "healthCheckNodePort": 30011});
     let plan = cluster.change("a", to_local).unwrap();
     assert_eq!(plan.take_ports.iter().map(|c| c.port).collect::<Vec<_>>(), [30011]);
@@ -302,20 +309,24 @@ fn update_lets_the_health_check_share_a_node_port_only_if_it_is_free_for_tcp(
     assert!(error.as_ref().is_none_or(|error| error.starts_with(rejection)), "{error:?}");
 }
 
-/// Upstream responds with 500, although this is the user's mistake.
+/// The result is a validation error. Upstream responds with 500 instead, although the request is the user's mistake.
 #[rstest]
 #[case(80, "provided port is not in the valid range. The range of valid ports is 30000-32767")]
 #[case(70_000, "provided port is not in the valid range. The range of valid ports is 30000-32767")]
 #[case(-5, "provided port is not in the valid range. The range of valid ports is 30000-32767")]
 #[case(30080, "provided port is already allocated")]
 #[case(30090, "provided port is already allocated")]
-fn create_rejects_an_unavailable_health_check_port(#[case] health: i32, #[case] why: &str) {
+fn create_rejects_an_unavailable_health_check_port(#[case] health_check_port: i32, #[case] cause: &str) {
     let mut cluster = single_stack_cluster();
     cluster.create("owner", node_port_spec(json!([{"port": 80, "nodePort": 30090}]))).unwrap();
-    let error =
-        cluster.create("a", local_policy_spec(json!([{"port": 80, "nodePort": 30080}]), health)).unwrap_err();
+    let error = cluster
+        .create("a", local_policy_spec(json!([{"port": 80, "nodePort": 30080}]), health_check_port))
+        .unwrap_err();
     assert!(matches!(error, PlanError::Invalid(_)));
-    assert_eq!(error.to_string(), format!("spec.healthCheckNodePort: Invalid value: {health}: {why}"));
+    assert_eq!(
+        error.to_string(),
+        format!("spec.healthCheckNodePort: Invalid value: {health_check_port}: {cause}")
+    );
     assert_eq!(cluster.allocated(), (1, 1));
 }
 
@@ -338,7 +349,7 @@ fn create_rejects_a_node_port_out_of_range(#[case] number: i32) {
 }
 
 #[test]
-fn dry_run_of_an_update_ignores_the_kept_health_check_port_for_placeholders() {
+fn dry_run_update_starts_placeholders_at_32769_despite_existing_node_ports() {
     let mut cluster = single_stack_cluster();
     cluster
         .create("a", local_policy_spec(json!([{"name": "x", "port": 80, "nodePort": 30001}]), 30002))

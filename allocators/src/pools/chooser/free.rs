@@ -1,5 +1,8 @@
-//! Chooses among the values that are not allocated, reserved or cooling down. Each `skip` parameter lists values to leave out, in ascending
-//! order.
+//! Chooses among the free values (cluster IPs or node ports). A value is free unless it is allocated, reserved or in its *cool-down*: the
+//! period for which a pool keeps a released value for the Service that had it.
+//!
+//! The lower *band* is the first part of a range or pool, and is used only when the rest, the upper band, is full. Each `skip` parameter
+//! lists values to leave out, in ascending order.
 
 use rand::Rng;
 
@@ -25,11 +28,11 @@ impl<R: Rng> Chooser<'_, R> {
         let segments = wanted.ranges().all_segments(kind);
         BANDS.into_iter().find_map(|band| {
             let intervals = parts.pool_intervals(pool, &segments, band, self.share);
-            Value::at(kind, pick::uniform(&intervals, skip, self.rng)?)
+            Value::from_key(kind, pick::uniform(&intervals, skip, self.rng)?)
         })
     }
 
-    /// A random free value that is in no pool, or in a pool for which `is_shared_pool` is true. The bands of the ranges apply.
+    /// A random free value, either from outside all pools or from a pool for which `is_shared_pool` is true. The bands of the ranges apply.
     pub(super) fn free_shared_value(
         &mut self,
         wanted: Wanted<'_>,
@@ -38,18 +41,19 @@ impl<R: Rng> Chooser<'_, R> {
     ) -> Option<Value> {
         let (kind, no_parts) = (wanted.kind(), Parts::default());
         let parts = self.pools.parts.get(&kind).unwrap_or(&no_parts);
-        // A value that is held for a request in flight is marked as unavailable only if it is in a pool. Held values outside the pools must
-        // therefore be skipped here.
+        // `holds` has the values that were chosen for requests in flight. `parts` marks such a value as unavailable only if it is in a
+        // pool, so the values outside the pools must be skipped here.
         let mut skip: Vec<Key> = skip.iter().copied().chain(keys_of_kind(&self.pools.holds, kind)).collect();
         skip.sort_unstable();
         BANDS.into_iter().find_map(|band| {
             let segments = wanted.ranges().band_segments(kind, band);
             let intervals = parts.shared_intervals(&segments, is_shared_pool, self.share);
-            Value::at(kind, pick::uniform(&intervals, &skip, self.rng)?)
+            Value::from_key(kind, pick::uniform(&intervals, &skip, self.rng)?)
         })
     }
 
-    /// The value of the pool whose cool-down ended first, or else a value whose reservation has expired.
+    /// A value of the pool that has become free again. The value whose cool-down ended earliest is preferred. If no cool-down has ended,
+    /// this looks for a value whose reservation has expired.
     pub(super) fn expired_value(&self, wanted: Wanted<'_>, pool: PoolId, skip: &[Key]) -> Option<Value> {
         let kind = wanted.kind();
         let parts = self.pools.parts.get(&kind)?;
@@ -65,7 +69,7 @@ impl<R: Rng> Chooser<'_, R> {
             .past_cool_down(kind, self.now)
             .chain(no_longer_reserved)
             .filter(|key| parts.is_in_share(*key, self.share) && skip.binary_search(key).is_err())
-            .filter_map(|key| Value::at(kind, key))
+            .filter_map(|key| Value::from_key(kind, key))
             .find(|value| !self.pools.is_held(*value) && wanted.is_free(*value) && self.is_permitted(*value))
     }
 }

@@ -1,4 +1,7 @@
-//! The information about requests in flight that an admission webhook passes to the chooser.
+//! Hints about requests in flight. An admission webhook passes them to the code that chooses a value (a cluster IP or node port).
+//!
+//! A value is *held* while it has been chosen for a request whose Service is not stored yet. A value has *leaked* if the API server
+//! allocated it for a request that failed, and has not freed it.
 
 use super::Wanted;
 use crate::value::{Key, Value};
@@ -7,25 +10,25 @@ use crate::value::{Key, Value};
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Hints {
-    /// Values that were chosen for this request before. They are chosen again where they still apply, even though they are held for a
-    /// request in flight.
+    /// Values that were chosen for this request before. They are chosen again if they are still free and permitted, even though they
+    /// are held.
     pub preferred: Vec<Value>,
-    /// Values outside the pools that are held for this Service's rejected update. If the rejection did not reach the API server, these
-    /// values have leaked. They are therefore chosen after the free values, but before the values in `avoided`.
+    /// Values that are in no pool and are still held for an earlier, rejected update of this Service. They may have leaked, because the API
+    /// server may not have received the rejection. So they are chosen after the free values, but before the values in `avoided`.
     pub rolled_back: Vec<Value>,
-    /// Values that look free but that a slow request may hold. They are chosen last, after the lower band.
+    /// Values that appear to be free, but that a slow request may still use. They are chosen after all other free values.
     pub avoided: Vec<Value>,
     /// Values that look free but that the API server has probably leaked. They are chosen only if the Service would otherwise be rejected.
     pub leaked: Vec<Value>,
     /// Allocated values whose Service is not stored. They are freed if that Service's request fails.
     pub unconfirmed: Vec<Value>,
-    /// Whether the Service will not be stored. The API server may then leak the Service's values, so they are chosen from outside all pools
+    /// True if the Service will never be stored. The API server may then leak its values, so they are chosen from outside all pools
     /// if possible.
     pub disposable: bool,
 }
 
 impl Hints {
-    /// Explains to the user why the API server may reject `value`, if it is one of the leaked values.
+    /// If `value` is one of the leaked values, returns a warning for the user that the API server may reject it.
     pub fn leak_notice(&self, value: Value) -> Option<String> {
         self.leaked.contains(&value).then(|| {
             format!(
@@ -35,10 +38,10 @@ impl Hints {
         })
     }
 
-    /// The values that a choice skips, as one list for each of two attempts.
+    /// The chooser makes two attempts to find a free value. This returns the list of values to skip in each attempt.
     ///
-    /// The first list has the avoided and the leaked values, and the second list omits the avoided values. Both lists also have the node
-    /// ports that the plan already has, and both are in ascending order.
+    /// Both attempts skip the leaked values and the node ports that are already planned for the Service. The first attempt also skips the
+    /// avoided values. Each list is in ascending order.
     pub(super) fn skip_lists(&self, wanted: Wanted<'_>) -> [Vec<Key>; 2] {
         [&self.avoided[..], &[]].map(|avoided| {
             let hinted = avoided.iter().chain(&self.leaked).filter(|value| value.kind() == wanted.kind());

@@ -1,15 +1,19 @@
-//! Chooses the values of one Service. The chooser tries these alternatives in order, and takes the first available value:
+//! Chooses the *values* of one Service, which are its cluster IPs and node ports. [`Chooser`] tries these alternatives in order, and takes
+//! the first available value:
 //!
 //! | Choice | Module |
 //! | --- | --- |
 //! | A value that is reserved for the Service | `reserved` |
-//! | A value of the Service's pool that the Service had before, or that was already chosen for this request | `reuse` |
+//! | A value from the Service's pool, if the Service had that value before or it was already chosen for this request | `reuse` |
 //! | A free value of its pool: the upper band, the lower band, and then a value whose cool-down has ended | `free` |
 //! | A free value of the shared ranges, if the Service has no pool or its pool allows fallback | `free` |
-//! | A value that the API server has probably leaked | `reuse` |
+//! | A value that the API server has probably *leaked*: allocated for a failed request and not freed | `reuse` |
 //!
-//! The *shared ranges* consist of the values that are in no pool, or in another pool that is not exclusive. If no value is available,
-//! `shortage` explains why.
+//! If no value is available, `shortage` explains why.
+//!
+//! * The *shared ranges* are the values outside all pools, and the values of other pools that are not exclusive.
+//! * The lower *band* is the first part of a pool or range, and the upper band is the rest.
+//! * A *cool-down* is the period for which a pool keeps a released value for the Service that had it.
 
 mod free;
 mod hints;
@@ -51,14 +55,14 @@ pub struct Chooser<'a, R> {
     checks_requests: bool,
     now: Seconds,
     rng: &'a mut R,
-    /// Why a choice fell back or failed.
+    /// Why a value could not be chosen, or had to come from outside the Service's pool.
     shortage: Option<Shortage>,
     /// The message of the last choice that failed.
     failure: Option<String>,
 }
 
 impl<'a, R: Rng> Chooser<'a, R> {
-    /// Chooses for `service`, whose namespace has the labels `namespace`.
+    /// Creates a chooser for `service`. `namespace` has the labels of the Service's namespace.
     pub fn new(
         pools: &'a Pools,
         service: &Service,
@@ -71,7 +75,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
         Self { ports: ServicePorts::of(service), ..chooser }
     }
 
-    /// Chooses for a Service whose pools are given and whose ports are unknown.
+    /// Creates a chooser from only the key and the pools of a Service. It knows nothing about the Service's ports.
     pub(super) fn with_membership(
         pools: &'a Pools,
         service: ServiceKey,
@@ -100,7 +104,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
         Self { ports: self.ports.replacing(old), ..self }
     }
 
-    /// Chooses only from one share of the free values.
+    /// Chooses only from one replica's share of the free values, so that several replicas never choose the same value.
     #[must_use]
     pub fn within(self, share: Share) -> Self {
         Self { share, ..self }
@@ -123,7 +127,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
         self.membership
     }
 
-    /// Why a choice fell back or failed, or `None` if no choice has fallen back or failed.
+    /// Why a value could not be chosen, or had to come from outside the Service's pool. Returns `None` if there was no shortage.
     pub fn shortage(&self) -> Option<&Shortage> {
         self.shortage.as_ref()
     }
@@ -169,8 +173,11 @@ impl<'a, R: Rng> Chooser<'a, R> {
         pool: PoolId,
         skip_lists: &[Vec<Key>],
     ) -> Option<Value> {
-        self.previous_value(wanted, pool, Fit::Position)
-            .or_else(|| self.first_suitable(&self.hints.preferred, wanted, |owner| owner == Some(pool)))
+        // A value that the Service had before comes first if it suits this port (see `Fit`), and last otherwise.
+        self.previous_value(wanted, pool, Fit::SamePosition)
+            .or_else(|| {
+                self.first_suitable(&self.hints.preferred, wanted, |value_pool| value_pool == Some(pool))
+            })
             .or_else(|| {
                 skip_lists.iter().find_map(|skip| {
                     self.free_pool_value(wanted, pool, skip)
@@ -188,7 +195,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
         pool: PoolId,
         shortage: Shortage,
     ) -> Result<Value, PoolRefusal> {
-        if let Some(value) = self.leaked_value(wanted, |owner| owner == Some(pool)) {
+        if let Some(value) = self.leaked_value(wanted, |value_pool| value_pool == Some(pool)) {
             self.record_shortage(shortage);
             return Ok(value);
         }
@@ -202,7 +209,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
         let (pools, hints) = (self.pools, self.hints);
         let own_pool = self.membership.pool(wanted.kind());
         let is_shared_pool = |pool: PoolId| Some(pool) != own_pool && !pools.definition(pool).exclusive;
-        let is_shared = |owner: Option<PoolId>| owner.is_none_or(is_shared_pool);
+        let is_shared = |value_pool: Option<PoolId>| value_pool.is_none_or(is_shared_pool);
         self.first_suitable(&hints.preferred, wanted, is_shared)
             .or_else(|| {
                 skip_lists.iter().find_map(|skip| {
@@ -212,7 +219,9 @@ impl<'a, R: Rng> Chooser<'a, R> {
                         .or_else(|| self.first_suitable(&hints.rolled_back, wanted, is_shared))
                 })
             })
-            .or_else(|| self.leaked_value(wanted, |owner| owner == own_pool || is_shared(owner)))
+            .or_else(|| {
+                self.leaked_value(wanted, |value_pool| value_pool == own_pool || is_shared(value_pool))
+            })
     }
 
     /// Whether the rules of all pools let the Service have the value.
@@ -220,7 +229,8 @@ impl<'a, R: Rng> Chooser<'a, R> {
         self.pools.check(&self.service, Some(self.membership), value, self.now).is_ok()
     }
 
-    /// Whether no share, pool, hold or hint applies, so that the ranges can be used directly, without any rules of pools.
+    /// Whether values can be chosen directly from the ranges, because there is only one replica, no pool, and no request in flight to
+    /// consider.
     fn is_unrestricted(&self) -> bool {
         let Hints { preferred, avoided, leaked, .. } = self.hints;
         self.share == Share::WHOLE

@@ -1,7 +1,7 @@
-//! Chooses a value that a pool reserves for the Service.
+//! Chooses a value (a cluster IP or node port) that a pool reserves for the Service.
 //!
-//! A reservation names a Service but not one of its ports. A reserved node port therefore goes to the port that had it before, if that is
-//! known, and otherwise to the first port that needs a node port.
+//! A reservation names a Service, but does not say which of the Service's ports gets the value. A reserved node port therefore goes to the
+//! port that had it before. If no such port is known, it goes to the first port that needs a node port.
 
 use rand::Rng;
 
@@ -14,16 +14,17 @@ use crate::pools::{Kind, PoolId, PoolRefusal, Value, is_system_service};
 struct Candidate {
     value: Value,
     pool: PoolId,
+    /// How well the value's earlier use matches the port that needs a node port.
     fit: Fit,
-    /// Whether the stored Service has the value, and would lose the value unless another port of the Service takes it.
+    /// Whether the stored Service has the value. The update releases such a value if no port takes it.
     is_stored: bool,
-    /// Whether nothing else holds the value.
+    /// Whether the Service can take the value. This is false if the value is allocated to another object.
     is_available: bool,
 }
 
 impl<R: Rng> Chooser<'_, R> {
-    /// The reserved value that suits `wanted` best. If something else holds it, the Service is rejected instead of getting
-    /// another value.
+    /// The reserved value that suits `wanted` best. If that value is allocated to another object, the Service is rejected instead of
+    /// getting another value.
     pub(super) fn reserved_value(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, PoolRefusal> {
         if !self.pools.reserved_by_service.contains_key(&self.service) {
             return Ok(None);
@@ -38,7 +39,7 @@ impl<R: Rng> Chooser<'_, R> {
         if chosen.is_some() || is_system_service(&self.service) {
             return Ok(chosen);
         }
-        match in_use.iter().find(|candidate| candidate.fit != Fit::OtherPort) {
+        match in_use.iter().find(|candidate| candidate.fit != Fit::BelongsToOtherPort) {
             Some(blocked) => Err(self.reject(blocked)),
             None => Ok(None),
         }
@@ -64,14 +65,14 @@ impl<R: Rng> Chooser<'_, R> {
             .pools
             .release_by(&self.service, value)
             .map(|release| self.ports.fit_of_released(wanted.target(), &release.port_use));
-        let fit = stored_fit.or(released_fit).unwrap_or(Fit::Position);
+        let fit = stored_fit.or(released_fit).unwrap_or(Fit::SamePosition);
         Some(Candidate { value, pool, fit, is_stored: stored_fit.is_some(), is_available })
     }
 
-    /// The reserved node port of another port of the Service that has the same port number.
+    /// Finds a reserved node port that two entries of `spec.ports` can share because they have the same number, such as 53/TCP and 53/UDP.
     ///
-    /// A create gives the same node port to all ports that differ only in their protocol. An update shares the node port in the same way,
-    /// unless the Service would then lose another reserved node port.
+    /// On a create, ports that differ only in their protocol get the same node port. An update does the same, unless sharing would
+    /// make the Service lose a reserved node port because no other port is left to take it.
     fn shared_between_protocols(&self, wanted: Wanted<'_>, available: &[Candidate]) -> Option<Value> {
         let Wanted::Port { ledger, target, .. } = wanted else { return None };
         let stored = available.iter().filter(|candidate| candidate.is_stored).count();
@@ -93,23 +94,25 @@ impl<R: Rng> Chooser<'_, R> {
             } else {
                 self.ports.count_unassigned_numbers(wanted.target())
             };
-            candidate.fit == Fit::OtherPort && available.len() <= remaining_ports
+            candidate.fit == Fit::BelongsToOtherPort && available.len() <= remaining_ports
         };
         // Prefer a value that belongs to no other port, then a value that the stored Service has, and then the best fit.
         available
             .iter()
             .filter(|candidate| !is_left_for_another_port(candidate))
-            .min_by_key(|candidate| (candidate.fit == Fit::OtherPort, !candidate.is_stored, candidate.fit))
+            .min_by_key(|candidate| {
+                (candidate.fit == Fit::BelongsToOtherPort, !candidate.is_stored, candidate.fit)
+            })
             .map(|candidate| candidate.value)
     }
 
-    /// Rejects the Service because something else holds its reserved value.
+    /// Rejects the Service because its reserved value is allocated to another object.
     fn reject(&mut self, candidate: &Candidate) -> PoolRefusal {
         let (value, pool) = (candidate.value, self.pools.name(candidate.pool).to_owned());
         let refusal = PoolRefusal::Reserved { value, owner: self.service.clone(), pool: pool.clone() };
         let resource = if value.kind() == Kind::Port { "nodeport" } else { "ipaddress" };
         let advice = self.hints.leak_notice(value).unwrap_or_else(|| {
-            format!("release it (see `kubectl get {resource} {value}`) or remove the reservation")
+            format!("release {value} (see `kubectl get {resource} {value}`) or remove the reservation")
         });
         let message = format!("{refusal}, but is still allocated; {advice}");
         self.record_failure(Shortage { message, pending: false, pools: vec![pool] });

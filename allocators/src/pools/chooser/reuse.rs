@@ -1,4 +1,7 @@
 //! Chooses a value that was used before: by the same Service, by an earlier attempt of its request, or by a request that failed.
+//!
+//! A *value* is a cluster IP or a node port. It is *held* while it has been chosen for a request whose Service is not stored yet. It has
+//! *leaked* if the API server allocated it for a request that failed, and has not freed it.
 
 use std::cmp::Reverse;
 
@@ -11,13 +14,16 @@ use crate::pools::ports::Fit;
 use crate::pools::{PoolId, Value};
 
 impl<R: Rng> Chooser<'_, R> {
-    /// The best value of the pool that a Service of this name released, if it fits at least as well as `worst_fit`. Of values that fit
-    /// equally well, the most recently released value is chosen.
+    /// Searches the pool for a value that was released by a Service of the same name.
+    ///
+    /// [`Fit`] rates how well a value's earlier use matches the port that needs a node port now. The best fit wins, and the most recent
+    /// release breaks a tie. Returns `None` if no value fits at least as well as `worst_fit`.
     pub(super) fn previous_value(&self, wanted: Wanted<'_>, pool: PoolId, worst_fit: Fit) -> Option<Value> {
         let (kind, cooling) = (wanted.kind(), self.pools.cooling(pool));
         let candidates = cooling.released_by(&self.service, kind).filter_map(|key| {
-            let (value, release) = (Value::at(kind, key)?, cooling.get(kind, key)?);
-            // During the cool-down no other Service can get the value, so any hold on the value must be for a request of this same Service.
+            let (value, release) = (Value::from_key(kind, key)?, cooling.get(kind, key)?);
+            // For a while after its release (the cool-down), only this Service can get the value. So if the value is held during that time,
+            // it is held for this Service.
             let is_held_for_another = !cooling.is_cooling(release, self.now) && self.pools.is_held(value);
             let is_usable = !is_held_for_another
                 && !self.hints.leaked.contains(&value)
@@ -31,8 +37,8 @@ impl<R: Rng> Chooser<'_, R> {
         candidates.min().filter(|(fit, ..)| *fit <= worst_fit).map(|(.., value)| value)
     }
 
-    /// An unreserved node port of the pool whose port this update removes. Reusing that node port lets a Service replace a port in a full
-    /// pool.
+    /// A node port that this update frees by removing an entry from `spec.ports`. It must be unreserved and in `pool`. Reusing that node
+    /// port lets a Service replace a port even if the pool is full.
     pub(super) fn vacated_node_port(&self, wanted: Wanted<'_>, pool: PoolId) -> Option<Value> {
         let is_vacated = |node_port: &u16| {
             let value = Value::Port(*node_port);

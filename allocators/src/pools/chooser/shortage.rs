@@ -1,4 +1,4 @@
-//! Explains why a pool or the ranges have no value for a Service.
+//! Explains why a pool or the ranges have no value (cluster IP or node port) for a Service.
 
 use std::collections::BTreeSet;
 
@@ -13,18 +13,20 @@ use crate::pools::{Key, PoolId, Value, keys_of_kind};
 pub struct Shortage {
     /// The cause, with counts, for the user.
     pub message: String,
-    /// Whether values are held for requests in flight, so that a retry may succeed shortly. This is unrelated to a *pending* Service, which
-    /// is a stored Service that still lacks some of its values.
+    /// Whether values are set aside for requests in flight, so that a retry may succeed shortly.
     pub pending: bool,
     /// The names of the pools that had no available value, starting with the pool that was tried last.
     pub pools: Vec<String>,
 }
 
-/// The numbers of unallocated values that a pool withholds. A value counts only for the first cause that applies.
+/// How many unallocated values of a pool cannot be chosen, for each cause. A value counts only for the first cause that applies.
 struct WithheldCounts {
     reserved: u64,
+    /// Recently released, and still kept for the Service that had them.
     cooling: u64,
+    /// Chosen for another request in flight.
     held: u64,
+    /// Probably allocated by the API server for a failed request, and not freed yet.
     leaked: u64,
 }
 
@@ -46,7 +48,7 @@ impl<R: Rng> Chooser<'_, R> {
         self.record_shortage(shortage);
     }
 
-    /// Explains why a pool has no value for this Service, by counting the pool's values by what makes them unavailable.
+    /// Explains why a pool has no value for this Service. The message counts the unavailable values for each cause.
     pub(super) fn pool_shortage(&self, wanted: Wanted<'_>, pool: PoolId) -> Shortage {
         let kind = wanted.kind();
         let (name, noun) = (self.pools.name(pool), kind.noun());
@@ -86,7 +88,7 @@ impl<R: Rng> Chooser<'_, R> {
         let mut counted = BTreeSet::new();
         let mut count = |keys: &mut dyn Iterator<Item = Key>| {
             keys.filter(|key| pools.pool_at(kind, *key) == Some(pool))
-                .filter_map(|key| Value::at(kind, key))
+                .filter_map(|key| Value::from_key(kind, key))
                 .filter(|value| wanted.is_free(*value) && counted.insert(*value))
                 .count() as u64
         };

@@ -1,4 +1,4 @@
-//! One value that the planner needs, and the ranges that it can come from.
+//! One value (a cluster IP or node port) that a Service needs, and the ranges that it can come from.
 
 use k8s_openapi::api::core::v1::ServicePort;
 
@@ -62,8 +62,8 @@ impl<'a> Wanted<'a> {
         }
     }
 
-    /// Whether `service` can get a value that is reserved for it or that it had before. Unlike a value that is chosen at random, such a
-    /// value may be a `StaticOnly` port, or a port that the Service itself holds.
+    /// Whether `service` can get one of its reserved or previous values. Unlike a value that is chosen at random, such a value may be a
+    /// port that the Service itself holds, or a port that is allocated only on request (`StaticOnly`).
     pub(super) fn reusability_of(self, value: Value, service: &ServiceKey) -> Reuse {
         let is_taken = match (self, value) {
             (Self::Address(ledger, _), Value::Address(ip)) if ledger.is_usable(ip) => ledger.contains(ip),

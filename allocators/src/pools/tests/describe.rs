@@ -1,4 +1,6 @@
-//! The descriptions of allocations, compared with what the chooser does.
+//! Tests that the description of an allocation matches how its value (a cluster IP or node port) was chosen.
+//!
+//! The lower *band* is the first part of a range or pool, which automatic allocation uses last. The upper band is the rest.
 
 use rstest::rstest;
 use serde_json::Value as Json;
@@ -18,7 +20,7 @@ fn create_and_describe(cluster: &mut AllocationTracker, request: Service) -> Vec
     described.iter().map(ToString::to_string).collect()
 }
 
-/// Creates `count` NodePort Services, and returns how each node port is described after its number.
+/// Creates `count` NodePort Services. Returns the description of each node port, without the part up to the word "from".
 fn describe_node_ports(cluster: &mut AllocationTracker, count: usize) -> Vec<String> {
     let describe = |index| {
         let lines = create_and_describe(cluster, service(&format!("s{index}"), json!({})));
@@ -78,11 +80,11 @@ fn describe_uses_the_bands_of_the_pool_until_it_falls_back(
     "the upper band of 30000-30063, because ServicePool gold has no usable value"
 )]
 #[case::not_a_member(
-    json!({"nodePorts": [{"firstPort": 30000, "lastPort": 30063}], "serviceSelector": {"matchLabels": {"tier": "tin"}}}),
+    json!({"nodePorts": [{"firstPort": 30000, "lastPort": 30063}], "serviceSelector": {"matchLabels": {"tier": "silver"}}}),
     "the upper band of 30000-30063"
 )]
 #[case::reserved_for_a_non_member(
-    json!({"nodePorts": [{"firstPort": 30000, "lastPort": 30009}], "serviceSelector": {"matchLabels": {"tier": "tin"}},
+    json!({"nodePorts": [{"firstPort": 30000, "lastPort": 30009}], "serviceSelector": {"matchLabels": {"tier": "silver"}},
         "reservations": [{"nodePort": 30004, "namespace": "shop", "name": "s0"}]}),
     "ServicePool gold, because it is reserved for this Service"
 )]
@@ -91,7 +93,7 @@ fn describe_names_a_pool_only_if_it_affected_the_choice(#[case] spec: Json, #[ca
 }
 
 #[test]
-fn describe_does_not_report_a_full_upper_band_for_a_value_that_the_service_had_before() {
+fn describe_reports_that_a_recreated_service_got_its_node_port_back() {
     let spec = json!({"nodePorts": [{"firstPort": 30000, "lastPort": 30063}], "coolDownSeconds": 60});
     let mut cluster = tracker_with(&[pool("gold", spec)]);
     let first =

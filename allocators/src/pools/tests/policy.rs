@@ -1,4 +1,4 @@
-//! `Chooser` and `Policy` with an `AllocationTracker` that follows stored objects.
+//! Tests how ServicePools choose and check values (cluster IPs and node ports), with an `AllocationTracker` as the state of the cluster.
 
 use rstest::rstest;
 use serde_json::Value as Json;
@@ -72,13 +72,13 @@ fn recreate_returns_each_node_port_to_the_port_that_had_it(
 }
 
 #[test]
-fn rejection_accounts_for_every_value_of_the_pool() {
-    let reservations = json!([{"address": "10.96.0.128", "namespace": "shop", "name": "till"}]);
+fn create_in_a_full_pool_reports_why_each_value_is_unavailable() {
+    let reservations = json!([{"address": "10.96.0.128", "namespace": "shop", "name": "checkout"}]);
     let mut cluster = tracker_with(&[pool(
         "gold",
         json!({"addresses": ["10.96.0.128/30"], "coolDownSeconds": 60, "fallback": "Forbidden", "reservations": reservations}),
     )]);
-    // The IPAddress of a rejected create starts no cool-down.
+    // A rejected request creates an IPAddress and deletes it again. This must not start a cool-down.
     cluster.set_address("10.96.0.129", 0);
     cluster.remove_address("10.96.0.129", || None, 0);
     let [first, ..] = ["a", "b", "c"].map(|name| create(&mut cluster, service(name, json!({}))).unwrap());
@@ -86,7 +86,7 @@ fn rejection_accounts_for_every_value_of_the_pool() {
     let error = create(&mut cluster, service("d", json!({}))).unwrap_err();
     assert!(error.contains("(4 in total: 2 used, 1 reserved, 1 cooling down)"), "{error}");
     cluster.set_address("10.96.0.128", 0);
-    let error = create(&mut cluster, service("till", json!({}))).unwrap_err();
+    let error = create(&mut cluster, service("checkout", json!({}))).unwrap_err();
     assert!(error.contains("but is still allocated"), "{error}");
     let mut dns = service("dns", json!({}));
     dns.metadata.namespace = Some("kube-system".into());
@@ -94,7 +94,7 @@ fn rejection_accounts_for_every_value_of_the_pool() {
 }
 
 #[test]
-fn nested_pool_takes_only_its_own_values_and_kinds() {
+fn create_takes_the_address_from_a_nested_pool_and_the_node_port_from_the_outer_pool() {
     let all = pool(
         "all",
         json!({"priority": -1, "addresses": ["10.96.0.0/24"], "nodePorts": [{"firstPort": 30005, "lastPort": 30005}]}),
@@ -120,12 +120,17 @@ fn violations_name_each_broken_rule(
 ) {
     let gold = json!({"addresses": ["10.96.0.128/30"], "fallback": "Forbidden", "exclusive": true,
         "namespaceSelector": {"matchLabels": {"team": "gold"}},
-        "reservations": [{"address": "10.96.0.128", "namespace": "shop", "name": "till"}]});
+        "reservations": [{"address": "10.96.0.128", "namespace": "shop", "name": "checkout"}]});
     let mut cluster = tracker_with(&[
         pool("gold", gold),
-        pool("ports", json!({"nodePorts": [{"firstPort": 30000, "lastPort": 30009}]})),
+        pool("node-ports", json!({"nodePorts": [{"firstPort": 30000, "lastPort": 30009}]})),
     ]);
-    cluster.ledger.ports.set_range("no", "30050".parse().unwrap(), service_api::crds::Role::Excluded, None);
+    cluster.ledger.ports.set_range(
+        "excluded",
+        "30050".parse().unwrap(),
+        service_api::crds::Role::Excluded,
+        None,
+    );
     let web = service("web", json!({"clusterIP": address, "ports": [{"port": 80, "nodePort": port}]}));
     let labels = team.map(|team| BTreeMap::from([("team".to_owned(), team.to_owned())]));
     let found =
@@ -134,9 +139,10 @@ fn violations_name_each_broken_rule(
 }
 
 #[rstest]
+// The API server's range has 10 ports. Only a NodePortRange with the default name, `kubernetes`, can replace that range.
 #[case("more", 10)]
 #[case("kubernetes", 95)]
-fn effective_ranges_exceed_the_server_range_only_if_the_default_range_object_exists(
+fn effective_lets_only_the_default_node_port_range_replace_the_server_range(
     #[case] name: &str,
     #[case] available: u64,
 ) {

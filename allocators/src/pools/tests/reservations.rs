@@ -19,7 +19,7 @@ fn tracker_with_reservations(size: i32, reserved: &[i32], cool_down: i64) -> All
 }
 
 /// A NodePort Service whose ports are written as `name/number/protocol`, optionally followed by `/nodePort`.
-fn web(ports: &str) -> Service {
+fn web_service(ports: &str) -> Service {
     let port = |text: &str| {
         let fields: Vec<&str> = text.split('/').collect();
         let number = |index: usize| fields.get(index).map(|field| field.parse::<i32>().unwrap());
@@ -59,21 +59,21 @@ fn update_gives_a_new_port_the_node_port_of_the_one_it_replaces(
     #[values(0, 60)] cool_down: i64,
 ) {
     let mut tracker = tracker_with_reservations(2, reserved, cool_down);
-    let old = create(&mut tracker, web(before)).unwrap();
-    assert_eq!(node_ports(&update(&mut tracker, &old, web(after)).unwrap()), expected);
+    let old = create(&mut tracker, web_service(before)).unwrap();
+    assert_eq!(node_ports(&update(&mut tracker, &old, web_service(after)).unwrap()), expected);
 }
 
 #[test]
 fn recreate_keeps_a_reservation_when_protocols_are_reordered() {
     let mut tracker = tracker_with_reservations(2, &[30010], 60);
-    let old = create(&mut tracker, web("a/53/TCP b/53/UDP")).unwrap();
+    let old = create(&mut tracker, web_service("a/53/TCP b/53/UDP")).unwrap();
     delete(&mut tracker, &old);
-    let new = create(&mut tracker, web("c/90/TCP b/53/UDP a/53/TCP")).unwrap();
+    let new = create(&mut tracker, web_service("c/90/TCP b/53/UDP a/53/TCP")).unwrap();
     assert_eq!(node_ports(&new), [30011, 30010, 30010]);
 }
 
-/// A random Service. It uses only a few port names and numbers, so that two Services differ by any mix of kept, renamed, replaced, moved,
-/// added and removed ports.
+/// A random Service. It uses only a few port names and numbers, so that two such Services often have some in common. An update from one to
+/// the other can then keep, rename, replace, move, add or remove ports.
 fn any_service() -> impl Strategy<Value = Service> {
     let names = Just(vec!["a", "b", "c", "d", "e"]).prop_shuffle();
     let numbers = Just(vec!["53/TCP", "53/UDP", "80/TCP", "90/TCP", "443/TCP", "443/UDP"]).prop_shuffle();
@@ -82,7 +82,7 @@ fn any_service() -> impl Strategy<Value = Service> {
     (names, numbers, 1..4_usize, types, any::<bool>(), prop::bool::weighted(0.8)).prop_map(
         |(names, numbers, count, type_, is_local, allocates)| {
             let ports: Vec<_> = (0..count).map(|i| format!("{}/{}", names[i], numbers[i])).collect();
-            let mut service = web(&ports.join(" "));
+            let mut service = web_service(&ports.join(" "));
             let spec = service.spec.as_mut().unwrap();
             spec.type_ = Some(type_.into());
             if type_ == "LoadBalancer" {
@@ -104,7 +104,7 @@ proptest! {
     ) {
         let reserved: Vec<i32> = (30010..30010 + reservations).collect();
         let mut tracker = tracker_with_reservations(reservations + spare, &reserved, cool_down);
-        let mut old = create(&mut tracker, web("a/80/TCP")).unwrap();
+        let mut old = create(&mut tracker, web_service("a/80/TCP")).unwrap();
         for mut edit in edits {
             prepare_update(&mut edit, &old);
             let (before, kept) = (node_ports(&old), node_ports(&edit));
@@ -116,17 +116,17 @@ proptest! {
             let Ok(new) = update(&mut tracker, &old, edit.clone()) else {
                 let reusable = before.iter().chain(&reserved).filter(|port| !kept.contains(port) && Some(**port) != old_health_check);
                 let adds_health_check = old_health_check.is_none() && service_api::service::needs_health_check(spec_of(&edit));
-                prop_assert!(spare < 40 && (adds_health_check || unassigned_ports.len() > reusable.collect::<BTreeSet<_>>().len()), "needless rejection");
+                prop_assert!(spare < 40 && (adds_health_check || unassigned_ports.len() > reusable.collect::<BTreeSet<_>>().len()), "the update was rejected although the pool has enough node ports");
                 continue;
             };
             let (after, new_health_check) = (node_ports(&new), spec_of(&new).health_check_node_port);
             prop_assert!(kept.iter().all(|port| after.contains(port)));
-            prop_assert!(old_health_check.is_none_or(|port| !after.contains(&port)), "kube-apiserver would reject this");
+            prop_assert!(old_health_check.is_none_or(|port| !after.contains(&port)), "the old health check node port moved to spec.ports, which kube-apiserver rejects");
             prop_assert!(new_health_check.is_none_or(|port| !before.contains(&port) && !after.contains(&port)));
 
             let vacated: Vec<_> = reserved.iter().filter(|port| before.contains(port) && !kept.contains(port)).collect();
             let retained = vacated.iter().filter(|port| after.contains(port)).count();
-            prop_assert_eq!(retained, vacated.len().min(unassigned_ports.len()), "a new port could have kept a reservation");
+            prop_assert_eq!(retained, vacated.len().min(unassigned_ports.len()), "a reserved node port was released although a new port needed one");
             if unassigned_ports.iter().any(|index| !reserved.contains(&after[*index])) {
                 prop_assert!(reserved.iter().all(|port| after.contains(port) || Some(*port) == old_health_check), "a reservation was skipped");
             }
@@ -157,20 +157,23 @@ fn unused_reservations_reports_each_cause(
         json!({"nodePorts": [{"firstPort": 30010, "lastPort": 30099}], "reservations": [first, reservation]});
     let mut tracker = tracker_with(&[pool("gold", spec)]);
     tracker.pools.advance(0, &tracker.ledger);
-    let web = create(&mut tracker, web("a/80/TCP/30011")).unwrap();
+    let web = create(&mut tracker, web_service("a/80/TCP/30011")).unwrap();
     let found = find_unused(&tracker, &web, None);
-    assert!(matches!(&found[..], [one] if one.cause == cause && one.message.contains(message)), "{found:?}");
+    assert!(
+        matches!(&found[..], [unused] if unused.cause == cause && unused.message.contains(message)),
+        "{found:?}"
+    );
     assert_eq!(find_unused(&tracker, &web, Some(&web)), []);
 }
 
 #[test]
 fn unused_reservations_omits_a_reservation_that_no_port_needs() {
     let mut tracker = tracker_with_reservations(2, &[30010, 30011], 0);
-    let web = create(&mut tracker, web("a/80/TCP")).unwrap();
+    let web = create(&mut tracker, web_service("a/80/TCP")).unwrap();
     assert_eq!(find_unused(&tracker, &web, None), []);
 }
 
-/// The ports that the warnings about ambiguous reservations name, each with its node port.
+/// Collects the warnings about ambiguous reservations, and shortens each to `port name=node port`.
 fn ambiguous_ports(
     before: &AllocationTracker,
     request: &Service,
@@ -179,6 +182,7 @@ fn ambiguous_ports(
 ) -> Vec<String> {
     let policy = Policy { pools: &before.pools, ledger: &before.ledger, now: 0 };
     let warnings = policy.ambiguous_reservations(result, old, &values_of(request));
+    // In a warning, word 3 is the name of the port, and word 9 is its node port.
     let subject = |warning: &String| {
         let words: Vec<&str> = warning.split(' ').collect();
         format!("{}={}", words[3], words[9])
@@ -200,8 +204,8 @@ fn create_warns_if_the_order_of_ports_decides_a_reservation(
     #[case] expected: &[&str],
 ) {
     let before = tracker_with_reservations(4, reserved, 0);
-    let created = create(&mut before.clone(), web(ports)).unwrap();
-    assert_eq!(ambiguous_ports(&before, &web(ports), &created, None), expected);
+    let created = create(&mut before.clone(), web_service(ports)).unwrap();
+    assert_eq!(ambiguous_ports(&before, &web_service(ports), &created, None), expected);
 }
 
 #[rstest]
@@ -209,9 +213,9 @@ fn create_warns_if_the_order_of_ports_decides_a_reservation(
 #[case::a_cool_down_remembers_the_port(60, &[])]
 fn recreate_warns_if_a_reservation_moves_to_another_port(#[case] cool_down: i64, #[case] expected: &[&str]) {
     let mut before = tracker_with_reservations(4, &[30010], cool_down);
-    let first = create(&mut before, web("https/443/TCP")).unwrap();
+    let first = create(&mut before, web_service("https/443/TCP")).unwrap();
     delete(&mut before, &first);
-    let request = web("admin/8443/TCP https/443/TCP c/90/TCP");
+    let request = web_service("admin/8443/TCP https/443/TCP c/90/TCP");
     let created = create(&mut before.clone(), request.clone()).unwrap();
     assert_eq!(ambiguous_ports(&before, &request, &created, None), expected);
 }
@@ -222,7 +226,7 @@ fn recreate_warns_if_a_reservation_moves_to_another_port(#[case] cool_down: i64,
 #[case::port_replaced("admin/8443/TCP tls/444/TCP", &["admin=30010"])]
 fn update_warns_if_a_reservation_moves_to_another_port(#[case] ports: &str, #[case] expected: &[&str]) {
     let mut before = tracker_with_reservations(4, &[30010], 0);
-    let old = create(&mut before, web("https/443/TCP")).unwrap();
-    let updated = update(&mut before.clone(), &old, web(ports)).unwrap();
-    assert_eq!(ambiguous_ports(&before, &web(ports), &updated, Some(&old)), expected);
+    let old = create(&mut before, web_service("https/443/TCP")).unwrap();
+    let updated = update(&mut before.clone(), &old, web_service(ports)).unwrap();
+    assert_eq!(ambiguous_ports(&before, &web_service(ports), &updated, Some(&old)), expected);
 }

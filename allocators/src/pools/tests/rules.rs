@@ -1,4 +1,7 @@
-//! One test for each rule of a pool.
+//! One test for each rule of a pool. A *value* is a cluster IP or a node port, and a *member* of a pool is a Service that the pool selects.
+//!
+//! The lower *band* is the first part of a pool or range, which automatic allocation uses last. A *cool-down* keeps a released value for
+//! its last Service. A *hold* sets a chosen value aside until its Service is stored. A *share* is one replica's part of the free values.
 
 use rstest::rstest;
 
@@ -23,7 +26,10 @@ fn create_uses_the_upper_band_then_the_lower_band_then_falls_back() {
         (0..18).map(|i| cluster.create(&format!("s{i}"), json!({})).unwrap()).collect();
     let last_byte = |s: &Service| ip(s).rsplit('.').next().unwrap().parse::<u32>().unwrap();
     // A pool's CIDR has no network or broadcast address of its own.
-    assert!(services[..12].iter().all(|s| (132..144).contains(&last_byte(s))), "the upper band first");
+    assert!(
+        services[..12].iter().all(|s| (132..144).contains(&last_byte(s))),
+        "the upper band is used first"
+    );
     assert!(services[12..16].iter().all(|s| (128..132).contains(&last_byte(s))));
     assert!(services[16..].iter().all(|s| !(128..144).contains(&last_byte(s))));
     assert!(services[..8].iter().all(|s| (30034..=30041).contains(&port(s))));
@@ -37,7 +43,7 @@ fn create_is_rejected_outside_a_pool_that_forbids_fallback() {
     for i in 0..10 {
         cluster.create(&format!("s{i}"), json!({})).unwrap();
     }
-    let error = cluster.create("late", json!({})).unwrap_err();
+    let error = cluster.create("extra", json!({})).unwrap_err();
     assert!(error.contains("ServicePool gold has no free values and forbids fallback"), "{error}");
     let error = cluster
         .create("requester", json!({"clusterIP": "10.96.0.9", "clusterIPs": ["10.96.0.9"]}))
@@ -61,22 +67,25 @@ fn create_gives_no_value_of_an_exclusive_pool_to_a_non_member() {
         assert!(!(30032..=30041).contains(&port(&service)));
         count += 1;
     }
-    assert_eq!(count, 64 - 10, "all other ports are allocated, and none of the pool");
+    assert_eq!(count, 64 - 10, "only the node ports outside the pool are allocated");
 }
 
 #[test]
 fn create_gives_a_reserved_value_only_to_its_service_until_it_expires() {
     let reservations = json!([
-        {"address": "10.96.0.135", "namespace": "shop", "name": "till", "until": "1970-01-01T01:00:00Z"},
-        {"nodePort": 30040, "namespace": "shop", "name": "till"},
+        {"address": "10.96.0.135", "namespace": "shop", "name": "checkout", "until": "1970-01-01T01:00:00Z"},
+        {"nodePort": 30040, "namespace": "shop", "name": "checkout"},
     ]);
     let mut cluster = Cluster::new(&[gold_pool(json!({"reservations": reservations}))]);
     let requested = json!({"clusterIP": "10.96.0.135", "clusterIPs": ["10.96.0.135"]});
     let error = cluster.create("other", requested.clone()).unwrap_err();
-    assert!(error.contains("10.96.0.135 is reserved for Service shop/till by ServicePool gold"), "{error}");
-    let till = cluster.create("till", json!({})).unwrap();
-    assert_eq!((ip(&till).as_str(), port(&till)), ("10.96.0.135", 30040));
-    cluster.delete(&till);
+    assert!(
+        error.contains("10.96.0.135 is reserved for Service shop/checkout by ServicePool gold"),
+        "{error}"
+    );
+    let checkout = cluster.create("checkout", json!({})).unwrap();
+    assert_eq!((ip(&checkout).as_str(), port(&checkout)), ("10.96.0.135", 30040));
+    cluster.delete(&checkout);
     for i in 0..30 {
         let other = cluster.create(&format!("s{i}"), json!({})).unwrap();
         assert!(ip(&other) != "10.96.0.135" && port(&other) != 30040);
@@ -95,10 +104,10 @@ fn create_chooses_a_value_whose_reservation_has_expired() {
     for i in 0..15 {
         cluster.create(&format!("s{i}"), json!({})).unwrap();
     }
-    assert!(cluster.create("late", json!({})).is_err());
+    assert!(cluster.create("extra", json!({})).is_err());
     cluster.now = 3600;
     cluster.pools.advance(cluster.now, &cluster.ledger);
-    assert_eq!(ip(&cluster.create("late", json!({})).unwrap()), "10.96.0.135");
+    assert_eq!(ip(&cluster.create("extra", json!({})).unwrap()), "10.96.0.135");
 }
 
 #[test]
@@ -111,7 +120,7 @@ fn create_reuses_released_values_after_their_cool_down_oldest_first() {
         cluster.delete(service);
         cluster.now += 10;
     }
-    assert!(cluster.create("new", json!({})).is_err(), "all of them are cooling down");
+    assert!(cluster.create("new", json!({})).is_err(), "all released addresses are still cooling down");
     let requested = json!({"clusterIP": ip(&services[9]), "clusterIPs": [ip(&services[9])]});
     let error = cluster.create("new", requested).unwrap_err();
     assert!(
@@ -121,7 +130,7 @@ fn create_reuses_released_values_after_their_cool_down_oldest_first() {
         "{error}"
     );
     let again = cluster.create("s2", json!({})).unwrap();
-    assert_eq!(ip(&again), ip(&services[2]), "a Service of the same name gets it back immediately");
+    assert_eq!(ip(&again), ip(&services[2]), "a Service of the same name gets its address back immediately");
     cluster.now += 100;
     assert_eq!(ip(&cluster.create("new", json!({})).unwrap()), ip(&services[4]));
     assert_eq!(ip(&cluster.create("newer", json!({})).unwrap()), ip(&services[9]));
@@ -135,10 +144,10 @@ fn create_skips_a_held_value_until_the_hold_expires() {
         let plan = cluster.plan(&mut service).unwrap();
         cluster.pools.hold(Value::Address(plan.take_addresses[0]), cluster.now + 5);
     }
-    assert!(cluster.create("late", json!({})).is_err());
+    assert!(cluster.create("extra", json!({})).is_err());
     cluster.now += 5;
     cluster.pools.advance(cluster.now, &cluster.ledger);
-    cluster.create("late", json!({})).unwrap();
+    cluster.create("extra", json!({})).unwrap();
 }
 
 #[rstest]
@@ -163,7 +172,7 @@ fn replicas_with_different_shares_never_choose_the_same_value(#[case] replicas: 
                 continue;
             }
             for ip in chosen_by_replica {
-                assert!(chosen.insert(ip.clone()), "{ip} was chosen by two");
+                assert!(chosen.insert(ip.clone()), "{ip} was chosen by two replicas");
             }
         }
     }
@@ -177,14 +186,14 @@ fn replicas_keep_to_their_shares_in_a_cluster_without_pools() {
         let mut cluster = Cluster::new(&[]);
         cluster.share = Share::new(index, 2).unwrap();
         while let Ok(service) = cluster.create(&format!("s{}", chosen.len()), json!({})) {
-            assert!(chosen.insert(port(&service)), "{} was chosen by both", port(&service));
+            assert!(chosen.insert(port(&service)), "{} was chosen by both replicas", port(&service));
         }
     }
     assert_eq!(chosen.len(), 64, "the shares together are the whole range");
 }
 
 #[test]
-fn update_in_a_full_range_does_not_reuse_a_node_port_of_a_foreign_exclusive_pool() {
+fn update_in_a_full_range_does_not_reuse_a_node_port_that_is_now_in_an_exclusive_pool() {
     let mut cluster = Cluster::new(&[]);
     let old = cluster.create("old", json!({"ports": [{"port": 80, "nodePort": 30032}]})).unwrap();
     for i in 1..64 {
@@ -200,9 +209,9 @@ fn update_in_a_full_range_does_not_reuse_a_node_port_of_a_foreign_exclusive_pool
         plan.map(|_| port(&new))
     };
     assert_eq!(update_with(&[]), Ok(30032));
-    let foreign =
+    let exclusive_pool =
         gold_pool(json!({"exclusive": true, "serviceSelector": {"matchLabels": {"tier": "other"}}}));
-    let error = update_with(&[foreign]).unwrap_err().to_string();
+    let error = update_with(&[exclusive_pool]).unwrap_err().to_string();
     assert!(error.contains("range is full"), "{error}");
 }
 
@@ -247,8 +256,8 @@ fn new_reports_each_fault_of_a_pool() {
     assert_texts(
         &texts,
         &[
-            "bad: \"x\" is not a valid CIDR for a pool (no host bits; IPv6 /64 or longer)",
-            "bad: \"fd00::/48\" is not a valid CIDR for a pool (no host bits; IPv6 /64 or longer)",
+            "bad: \"x\" is not a valid CIDR for a pool; host bits must be zero, and an IPv6 prefix must be /64 or longer",
+            "bad: \"fd00::/48\" is not a valid CIDR for a pool; host bits must be zero, and an IPv6 prefix must be /64 or longer",
             "bad: 9-0 is not a valid port range",
             "bad: namespaceSelector: \"Like\" is not a valid label selector operator: it must be In, NotIn, Exists or DoesNotExist; the pool selects no Services",
             "bad: 10.96.0.136/29 is entirely within ServicePool gold, which takes precedence",
@@ -295,11 +304,11 @@ fn adopt_keeps_allocations_and_cool_downs_when_a_pool_changes() {
     let rest: Vec<String> =
         (0..14).map(|i| ip(&cluster.create(&format!("s{i}"), json!({})).unwrap())).collect();
     assert!(!rest.contains(&ip(&a)) && !rest.contains(&ip(&b)));
-    assert!(cluster.create("late", json!({})).is_err());
+    assert!(cluster.create("extra", json!({})).is_err());
 }
 
 #[test]
-fn default_bands_of_a_pool_equal_those_of_the_range_that_it_covers() {
+fn pool_that_covers_a_whole_range_has_the_same_bands_by_default() {
     let mut cluster = Cluster::new(&[pool("all", json!({"addresses": ["10.96.0.0/24"]}))]);
     for number in 17..=254 {
         let created = cluster.create(&format!("s{number}"), json!({"type": "ClusterIP"})).unwrap();

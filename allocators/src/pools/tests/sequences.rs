@@ -1,4 +1,7 @@
-//! Random sequences of creates, deletes and holds.
+//! Tests pools with random sequences of creates, deletes and holds.
+//!
+//! A *value* is a cluster IP or a node port. A *hold* sets a chosen value aside for a few seconds without storing a Service. A *member* of
+//! a pool is a Service that the pool selects.
 
 use std::collections::BTreeSet;
 
@@ -88,7 +91,7 @@ proptest! {
         for i in 0..254 {
             let created = cluster.create(&format!("n{i}"), json!({"type": "ClusterIP"}));
             // One address stays reserved.
-            prop_assert_eq!(created.is_ok(), i < 253, "number {}: {:?}", i, created);
+            prop_assert_eq!(created.is_ok(), i < 253, "unexpected result for Service n{}: {:?}", i, created);
             allocated.extend(created.ok().map(|s| ip(&s)));
         }
         prop_assert_eq!(allocated.len(), 253);
@@ -96,26 +99,26 @@ proptest! {
 
     #[test]
     fn chooser_without_pools_chooses_the_same_values_as_plan_create(seed in any::<u64>(), count in 1_u8..70) {
-        let mut upstream = ledger();
+        let mut without_pools = ledger();
         let mut rng = StdRng::seed_from_u64(seed);
         let mut cluster = Cluster::new(&[]);
         cluster.rng = StdRng::seed_from_u64(seed);
         for i in 0..count {
             let mut expected = service(&format!("s{i}"), json!({}));
             let mut found = expected.clone();
-            let plan = upstream.plan_create(&mut expected, &mut rng, PlanOptions::default());
-            let ours = cluster.plan(&mut found);
-            prop_assert_eq!(&plan, &ours);
+            let plan = without_pools.plan_create(&mut expected, &mut rng, PlanOptions::default());
+            let chooser_plan = cluster.plan(&mut found);
+            prop_assert_eq!(&plan, &chooser_plan);
             prop_assert_eq!(expected, found);
-            if let (Ok(plan), Ok(ours)) = (plan, ours) {
-                upstream.commit(&plan);
-                cluster.commit(&ours);
+            if let (Ok(plan), Ok(chooser_plan)) = (plan, chooser_plan) {
+                without_pools.commit(&plan);
+                cluster.commit(&chooser_plan);
             }
         }
     }
 
     #[test]
-    fn non_members_get_every_value_of_the_range_in_the_order_of_its_bands(seed in any::<u64>()) {
+    fn non_members_can_fill_the_whole_range_and_get_its_lowest_addresses_last(seed in any::<u64>()) {
         let mut cluster = Cluster::new(&[pool("x", json!({"addresses": ["10.96.0.8/29", "10.96.0.128/27"]}))]);
         (cluster.rng, cluster.is_member) = (StdRng::seed_from_u64(seed), false);
         let mut allocated = Vec::new();
@@ -124,7 +127,7 @@ proptest! {
         }
         let last: BTreeSet<&String> = allocated[254 - 16..].iter().collect();
         let lower: Vec<String> = (1..=16).map(|n| format!("10.96.0.{n}")).collect();
-        prop_assert_eq!(last, lower.iter().collect::<BTreeSet<_>>(), "the lower band comes last, as without the pool");
+        prop_assert_eq!(last, lower.iter().collect::<BTreeSet<_>>(), "the first 16 addresses are chosen last, as without the pool");
         prop_assert_eq!(allocated.iter().collect::<BTreeSet<_>>().len(), 254);
     }
 }

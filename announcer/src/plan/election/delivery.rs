@@ -1,10 +1,13 @@
 //! Detects whether the network delivers forwarded packets. Those packets keep the client's source address, and a switch or hypervisor may
 //! drop packets with a foreign source address.
+//!
+//! After an address has moved, this node forwards the packets of established connections to the nodes that announced the address before
+//! (the *targets*). This node counts the packets that it sends, and each target reports in its heartbeats whether any packet has arrived.
 
 use crate::plan::timers::Millis;
 
-/// How many counter readings must show sent packets before the packets count as lost. One reading is not enough, because a few packets may
-/// arrive before the target node has begun to count arrivals.
+/// Packets count as lost only after this many readings of the counters have shown that packets were sent. One reading is not enough,
+/// because a few packets may arrive before the target node has begun to count arrivals.
 const MIN_READINGS: u8 = 3;
 /// How long a target node may need to report that a forwarded packet has arrived.
 const REPORT_DELAY: Millis = 3000;
@@ -21,9 +24,9 @@ pub(super) struct Delivery {
 impl Delivery {
     /// Records a reading of the counters, and returns whether the network loses the forwarded packets.
     ///
-    /// Every target node has been heard at the time `heard` or later. `heard` is `None` if one of the targets cannot report arrivals.
-    pub(super) fn is_lost(&mut self, has_sent: bool, heard: Option<Millis>, now: Millis) -> bool {
-        let Some(heard) = heard.filter(|_| !self.has_confirmed_arrival) else {
+    /// Every target has sent a heartbeat at `last_heartbeat` or later. That argument is `None` if a target cannot report arrivals.
+    pub(super) fn is_lost(&mut self, has_sent: bool, last_heartbeat: Option<Millis>, now: Millis) -> bool {
+        let Some(last_heartbeat) = last_heartbeat.filter(|_| !self.has_confirmed_arrival) else {
             self.readings = 0;
             return false;
         };
@@ -31,7 +34,7 @@ impl Delivery {
             self.readings += 1;
             self.last_reading = now;
         }
-        self.readings == MIN_READINGS && heard >= self.last_reading + REPORT_DELAY
+        self.readings == MIN_READINGS && last_heartbeat >= self.last_reading + REPORT_DELAY
     }
 }
 
@@ -40,15 +43,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packets_count_as_lost_only_if_their_targets_could_have_reported_an_arrival() {
-        let is_lost = |has_confirmed_arrival, sends_until, heard: fn(Millis) -> Option<Millis>| {
+    fn is_lost_requires_enough_sent_packets_and_a_live_target_that_reports_no_arrival() {
+        let is_lost = |has_confirmed_arrival, sends_until, last_heartbeat: fn(Millis) -> Option<Millis>| {
             let mut delivery = Delivery { has_confirmed_arrival, ..Delivery::default() };
-            (0..10_000).step_by(500).any(|now| delivery.is_lost(now < sends_until, heard(now), now))
+            (0..10_000).step_by(500).any(|now| delivery.is_lost(now < sends_until, last_heartbeat(now), now))
         };
         assert!(is_lost(false, 1500, Some));
         assert!(!is_lost(true, 1500, Some), "an arrival was reported");
-        assert!(!is_lost(false, 1000, Some), "few packets were sent");
+        assert!(!is_lost(false, 1000, Some), "too few readings showed sent packets");
         assert!(!is_lost(false, 1500, |_| Some(0)), "the target has stalled");
-        assert!(!is_lost(false, 1500, |now| (now != 2000).then_some(now)), "the target was absent");
+        assert!(
+            !is_lost(false, 1500, |now| (now != 2000).then_some(now)),
+            "the target briefly could not report arrivals"
+        );
     }
 }

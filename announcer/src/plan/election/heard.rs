@@ -1,4 +1,4 @@
-//! The hosts whose frames have arrived recently. Unlike the state of a link, this list is kept during a loss of carrier.
+//! The hosts whose frames have arrived recently. They are remembered even while their link has no carrier.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use crate::plan::timers::Millis;
 /// How many hosts are remembered. The host that has been silent for longest is forgotten first.
 const CAPACITY: usize = 256;
 
-/// When each host was last heard.
+/// When the last frame from each host arrived.
 #[derive(Debug, Default)]
 pub(super) struct HeardHosts(BTreeMap<(LinkId, Mac), Millis>);
 
 impl HeardHosts {
-    pub(super) fn hear(&mut self, link: LinkId, host: Mac, now: Millis) {
+    pub(super) fn record_frame(&mut self, link: LinkId, host: Mac, now: Millis) {
         self.0.insert((link, host), now);
         if self.0.len() > CAPACITY
             && let Some((&oldest, _)) = self.0.iter().min_by_key(|(_, heard)| **heard)
@@ -39,8 +39,8 @@ mod tests {
         };
         let mut hosts = HeardHosts::default();
         for number in 1..1000 {
-            hosts.hear(1, mac(0), number.into());
-            hosts.hear(2, mac(number), number.into());
+            hosts.record_frame(1, mac(0), number.into());
+            hosts.record_frame(2, mac(number), number.into());
         }
         assert!(hosts.hosts_on(1).eq([mac(0)]));
         assert!(hosts.hosts_on(2).eq((745..1000).map(mac)));

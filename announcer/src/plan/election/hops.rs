@@ -1,4 +1,8 @@
-//! Checks whether the kernels of previous holders answer ARP or NDP. A kernel serves its connections even without an announcer.
+//! Checks whether the next hops of forwarded packets are alive.
+//!
+//! After a load balancer address has moved, packets of established connections are forwarded to the nodes that announced the address
+//! before. Such a node keeps serving its connections even if its announcer has stopped, so the check sends ARP or NDP requests to the
+//! node's kernel.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -6,9 +10,10 @@ use std::net::IpAddr;
 use crate::plan::model::LinkId;
 use crate::plan::timers::Millis;
 
-/// The time until the next request: `INTERVAL` if the last request was answered, and `RETRY` if it was not.
-const INTERVAL: Millis = 1000;
-const RETRY: Millis = 250;
+/// The time until the next request, if the last request was answered.
+const CHECK_INTERVAL: Millis = 1000;
+/// The time until the next request, if the last request got no reply.
+const RETRY_INTERVAL: Millis = 250;
 /// After this many unanswered requests, a node counts as gone.
 const MAX_MISSES: u8 = 4;
 
@@ -22,20 +27,21 @@ pub(super) struct NeighbourCheck {
 
 /// The ARP or NDP checks of the other nodes' own addresses. All load balancer addresses share these checks.
 #[derive(Debug, Default)]
-pub(super) struct Hops(BTreeMap<(LinkId, IpAddr), NeighbourCheck>);
+pub(super) struct NextHopChecks(BTreeMap<(LinkId, IpAddr), NeighbourCheck>);
 
-/// What a node would do with a forwarded packet of a connection that it does not know.
+/// What a node would do with a forwarded packet if it did not know the packet's connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HopState {
     ReturnsPacket,
     /// The node would pass the packet to its proxy instead of returning it, because the node's announcer is not running or cannot forward.
     KeepsPacket,
-    /// The node has not been heard since it failed.
+    /// The node is suspected to have failed, and has not yet shown that it is alive.
     Unconfirmed,
+    /// The node has left `MAX_MISSES` requests unanswered.
     Gone,
 }
 
-impl Hops {
+impl NextHopChecks {
     /// Starts or continues a check.
     pub(super) fn check(&mut self, link: LinkId, address: IpAddr) -> &mut NeighbourCheck {
         let check = self.0.entry((link, address)).or_default();
@@ -44,7 +50,7 @@ impl Hops {
     }
 
     /// Records an ARP or NDP message from an address, and returns whether that address is being checked.
-    pub(super) fn hear(&mut self, link: LinkId, address: IpAddr, now: Millis) -> bool {
+    pub(super) fn record_reply(&mut self, link: LinkId, address: IpAddr, now: Millis) -> bool {
         let Some(check) = self.0.get_mut(&(link, address)) else { return false };
         check.answered = Some(now);
         check.misses = 0;
@@ -58,14 +64,14 @@ impl Hops {
 }
 
 impl NeighbourCheck {
-    /// When the last request was sent, if it has had no reply.
+    /// Returns the time of the last request if that request is still unanswered.
     pub(super) fn unanswered(&self) -> Option<Millis> {
         self.requested.filter(|_| self.answered < self.requested)
     }
 
     /// When the next request is due. A request that was sent before `since` does not count.
     pub(super) fn next_request(&self, since: Millis) -> Millis {
-        let pause = if self.unanswered().is_some() { RETRY } else { INTERVAL };
+        let pause = if self.unanswered().is_some() { RETRY_INTERVAL } else { CHECK_INTERVAL };
         self.requested.filter(|requested| *requested >= since).map_or(0, |requested| requested + pause)
     }
 

@@ -1,11 +1,13 @@
 //! Tracks whether frames from other hosts arrive on the links of this node.
+//!
+//! A host is *heard* when a frame from it arrives. A link is *silent* if no frame has arrived for `Timers::silence_timeout`.
 
 use std::collections::BTreeMap;
 
 use crate::plan::model::LinkId;
 use crate::plan::timers::{Millis, Timers};
 
-/// How long a switch port with carrier may drop all frames. The spanning tree protocol takes up to 50 s.
+/// After the carrier appears, a switch port may drop all frames for this long. The spanning tree protocol takes up to 50 s.
 const MAX_PORT_START_DELAY: Millis = 60_000;
 
 #[derive(Debug, Default)]
@@ -49,7 +51,7 @@ impl Links {
         self.0.keys().copied()
     }
 
-    pub(super) fn hear(&mut self, id: LinkId, now: Millis) {
+    pub(super) fn record_frame(&mut self, id: LinkId, now: Millis) {
         if let Some(link) = self.0.get_mut(&id) {
             if !link.has_gateway {
                 link.first_heard.get_or_insert(now);
@@ -60,15 +62,15 @@ impl Links {
     }
 
     /// Records that the last frame came from another node or from the gateway.
-    pub(super) fn hear_node_or_gateway(&mut self, id: LinkId) {
+    pub(super) fn record_node_or_gateway_frame(&mut self, id: LinkId) {
         self.0.entry(id).and_modify(|link| {
             link.node_or_gateway_heard = link.last_heard;
             link.first_heard = link.first_heard.or(link.last_heard);
         });
     }
 
-    pub(super) fn hear_gateway(&mut self, id: LinkId) {
-        self.hear_node_or_gateway(id);
+    pub(super) fn record_gateway_reply(&mut self, id: LinkId) {
+        self.record_node_or_gateway_frame(id);
         self.0.entry(id).and_modify(|link| link.has_gateway_answered = true);
     }
 
@@ -89,7 +91,7 @@ impl Links {
         has_changed
     }
 
-    /// Returns the links whose gateway should be probed now, to distinguish an idle link from a link on which nothing can arrive.
+    /// Returns the links whose gateway should be probed now. The probe shows whether a link is just idle or cannot receive frames.
     pub(super) fn take_due_gateway_probes(&mut self, timers: Timers, now: Millis) -> Vec<LinkId> {
         let mut quiet = Vec::new();
         for (id, link) in &mut self.0 {
@@ -127,19 +129,20 @@ impl Links {
         self.with_ids(ids).map(|link| link.opened).min()
     }
 
-    /// The time by which this node should have heard the nodes whose carrier came up at the same time as its own.
+    /// The time by which this node should have heard all other nodes, assuming that their links came up at the same time as these links.
+    /// That is the case after a switch restart.
     pub(super) fn settled_at(&self, ids: &[LinkId], timers: Timers) -> Option<Millis> {
         let forwards_at =
             |link: &Link| link.first_heard.unwrap_or(Millis::MAX).min(link.opened + MAX_PORT_START_DELAY);
         self.with_ids(ids).map(|link| forwards_at(link) + timers.timeout + timers.silence_timeout()).min()
     }
 
-    pub(super) fn receives(&self, ids: &[LinkId]) -> bool {
+    pub(super) fn receives_frames(&self, ids: &[LinkId]) -> bool {
         self.with_ids(ids).any(|link| !link.is_silent)
     }
 
     /// Whether these links are silent although a gateway used to answer there.
     pub(super) fn is_cut_off(&self, ids: &[LinkId]) -> bool {
-        !self.receives(ids) && self.with_ids(ids).any(|link| link.has_gateway_answered)
+        !self.receives_frames(ids) && self.with_ids(ids).any(|link| link.has_gateway_answered)
     }
 }

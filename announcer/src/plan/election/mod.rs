@@ -1,5 +1,8 @@
 //! Elects one holder for each address, by heartbeats on the links where the addresses are announced.
 //!
+//! The *holder* of an address is the process that answers ARP or NDP for it. Each process lists the addresses that it holds in its
+//! heartbeats, and those entries are its *claims*. A *round* is one pass of the election over all addresses.
+//!
 //! [`Election`] is the state of one process. The caller passes in the frames that arrive, and [`Election::advance`] returns the frames to
 //! send. While nothing changes, the election only sends heartbeats and does not process the addresses.
 
@@ -16,30 +19,30 @@ mod simulation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use address::Address;
-pub(crate) use address::Setup;
+use address::AddressElection;
+pub(crate) use address::AddressSetup;
 use delivery::Delivery;
 use heard::HeardHosts;
-use hops::Hops;
+use hops::NextHopChecks;
 use links::Links;
 use peers::Peers;
 pub(crate) use round::OutgoingFrame;
 use round::Round;
 
 use super::model::{
-    Claim, ElectionResult, Families, Forward, Heartbeat, Holder, LinkId, Mac, Membership, Neighbour, NodeId,
-    Page, Predecessor, ProcessId, Stage,
+    Claim, ClaimPage, ElectionResult, Families, ForwardingRule, Heartbeat, Holder, LinkId, Mac, Membership,
+    Neighbour, NodeId, Predecessor, ProcessId, Stage,
 };
 use super::rank::{Health, ProxyState};
 use super::timers::{Millis, Timers};
 
-/// The shortest time between two rounds (passes over all addresses), and how many addresses may send frames in one round. Larger bursts
-/// overflow socket buffers.
+/// The shortest time between two rounds.
 const MIN_ROUND_INTERVAL: Millis = 4;
+/// How many addresses may send frames in one round. Larger bursts overflow socket buffers.
 const ROUND_BUDGET: usize = 100;
 /// The time between announcements of an address that does not move. These announcements repair faults that no announcer has noticed.
 const REANNOUNCE_INTERVAL: Millis = 60_000;
-/// How much later than this node another node may recover from an outage of the API server, because of that node's retry backoff.
+/// After an outage of the API server, a peer may recover this much later than this node, because of the peer's retry backoff.
 const PEER_RECOVERY_TIME: Millis = 60_000;
 
 /// What a step of the election sends and reports.
@@ -51,7 +54,7 @@ pub(crate) struct Output {
     /// The links on which to probe the gateway, whose reply shows that this node is not cut off.
     pub(crate) gateway_probes: BTreeSet<LinkId>,
     /// All forwarding rules, if they have changed. Report their installation with [`Election::set_installed`].
-    pub(crate) forwards: Option<Vec<Forward>>,
+    pub(crate) forwarding_rules: Option<Vec<ForwardingRule>>,
     pub(crate) election_results: Vec<(IpAddr, ElectionResult)>,
     pub(crate) membership: Option<Membership>,
 }
@@ -63,26 +66,27 @@ pub(crate) struct Election {
     timers: Timers,
     stage: Stage,
     is_stale: bool,
-    /// Until this time, this node does not replace a holder merely because its own cache is fresh and the holder's cache is stale.
-    recovers_until: Millis,
+    /// Until this time, peers may still be recovering from an outage of the API server, so a stale cache is no reason to replace a holder.
+    peers_recovering_until: Millis,
     proxy: ProxyState,
     can_forward: Families,
-    forwards: Vec<Forward>,
+    forwarding_rules: Vec<ForwardingRule>,
+    /// The IP families in which a forwarded packet has ever arrived at this node.
     arrivals: Families,
-    /// The delivery state of IPv4 and of IPv6.
+    /// For IPv4 and for IPv6: the check of whether forwarded packets reach the other nodes.
     delivery: [Delivery; 2],
     /// The cluster's Nodes, once they are known.
     nodes: Option<BTreeSet<NodeId>>,
     peers: Peers,
-    addresses: BTreeMap<IpAddr, Address>,
+    addresses: BTreeMap<IpAddr, AddressElection>,
     links: Links,
     hosts: HeardHosts,
-    hops: Hops,
+    hops: NextHopChecks,
     membership: Membership,
     /// Until this time, this process only listens.
     listens_until: Millis,
     leaves_at: Option<Millis>,
-    next_refresh: Millis,
+    next_reannouncement: Millis,
     last_round: Millis,
     next_round: Millis,
     /// When `advance` is due.
@@ -110,10 +114,10 @@ impl Election {
             timers,
             stage: Stage::Starting,
             is_stale: false,
-            recovers_until: now,
+            peers_recovering_until: now,
             proxy: ProxyState::Healthy,
             can_forward: Families::default(),
-            forwards: Vec::new(),
+            forwarding_rules: Vec::new(),
             arrivals: Families::default(),
             delivery: Default::default(),
             nodes: None,
@@ -121,11 +125,11 @@ impl Election {
             addresses: BTreeMap::new(),
             links: Links::default(),
             hosts: HeardHosts::default(),
-            hops: Hops::default(),
+            hops: NextHopChecks::default(),
             membership: Membership::default(),
             listens_until: now + timers.timeout,
             leaves_at: None,
-            next_refresh: now + REANNOUNCE_INTERVAL,
+            next_reannouncement: now + REANNOUNCE_INTERVAL,
             last_round: now,
             next_round: now,
             next_step: now,
@@ -133,7 +137,7 @@ impl Election {
         }
     }
 
-    /// Sets the links with carrier on which heartbeats are exchanged, each with whether it has a gateway.
+    /// Sets the links with carrier on which heartbeats are exchanged. The value in `links` says whether the link has a gateway.
     pub(crate) fn set_links(&mut self, links: &BTreeMap<LinkId, bool>, now: Millis) {
         if self.links.set(links, now) {
             self.listens_until = now + self.timers.timeout;
@@ -143,7 +147,7 @@ impl Election {
         self.schedule_round();
     }
 
-    pub(crate) fn set_address(&mut self, address: IpAddr, setup: Setup, now: Millis) {
+    pub(crate) fn set_address(&mut self, address: IpAddr, setup: AddressSetup, now: Millis) {
         self.addresses.entry(address).or_default().set(setup, now);
         self.schedule_round();
     }
@@ -172,8 +176,8 @@ impl Election {
         self.schedule_round();
     }
 
-    /// Records that the kernel has these rules, so that the moves that wait for them can proceed.
-    pub(crate) fn set_installed(&mut self, rules: &[Forward]) {
+    /// Records that the kernel has these rules. An address that was waiting for them can then move to this node.
+    pub(crate) fn set_installed(&mut self, rules: &[ForwardingRule]) {
         self.addresses.values_mut().for_each(|state| state.installed_mut().clear());
         for rule in rules {
             self.addresses.entry(rule.address).and_modify(|state| state.installed_mut().push(rule.clone()));
@@ -184,9 +188,9 @@ impl Election {
     /// Records a reading of the packet counters, and returns the families in which the network drops forwarded packets.
     pub(crate) fn count_traffic(&mut self, sent: Families, arrivals: Families, now: Millis) -> Families {
         self.arrivals = arrivals;
-        self.hear_arrivals(arrivals);
+        self.record_arrivals(arrivals);
         let [ipv4, ipv6] = [(false, sent.ipv4), (true, sent.ipv6)].map(|(is_ipv6, has_sent)| {
-            let rules = self.forwards.iter().filter(|rule| rule.address.is_ipv6() == is_ipv6);
+            let rules = self.forwarding_rules.iter().filter(|rule| rule.address.is_ipv6() == is_ipv6);
             let heard = rules.filter_map(|rule| {
                 let (target, _) = rule.previous.first()?;
                 let contact = self.peers.contact(*target, rule.link)?;
@@ -197,7 +201,7 @@ impl Election {
         Families { ipv4, ipv6 }
     }
 
-    fn hear_arrivals(&mut self, arrivals: Families) {
+    fn record_arrivals(&mut self, arrivals: Families) {
         let [ipv4, ipv6] = &mut self.delivery;
         ipv4.has_confirmed_arrival |= arrivals.ipv4;
         ipv6.has_confirmed_arrival |= arrivals.ipv6;
@@ -219,7 +223,7 @@ impl Election {
 
     /// Announces the held addresses on a link again, for example after a brief loss of carrier.
     pub(crate) fn announce_again(&mut self, link: LinkId, now: Millis) {
-        for state in self.addresses.values_mut().filter(|state| state.is_on(link)) {
+        for state in self.addresses.values_mut().filter(|state| state.uses_link(link)) {
             state.announce_again(now);
         }
         self.schedule_round();
@@ -236,13 +240,13 @@ impl Election {
     /// Sets whether the candidates may be outdated, because the API server cannot be watched.
     pub(crate) const fn set_stale(&mut self, is_stale: bool, now: Millis) {
         if self.is_stale && !is_stale {
-            self.recovers_until = now + PEER_RECOVERY_TIME;
+            self.peers_recovering_until = now + PEER_RECOVERY_TIME;
         }
         self.is_stale = is_stale;
         self.schedule_round();
     }
 
-    /// Begins to hand all addresses over.
+    /// Begins to hand over all addresses to other processes.
     pub(crate) fn leave(&mut self, now: Millis) {
         self.stage = Stage::Leaving;
         self.leaves_at.get_or_insert(now + self.timers.handover_timeout());
@@ -260,6 +264,7 @@ impl Election {
         (!must_wait).then(|| Heartbeat { lifetime: 0, ..self.heartbeat(now) })
     }
 
+    /// Whether this process is exiting, and is waiting for a new process on the same node to finish starting.
     fn awaits_replacement(&self, now: Millis) -> bool {
         self.leaves_at.is_some_and(|end| now + self.timers.vacancy_timeout() < end)
             && self.peers.processes_on(self.own.node, Stage::Starting).next().is_some()
@@ -267,22 +272,22 @@ impl Election {
 
     /// Returns this process as the holder, if it answers for the address on this link.
     pub(crate) fn answer(&self, link: LinkId, address: IpAddr) -> Option<Holder> {
-        let state = self.addresses.get(&address).filter(|state| state.is_on(link))?;
+        let state = self.addresses.get(&address).filter(|state| state.uses_link(link))?;
         Some(Holder { term: state.term()?, process: self.own })
     }
 
     /// Records that a frame from another host has arrived.
-    pub(crate) fn hear_link(&mut self, link: LinkId, host: Mac, now: Millis) {
-        self.links.hear(link, now);
-        self.hosts.hear(link, host, now);
+    pub(crate) fn record_frame_from_host(&mut self, link: LinkId, host: Mac, now: Millis) {
+        self.links.record_frame(link, now);
+        self.hosts.record_frame(link, host, now);
     }
 
     /// Records that a link's gateway has answered a probe.
-    pub(crate) fn hear_gateway(&mut self, link: LinkId) {
-        self.links.hear_gateway(link);
+    pub(crate) fn record_gateway_reply(&mut self, link: LinkId) {
+        self.links.record_gateway_reply(link);
     }
 
-    pub(crate) fn hear_heartbeat(
+    pub(crate) fn record_heartbeat(
         &mut self,
         link: LinkId,
         from: Neighbour,
@@ -293,29 +298,29 @@ impl Election {
             return;
         }
         if heartbeat.sender.node != self.own.node {
-            self.links.hear_node_or_gateway(link);
+            self.links.record_node_or_gateway_frame(link);
         }
         if heartbeat.wants_reply {
             self.send_claims_soon();
         }
         if heartbeat.sender.node != self.own.node && self.peers.connected_since(self.own.node).is_none() {
-            // While this node was isolated, its neighbours may have cached another holder. Before this node announces again, it requests
-            // the peers' claims to learn whether that holder still has the address.
+            // While this node was isolated, its neighbours may have cached the MAC address of another holder. Before this node announces
+            // again, it requests the peers' claims to learn whether that holder still has the address.
             self.sender.wants_reply = true;
             self.send_claims_soon();
-            self.next_refresh = self.next_refresh.min(now + self.timers.vacancy_timeout());
+            self.next_reannouncement = self.next_reannouncement.min(now + self.timers.vacancy_timeout());
         }
-        self.hear_arrivals(heartbeat.arrivals);
-        let change = self.peers.hear(link, from, heartbeat, now);
+        self.record_arrivals(heartbeat.arrivals);
+        let change = self.peers.record_heartbeat(link, from, heartbeat, now);
         if change.has_yielded {
             self.announce_again(link, now);
-        } else if change.is_change {
+        } else if change.has_changed {
             self.schedule_round();
         }
     }
 
     /// Records that a host has answered for an address. `signer` is present if the frame has the signature of an announcer of this cluster.
-    pub(crate) fn hear_answer(
+    pub(crate) fn record_answer(
         &mut self,
         link: LinkId,
         address: IpAddr,
@@ -323,38 +328,41 @@ impl Election {
         signer: Option<Holder>,
         now: Millis,
     ) {
-        if self.hops.hear(link, address, now) {
+        if self.hops.record_reply(link, address, now) {
             self.schedule_round();
         }
         let holder = signer.filter(|holder| self.is_node(holder.process.node));
-        let Some(state) = self.addresses.get_mut(&address).filter(|state| state.is_on(link)) else { return };
+        let Some(state) = self.addresses.get_mut(&address).filter(|state| state.uses_link(link)) else {
+            return;
+        };
         match holder {
             Some(holder) if holder.process == self.own => return,
             Some(holder) => {
-                state.hear_holder(holder, self.own, self.timers, now);
-                self.peers.hear_answer(holder.process.node, now);
+                state.record_holder_answer(holder, self.own, self.timers, now);
+                self.peers.record_answer(holder.process.node, now);
             }
             None => {
-                // The announcer of a deleted Node still yields to a higher term.
+                // The signer may be the announcer of a deleted Node. Remember its term, because it still yields to a higher term.
                 state.remember_term(signer.map_or(0, |signer| signer.term));
-                state.hear_rival(self.peers.host(mac), now);
+                state.record_rival(self.peers.host(mac), now);
             }
         }
         self.schedule_round();
     }
 
     /// Records that a host is checking whether it may use an address, by an ARP probe or duplicate address detection.
-    pub(crate) fn hear_conflict_check(&mut self, link: LinkId, address: IpAddr, mac: Mac, now: Millis) {
+    pub(crate) fn record_conflict_check(&mut self, link: LinkId, address: IpAddr, mac: Mac, now: Millis) {
         let host = self.peers.host(mac);
-        // The probes of announcers before release 0.4 look like such a check. Those announcers never report that they forward.
+        // The probes of announcers before release 0.4 look like such a check. Such an announcer is recognised by its heartbeats, which
+        // never report that it can forward packets.
         let may_be_old_announcer = host.node.is_some_and(|node| {
             self.peers.processes_on(node, Stage::Running).next().is_some()
                 && self.peers.contact(node, link).is_some_and(|contact| !contact.forwards_at(address, now))
         });
         if !may_be_old_announcer
-            && let Some(state) = self.addresses.get_mut(&address).filter(|state| state.is_on(link))
+            && let Some(state) = self.addresses.get_mut(&address).filter(|state| state.uses_link(link))
         {
-            state.hear_conflict_check(host, now);
+            state.record_conflict_check(host, now);
             self.schedule_round();
         }
     }
@@ -377,17 +385,17 @@ impl Election {
             self.schedule_round();
         }
         if self.links.update(self.timers, now) {
-            // While a link was silent, its clients may have cached another holder, so announce again. The delay lets this process hear that
-            // holder first, if that holder still has the address.
-            self.next_refresh = self.next_refresh.min(now + self.timers.vacancy_timeout());
+            // While a link was silent, its clients may have cached another holder, so announce again. Wait a little first, in case that
+            // holder still has the address and its heartbeats are about to arrive.
+            self.next_reannouncement = self.next_reannouncement.min(now + self.timers.vacancy_timeout());
             self.schedule_round();
         }
         if self.holds_any() {
             output.gateway_probes.extend(self.links.take_due_gateway_probes(self.timers, now));
         }
-        if now >= self.next_refresh {
-            self.next_refresh = now + REANNOUNCE_INTERVAL;
-            self.addresses.values_mut().for_each(|state| state.refresh(&self.peers));
+        if now >= self.next_reannouncement {
+            self.next_reannouncement = now + REANNOUNCE_INTERVAL;
+            self.addresses.values_mut().for_each(|state| state.schedule_announcement(&self.peers));
             self.schedule_round();
         }
         if now >= self.next_round {
@@ -420,7 +428,7 @@ impl Election {
             stage: if is_listening { Stage::Starting } else { self.stage },
             health,
             proxy: self.proxy,
-            trusts_cache: !self.is_stale && now >= self.recovers_until,
+            is_recovery_over: !self.is_stale && now >= self.peers_recovering_until,
             can_forward: self.can_forward,
             awaits_replacement,
             connected_since: self.peers.connected_since(self.own.node),
@@ -438,17 +446,18 @@ impl Election {
             wants_connectivity_check: false,
             has_yielded: false,
         };
-        round.is_due(self.recovers_until);
+        // This call only schedules a round for that time.
+        round.is_due(self.peers_recovering_until);
         let mut claims = Vec::new();
         let mut predecessors = Vec::new();
-        let mut forwards = Vec::new();
+        let mut forwarding_rules = Vec::new();
         for (&address, state) in &mut self.addresses {
             output
                 .election_results
                 .extend(state.advance(address, &mut round).map(|election_result| (address, election_result)));
             claims.extend(state.claim().map(|claim| (address, claim)));
-            predecessors.extend(state.predecessors().map(|one| (address, one)));
-            forwards.extend_from_slice(state.forwards());
+            predecessors.extend(state.predecessors().map(|predecessor| (address, predecessor)));
+            forwarding_rules.extend_from_slice(state.forwarding_rules());
         }
         let Round {
             stage, outgoing_frames, gateway_probes, next, wants_connectivity_check, has_yielded, ..
@@ -458,9 +467,9 @@ impl Election {
         self.hops.forget_unused();
         self.last_round = now;
         self.next_round = next.max(now + MIN_ROUND_INTERVAL);
-        if forwards != self.forwards {
-            self.forwards.clone_from(&forwards);
-            output.forwards = Some(forwards);
+        if forwarding_rules != self.forwarding_rules {
+            self.forwarding_rules.clone_from(&forwarding_rules);
+            output.forwarding_rules = Some(forwarding_rules);
         }
 
         let nodes: BTreeSet<_> = self.peers.running().map(|process| process.node).collect();
@@ -494,7 +503,7 @@ impl Election {
     }
 
     fn health(&self) -> Health {
-        Health { has_proxy: self.proxy == ProxyState::Healthy, is_fresh: !self.is_stale }
+        Health { has_healthy_proxy: self.proxy == ProxyState::Healthy, has_fresh_cache: !self.is_stale }
     }
 
     fn holds_any(&self) -> bool {
@@ -520,7 +529,7 @@ impl Election {
                 stage => stage,
             },
             health: Some(self.health()),
-            // Until its caches are synced, this process knows no address whose packets it could return.
+            // Until its caches are synced, this process knows no addresses, so it cannot send forwarded packets back to a holder.
             can_forward: if self.stage == Stage::Starting { Families::default() } else { self.can_forward },
             arrivals: self.arrivals,
             lifetime: self.heartbeat_timing().1,
@@ -545,13 +554,13 @@ impl Election {
         self.sender.next_claim_list = now + self.timers.idle_interval();
         let HeartbeatSender { claims, predecessors, .. } = &self.sender;
         let entries = claims.len() + predecessors.len();
-        let count = entries.div_ceil(Page::CAPACITY).max(1).try_into().unwrap_or(u16::MAX);
-        let mut chunks = claims.chunks(Page::CAPACITY);
+        let count = entries.div_ceil(ClaimPage::CAPACITY).max(1).try_into().unwrap_or(u16::MAX);
+        let mut chunks = claims.chunks(ClaimPage::CAPACITY);
         let mut predecessors = predecessors.iter().copied();
         let pages = (0..count).map(|index| {
             let claims = chunks.next().unwrap_or_default().to_vec();
-            let predecessors = predecessors.by_ref().take(Page::CAPACITY - claims.len()).collect();
-            Page { index, count, claims, predecessors }
+            let predecessors = predecessors.by_ref().take(ClaimPage::CAPACITY - claims.len()).collect();
+            ClaimPage { index, count, claims, predecessors }
         });
         pages.map(|page| Heartbeat { page: Some(page), ..heartbeat.clone() }).collect()
     }

@@ -1,19 +1,23 @@
-//! The other announcers: on which links they are heard, and what they claim.
+//! Tracks the other announcers (the *peers*) by their heartbeats.
+//!
+//! A peer is *heard* on a link if its heartbeats arrive there. A heartbeat carries the peer's *claims*. Each claim states either that the
+//! peer holds (announces) an address, or that the peer has found another host that uses the address. A long list of claims is split into
+//! *pages*, and the list's *generation* changes whenever the list changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::plan::model::{
-    Claim, Heartbeat, Holder, Host, Intent, LinkId, Mac, Neighbour, NodeId, Page, Predecessor, ProcessId,
-    Stage,
+    Claim, ClaimPage, Heartbeat, Holder, Host, Intent, LinkId, Mac, Neighbour, NodeId, Predecessor,
+    ProcessId, Stage,
 };
 use crate::plan::rank::{Attachment, Health, Rank};
 use crate::plan::timers::Millis;
 
-/// Limits on the state that received heartbeats can make this process store.
+/// These two limits bound the memory that this process uses for the heartbeats of its peers.
 const MAX_PEERS: usize = 10_000;
 const MAX_PAGES: u16 = 2000;
-/// How long a node must answer probes without a heartbeat before its heartbeats count as blocked.
+/// If a node answers probes for this long while none of its heartbeats arrive, its heartbeats count as blocked.
 const BLOCKED_AFTER: Millis = 5000;
 
 /// The heartbeats of a peer on one link.
@@ -34,7 +38,7 @@ struct Peer {
     has_yielded: bool,
     /// The generation of the peer's last heartbeat, and the pages of that generation that have arrived.
     generation: u32,
-    pages: BTreeMap<u16, Page>,
+    pages: BTreeMap<u16, ClaimPage>,
     /// The peer's last complete list of claims. `is_current` is true if that list belongs to `generation`.
     claims: BTreeMap<IpAddr, Claim>,
     predecessors: BTreeMap<IpAddr, Vec<Predecessor>>,
@@ -46,7 +50,7 @@ struct Peer {
 pub(super) struct Contact {
     pub(super) neighbour: Neighbour,
     pub(super) heard: Millis,
-    /// For IPv4 and for IPv6: the expiry time of the last heartbeat in which a process on the node reported that it forwards packets.
+    /// For IPv4 and for IPv6: until when the node is known to forward packets. Each heartbeat that reports forwarding extends this time.
     forwards_until: [Millis; 2],
 }
 
@@ -73,9 +77,10 @@ pub(super) struct PeerClaim {
 impl PeerClaim {
     /// Whether the peer receives frames and intends to keep the address.
     pub(super) fn seems_to_serve(self) -> bool {
-        self.intent != Intent::Release && self.rank.is_none_or(|rank| rank.receives)
+        self.intent != Intent::Release && self.rank.is_none_or(|rank| rank.receives_frames)
     }
 
+    /// Whether the peer's connection to the address's subnet is less direct than `attachment`.
     pub(super) fn is_less_attached_than(self, attachment: Attachment) -> bool {
         self.rank.is_some_and(|rank| rank.attachment < attachment)
     }
@@ -84,7 +89,9 @@ impl PeerClaim {
 /// What a heartbeat changed.
 #[derive(Debug, Default)]
 pub(super) struct PeerChange {
-    pub(super) is_change: bool,
+    /// Whether the peer's links, addresses, stage or claims have changed.
+    pub(super) has_changed: bool,
+    /// Whether the peer has just begun to report that it lost an address to a second holder.
     pub(super) has_yielded: bool,
 }
 
@@ -99,7 +106,7 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub(super) fn hear(
+    pub(super) fn record_heartbeat(
         &mut self,
         link: LinkId,
         from: Neighbour,
@@ -114,12 +121,12 @@ impl Peers {
         if self.neighbours.len() >= MAX_PEERS {
             self.neighbours.pop_first();
         }
-        // During an upgrade, either process of a node may have the rules.
+        // During an upgrade, a node runs two processes, and either of them may own the forwarding rules.
         let has_other_process = [Stage::Running, Stage::Leaving]
             .into_iter()
             .any(|stage| self.processes_on(sender.node, stage).any(|process| process != sender));
-        let known = self.contact(sender.node, link).filter(|_| has_other_process);
-        let mut forwards_until = known.map_or([0; 2], |known| known.forwards_until);
+        let old_contact = self.contact(sender.node, link).filter(|_| has_other_process);
+        let mut forwards_until = old_contact.map_or([0; 2], |old| old.forwards_until);
         for (until, forwards) in forwards_until.iter_mut().zip([can_forward.ipv4, can_forward.ipv6]) {
             if forwards {
                 *until = (now + lifetime).max(*until);
@@ -141,10 +148,10 @@ impl Peers {
             predecessors: BTreeMap::new(),
             is_current: false,
         });
-        let since = peer.links.get(&link).map_or(now, |known| known.since);
+        let since = peer.links.get(&link).map_or(now, |presence| presence.since);
         let is_new_link = peer.links.insert(link, Presence { since, expiry: now + lifetime }).is_none();
         let mut change = PeerChange {
-            is_change: is_new_link || has_new_address || peer.stage != stage,
+            has_changed: is_new_link || has_new_address || peer.stage != stage,
             has_yielded: has_yielded && !peer.has_yielded,
         };
         peer.stage = stage;
@@ -166,14 +173,14 @@ impl Peers {
                 peer.claims =
                     std::mem::take(&mut peer.pages).into_values().flat_map(|page| page.claims).collect();
                 peer.is_current = true;
-                change.is_change = true;
+                change.has_changed = true;
             }
         }
         change
     }
 
     /// Records that a node has answered for an address.
-    pub(super) fn hear_answer(&mut self, node: NodeId, now: Millis) {
+    pub(super) fn record_answer(&mut self, node: NodeId, now: Millis) {
         self.answering.retain(|_, (_, latest)| now < *latest + BLOCKED_AFTER);
         if self.answering.len() < MAX_PEERS {
             self.answering.entry(node).or_insert((now, now)).1 = now;
@@ -256,7 +263,7 @@ impl Peers {
         claims.collect()
     }
 
-    /// The hosts that peers have found to answer for an address, each with the node that found it.
+    /// The conflicts that peers report for an address. Each pair is the reporting node and the host that uses the address.
     pub(super) fn conflicts(&self, address: IpAddr) -> impl Iterator<Item = (NodeId, Mac)> {
         self.alive.iter().filter_map(move |(process, peer)| match peer.claims.get(&address)? {
             Claim::Conflict(mac) => Some((process.node, *mac)),
@@ -302,13 +309,13 @@ mod tests {
     use crate::plan::timers::Timers;
 
     #[test]
-    fn hear_reports_a_change_when_a_peer_has_a_new_address() {
+    fn record_heartbeat_reports_a_change_when_a_peer_has_a_new_address() {
         let peer = Election::new(ProcessId { node: NodeId(1), instance: 1 }, Timers::default(), 0);
         let mut peers = Peers::default();
         let changes = [1, 1, 2, 2].map(|host| {
             let from =
                 Neighbour { mac: Mac([2; 6]), ipv4: [10, 0, 0, host].into(), ipv6: Ipv6Addr::UNSPECIFIED };
-            peers.hear(1, from, peer.heartbeat(0), 0).is_change
+            peers.record_heartbeat(1, from, peer.heartbeat(0), 0).has_changed
         });
         assert_eq!(changes, [true, false, true, false]);
     }

@@ -1,25 +1,25 @@
-//! The state that all addresses share during one pass over them.
+//! The state that all addresses share during a *round*, which is one pass of the election over all addresses.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::heard::HeardHosts;
-use super::hops::{HopState, Hops};
+use super::hops::{HopState, NextHopChecks};
 use super::links::Links;
 use super::peers::Peers;
 use crate::plan::model::{Families, Holder, LinkId, Mac, NodeId, ProcessId, Stage};
 use crate::plan::rank::{Health, ProxyState};
 use crate::plan::timers::{Millis, Timers};
 
-/// An ARP or NDP frame that the election wants to send about an address.
+/// An ARP or NDP frame that the election sends about an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OutgoingFrame {
-    /// An ARP or NDP request for the address, to one host or to all. Wi-Fi and storm control drop broadcasts much sooner than they drop
-    /// unicast frames.
+    /// An ARP or NDP request for the address, to one host or to all. Unicast is more reliable, because Wi-Fi and storm control drop
+    /// broadcasts much sooner than unicast frames.
     Probe(Option<Mac>),
     /// A request to a node's kernel for the node's own address.
     Resolve(Mac),
-    /// An announcement, to one host or to all, that this process answers for the address.
+    /// Tells one host, or all hosts, that this process answers for the address.
     Announce(Holder, Option<Mac>),
 }
 
@@ -30,23 +30,26 @@ pub(super) struct Round<'a> {
     pub(super) peers: &'a Peers,
     pub(super) links: &'a Links,
     pub(super) hosts: &'a HeardHosts,
-    pub(super) hops: &'a mut Hops,
+    pub(super) hops: &'a mut NextHopChecks,
     /// The stage of this process. It is also `Starting` while the process listens before it takes part.
     pub(super) stage: Stage,
     pub(super) health: Health,
     pub(super) proxy: ProxyState,
-    /// Whether this node's watches work, and have worked for so long that the other nodes' watches should have recovered too.
-    pub(super) trusts_cache: bool,
+    /// Whether this node's watches have worked for a while. After an API server outage, the other nodes should have recovered by then too.
+    pub(super) is_recovery_over: bool,
     pub(super) can_forward: Families,
     /// Whether a new process on this node is about to take over.
     pub(super) awaits_replacement: bool,
+    /// The time since which heartbeats from another node have arrived without interruption.
     pub(super) connected_since: Option<Millis>,
     /// How many more addresses may send frames in this round.
     pub(super) budget: usize,
     pub(super) outgoing_frames: Vec<(LinkId, IpAddr, OutgoingFrame)>,
     pub(super) gateway_probes: BTreeSet<LinkId>,
+    /// When the next round is due.
     pub(super) next: Millis,
     pub(super) wants_connectivity_check: bool,
+    /// Whether this process has lost an address to another announcer, which should therefore announce the address again.
     pub(super) has_yielded: bool,
 }
 
@@ -76,7 +79,7 @@ impl Round<'_> {
     }
 
     /// Announces an address by unicast to all known hosts except `excluded`.
-    pub(super) fn announce_except_to(
+    pub(super) fn announce_to_all_except(
         &mut self,
         excluded: Mac,
         address: IpAddr,
@@ -93,7 +96,7 @@ impl Round<'_> {
         }
     }
 
-    /// Probes a node by unicast, on the links where it has been heard.
+    /// Probes a node by unicast, on the links where its heartbeats have arrived.
     pub(super) fn probe_node(&mut self, address: IpAddr, links: &[LinkId], node: NodeId) {
         for link in links {
             if let Some(contact) = self.peers.contact(node, *link) {
@@ -121,8 +124,8 @@ impl Round<'_> {
             && contacts.any(|contact| contact.neighbour.next_hop(address).is_some())
     }
 
-    /// Continues the ARP or NDP check of a node. Returns the node's own address in the family of `address`, and its state. Only frames that
-    /// were heard at `since` or later confirm that the node is alive.
+    /// Continues the ARP or NDP check of a node. Returns the node's own address in the family of `address`, and the node's state. Only
+    /// frames that arrived at `since` or later confirm that the node is alive.
     pub(super) fn check_hop(
         &mut self,
         address: IpAddr,
@@ -132,7 +135,7 @@ impl Round<'_> {
     ) -> Option<(IpAddr, HopState)> {
         let contact = self.peers.contact(node, link).filter(|_| self.can_forward.includes(address))?;
         let hop = contact.neighbour.next_hop(address)?;
-        // After a restart of the switch, the other node's port may take longer to forward frames than this node's.
+        // After a restart of the switch, the other node's switch port may start to forward frames later than this node's port.
         let settled_at = self.links.settled_at(&[link], self.timers).unwrap_or(Millis::MAX);
         let check = self.hops.check(link, hop);
         if self.now >= check.next_request(since) {
@@ -147,7 +150,7 @@ impl Round<'_> {
         }
         self.next = self.next.min(check.next_request(since));
 
-        // Missing heartbeats show that the announcer has stopped only if the node's kernel still replies.
+        // The node's announcer counts as stopped only if the node's kernel has replied after the last heartbeat expired.
         let heard = contact.heard.max(check.answered.unwrap_or(0));
         let state = if check.has_failed() {
             HopState::Gone

@@ -1,7 +1,7 @@
-//! Replays the recorded requests that create one object. A request that upstream rejected must be rejected with the same message. A request
-//! that upstream accepted must be accepted with the same warnings.
+//! Replays the recorded requests that create one object. If upstream rejected a request, this crate must reject it with the same
+//! message. If upstream accepted a request, this crate must accept it with the same warnings.
 //!
-//! Only the rules of this crate run. Responses that depend on allocation, on decoding or on the server itself are left to the system tests.
+//! Only this crate's rules are tested. The system tests cover the responses that depend on allocation, decoding or the server itself.
 
 use k8s_openapi::api::core::v1::{Endpoints, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -158,6 +158,7 @@ fn create_validation_matches_upstream() {
                 continue;
             }
             let text = step["body"].to_string();
+            // These placeholders refer to an address or port that an earlier step allocated.
             if text.contains("${ip") || text.contains("${port") {
                 continue;
             }
@@ -166,7 +167,7 @@ fn create_validation_matches_upstream() {
                 continue;
             };
             checked += 1;
-            let at = format!("{} step {i}", case["name"].as_str().unwrap());
+            let location = format!("{} step {i}", case["name"].as_str().unwrap());
             let name = step["body"]["metadata"]["name"]
                 .as_str()
                 .or(step["body"]["metadata"]["generateName"].as_str())
@@ -179,8 +180,10 @@ fn create_validation_matches_upstream() {
             };
             let theirs = if code == 422 { expect["body"].clone() } else { Value::Null };
             if ours != theirs {
-                mismatches
-                    .push(format!("{at}\n  ours   {}\n  theirs {}", ours["message"], theirs["message"]));
+                mismatches.push(format!(
+                    "{location}\n  ours   {}\n  theirs {}",
+                    ours["message"], theirs["message"]
+                ));
                 continue;
             }
             let warnings: Vec<&str> = expect["warnings"]
@@ -190,12 +193,17 @@ fn create_validation_matches_upstream() {
                 .filter_map(Value::as_str)
                 .filter(|w| !w.starts_with("unknown field") && !w.starts_with("duplicate field"))
                 .collect();
-            let warned = code == 201 || path.contains("/endpoints");
-            if warned && code == 201 && validation.warnings != warnings {
-                mismatches.push(format!("{at}\n  ours   {:?}\n  theirs {warnings:?}", validation.warnings));
+            if code == 201 && validation.warnings != warnings {
+                mismatches
+                    .push(format!("{location}\n  ours   {:?}\n  theirs {warnings:?}", validation.warnings));
             }
         }
     }
-    assert!(mismatches.is_empty(), "{} of {checked}:\n{}", mismatches.len(), mismatches.join("\n"));
+    assert!(
+        mismatches.is_empty(),
+        "{} of {checked} creates differ from upstream:\n{}",
+        mismatches.len(),
+        mismatches.join("\n")
+    );
     assert!(checked > 500, "only {checked} creates found");
 }

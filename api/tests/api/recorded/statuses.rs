@@ -1,4 +1,4 @@
-//! Rebuilds every recorded Status from its parts and compares the whole body.
+//! Checks that this crate's constructors can reproduce the Status responses that were recorded from kube-apiserver.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde_json::Value;
@@ -6,11 +6,11 @@ use service_api::status;
 
 use super::cases;
 
-fn after<'a>(text: &'a str, mark: &str) -> &'a str {
-    text.split_once(mark).map_or(text, |(_, rest)| rest)
+fn text_after<'a>(text: &'a str, marker: &str) -> &'a str {
+    text.split_once(marker).map_or(text, |(_, rest)| rest)
 }
 
-fn list(text: &str) -> Vec<&str> {
+fn split_list(text: &str) -> Vec<&str> {
     text.split(", ").collect()
 }
 
@@ -30,10 +30,14 @@ fn rebuilt(body: &Value) -> Option<Status> {
         Some("AlreadyExists") => status::already_exists(group, kind, name),
         Some("BadRequest") => status::bad_request(message),
         Some("MethodNotAllowed") => status::method_not_allowed(),
-        Some("NotAcceptable") => status::not_acceptable(&list(after(message, "representations: "))),
+        Some("NotAcceptable") => {
+            status::not_acceptable(&split_list(text_after(message, "representations: ")))
+        }
         Some("UnsupportedMediaType") if message.starts_with("415") => status::unsupported_patch_type(),
-        Some("UnsupportedMediaType") => status::unsupported_media_type(&list(after(message, "include: "))),
-        Some("InternalError") => status::internal_error(after(message, "occurred: ")),
+        Some("UnsupportedMediaType") => {
+            status::unsupported_media_type(&split_list(text_after(message, "include: ")))
+        }
+        Some("InternalError") => status::internal_error(text_after(message, "occurred: ")),
         Some("Invalid") if details["causes"].is_null() => status::rejected_request(),
         Some("Invalid") => return None,
         Some("Conflict") if kind.is_empty() => {
@@ -42,13 +46,13 @@ fn rebuilt(body: &Value) -> Option<Status> {
                 .unwrap()
                 .iter()
                 .map(|c| {
-                    let manager = after(c["message"].as_str().unwrap(), "conflict with ");
+                    let manager = text_after(c["message"].as_str().unwrap(), "conflict with ");
                     (manager.to_owned(), c["field"].as_str().unwrap().to_owned())
                 })
                 .collect();
             status::apply_conflict(&conflicts)
         }
-        Some("Conflict") => status::conflict(group, kind, name, after(message, "\": ")),
+        Some("Conflict") => status::conflict(group, kind, name, text_after(message, "\": ")),
         Some(other) => panic!("no constructor for {other}"),
     })
 }

@@ -1,5 +1,5 @@
-//! Replays recorded updates (PUT, merge patch, status) of single objects. Each update starts from the object that upstream returned last,
-//! and must be rejected or accepted with the same result as in upstream.
+//! Replays recorded updates (PUT, merge patch, status) of single objects. Each update is applied to the object in upstream's previous
+//! response. This crate must produce the same result as upstream.
 //!
 //! Addresses and ports are not allocated here, so updates that need a new address or port are skipped.
 
@@ -20,12 +20,13 @@ use super::cases;
 /// Replaces the placeholders for server-generated values with fixed values.
 #[derive(Default)]
 struct Placeholders {
+    /// The value of each named placeholder. `$kind#name` defines such a placeholder, and `${name}` refers to it.
     bound: BTreeMap<String, Value>,
     count: u32,
 }
 
 impl Placeholders {
-    fn value(&mut self, placeholder: &str) -> Value {
+    fn value_for(&mut self, placeholder: &str) -> Value {
         let (kind, name) = placeholder.split_once('#').unwrap_or((placeholder, ""));
         if let Some(value) = self.bound.get(name) {
             return value.clone();
@@ -52,8 +53,8 @@ impl Placeholders {
     /// Replaces the placeholders in a request or response body.
     fn fill(&mut self, value: &Value) -> Value {
         match value {
-            Value::String(text) if text.starts_with('$') && !text.starts_with("${") => self.value(text),
-            Value::String(text) => self.text(text),
+            Value::String(text) if text.starts_with('$') && !text.starts_with("${") => self.value_for(text),
+            Value::String(text) => self.replace_references(text),
             Value::Array(list) => list.iter().map(|v| self.fill(v)).collect(),
             Value::Object(map) => {
                 map.iter().map(|(k, v)| (k.clone(), self.fill(v))).collect::<Map<_, _>>().into()
@@ -62,21 +63,21 @@ impl Placeholders {
         }
     }
 
-    fn text(&self, text: &str) -> Value {
+    fn replace_references(&self, text: &str) -> Value {
         let mut out = text.to_owned();
         for (name, value) in &self.bound {
-            let mark = format!("${{{name}}}");
-            if out == mark {
+            let reference = format!("${{{name}}}");
+            if out == reference {
                 return value.clone();
             }
             let plain = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            out = out.replace(&mark, &plain);
+            out = out.replace(&reference, &plain);
         }
         Value::String(out)
     }
 }
 
-fn merge(target: &mut Value, patch: &Value) {
+fn apply_merge_patch(target: &mut Value, patch: &Value) {
     let Value::Object(patch) = patch else {
         *target = patch.clone();
         return;
@@ -89,17 +90,17 @@ fn merge(target: &mut Value, patch: &Value) {
         if value.is_null() {
             target.remove(key);
         } else {
-            merge(target.entry(key).or_insert(Value::Null), value);
+            apply_merge_patch(target.entry(key).or_insert(Value::Null), value);
         }
     }
 }
 
 /// The typed object, as the server decodes it.
-fn typed<T: DeserializeOwned>(value: &Value) -> T {
+fn decode<T: DeserializeOwned>(value: &Value) -> T {
     serde_json::from_value(value.clone()).unwrap_or_else(|e| panic!("{e}: {value}"))
 }
 
-/// The result of an update: either the object in the response with its warnings, or the errors.
+/// The result of an update. An accepted update yields the updated object and the warnings. A rejected update yields the errors.
 type Outcome = Result<(Value, Vec<String>), FieldErrors>;
 
 fn outcome<T: Serialize>(kind: &str, new: &T, errors: FieldErrors, warnings: Vec<String>) -> Outcome {
@@ -132,7 +133,7 @@ fn simulate_planning(new: &mut Service, old: &Service) {
 }
 
 fn update_service(new: &Value, old: &Value, is_status: bool) -> Outcome {
-    let (mut new, old): (Service, Service) = (typed(new), typed(old));
+    let (mut new, old): (Service, Service) = (decode(new), decode(old));
     service::default(&mut new);
     if is_status {
         service::prepare_status_update(&mut new, &old);
@@ -157,14 +158,14 @@ fn update(kind: &str, new: &Value, old: &Value, is_status: bool) -> Option<Outco
     Some(match kind {
         "Service" => update_service(new, old, is_status),
         "EndpointSlice" => {
-            let (mut new, old): (EndpointSlice, EndpointSlice) = (typed(new), typed(old));
+            let (mut new, old): (EndpointSlice, EndpointSlice) = (decode(new), decode(old));
             endpointslice::default(&mut new);
             endpointslice::prepare_update(&mut new, &old);
             let warnings = endpointslice::warnings(&new, Some(&old));
             outcome(kind, &new, endpointslice::validate_update(&new, &old), warnings)
         }
         "Endpoints" => {
-            let (mut new, old): (Endpoints, Endpoints) = (typed(new), typed(old));
+            let (mut new, old): (Endpoints, Endpoints) = (decode(new), decode(old));
             endpoints::default(&mut new);
             endpoints::prepare_update(&mut new, &old);
             let mut warnings = vec![endpoints::DEPRECATED.to_owned()];
@@ -172,7 +173,7 @@ fn update(kind: &str, new: &Value, old: &Value, is_status: bool) -> Option<Outco
             outcome(kind, &new, endpoints::validate_update(&new, &old), warnings)
         }
         "ServiceCIDR" => {
-            let (mut new, old): (ServiceCIDR, ServiceCIDR) = (typed(new), typed(old));
+            let (mut new, old): (ServiceCIDR, ServiceCIDR) = (decode(new), decode(old));
             servicecidr::default(&mut new);
             if is_status {
                 servicecidr::prepare_status_update(&mut new, &old);
@@ -192,7 +193,7 @@ fn update(kind: &str, new: &Value, old: &Value, is_status: bool) -> Option<Outco
             if spec.is_null() {
                 *spec = json!({});
             }
-            let (mut new, old): (Address, Address) = (typed(&new), typed(old));
+            let (mut new, old): (Address, Address) = (decode(&new), decode(old));
             ipaddress::default(&mut new);
             ipaddress::prepare_update(&mut new, &old);
             outcome(kind, &new, ipaddress::validate_update(&new, &old), Vec::new())
@@ -201,6 +202,7 @@ fn update(kind: &str, new: &Value, old: &Value, is_status: bool) -> Option<Outco
     })
 }
 
+/// Whether the recorded rejection comes from a check outside this crate.
 fn is_external_rejection(message: &str) -> bool {
     [
         "failed to allocate",
@@ -246,12 +248,11 @@ fn allocation_changed(old: &Value, theirs: &Value) -> bool {
     allocated(old) != allocated(theirs)
 }
 
-/// The cases in which upstream allocates a new node port for a port that already had a node port, whereas this crate keeps the old node
-/// port.
+/// The cases in which this crate keeps a node port, whereas upstream replaces it with a newly allocated node port.
 const KEPT_NODE_PORT_CASES: [&str; 2] = ["nodeport-put-renamed-port", "nodeport-put-two-unnamed-ports"];
 
-/// Whether every allocated value that this crate copies from the old Service is also in upstream's response. Values that are missing from
-/// our result are ignored, because the allocator adds them later.
+/// Whether this crate's result (`ours`) has the same addresses, IP families and node ports as upstream's response (`theirs`). Fields that
+/// are missing from `ours` are ignored, because the allocator fills them in later.
 fn carried_over_values_match(ours: &Value, theirs: &Value) -> bool {
     let (ours, theirs) = (&ours["spec"], &theirs["spec"]);
     let list = |v: &Value| v.as_array().cloned().unwrap_or_default();
@@ -272,7 +273,7 @@ struct Replay {
 }
 
 impl Replay {
-    fn case(&mut self, case: &Value) {
+    fn run_case(&mut self, case: &Value) {
         let mut placeholders = Placeholders::default();
         let mut objects: BTreeMap<String, Value> = BTreeMap::new();
         for (i, step) in case["steps"].as_array().unwrap().iter().enumerate() {
@@ -280,21 +281,21 @@ impl Replay {
             let (path, is_status) = path.strip_suffix("/status").map_or((path, false), |p| (p, true));
             let request = placeholders.fill(&step["body"]);
             let response = placeholders.fill(&step["expect"]["body"]);
-            let at = format!("{} step {i}", case["name"].as_str().unwrap());
-            let skip = step["path"].as_str().unwrap_or_default().contains('?');
-            if let (Some(old), false) = (objects.get(path), skip) {
+            let location = format!("{} step {i}", case["name"].as_str().unwrap());
+            let has_query = step["path"].as_str().unwrap_or_default().contains('?');
+            if let (Some(old), false) = (objects.get(path), has_query) {
                 let content = step["contentType"].as_str().unwrap_or("application/json");
                 let new = match (step["method"].as_str().unwrap_or_default(), content) {
                     ("PUT", "application/json") => Some(request.clone()),
                     ("PATCH", "application/merge-patch+json") => {
                         let mut new = old.clone();
-                        merge(&mut new, &request);
+                        apply_merge_patch(&mut new, &request);
                         Some(new)
                     }
                     _ => None,
                 };
                 if let Some(new) = new {
-                    self.check_update(&at, &new, &old.clone(), &response, is_status, &step["expect"]);
+                    self.check_update(&location, &new, &old.clone(), &response, is_status, &step["expect"]);
                 }
             }
             if response["metadata"]["name"].is_string() {
@@ -307,7 +308,7 @@ impl Replay {
 
     fn check_update(
         &mut self,
-        at: &str,
+        location: &str,
         new: &Value,
         old: &Value,
         response: &Value,
@@ -335,9 +336,9 @@ impl Replay {
             }
             Ok((value, _)) if code == 200 && allocation_changed(old, response) => {
                 if !carried_over_values_match(&value, response)
-                    && !KEPT_NODE_PORT_CASES.iter().any(|c| at.starts_with(c))
+                    && !KEPT_NODE_PORT_CASES.iter().any(|c| location.starts_with(c))
                 {
-                    self.mismatches.push(format!("{at}\n  ours   {value}\n  theirs {response}"));
+                    self.mismatches.push(format!("{location}\n  ours   {value}\n  theirs {response}"));
                 }
                 return;
             }
@@ -345,7 +346,7 @@ impl Replay {
                 let theirs: Vec<&str> =
                     expect["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
                 if code == 200 && warnings != theirs {
-                    self.mismatches.push(format!("{at}\n  ours   {warnings:?}\n  theirs {theirs:?}"));
+                    self.mismatches.push(format!("{location}\n  ours   {warnings:?}\n  theirs {theirs:?}"));
                 }
                 (without_type_and_version(&value), without_type_and_version(response))
             }
@@ -355,7 +356,7 @@ impl Replay {
         }
         self.checked += 1;
         if ours != theirs {
-            self.mismatches.push(format!("{at}\n  ours   {ours}\n  theirs {theirs}"));
+            self.mismatches.push(format!("{location}\n  ours   {ours}\n  theirs {theirs}"));
         }
     }
 }
@@ -364,9 +365,15 @@ impl Replay {
 fn update_validation_matches_upstream() {
     let mut replay = Replay { checked: 0, mismatches: Vec::new() };
     for (_, case) in cases() {
-        replay.case(&case);
+        replay.run_case(&case);
     }
     let mismatches = &replay.mismatches;
-    assert!(mismatches.is_empty(), "{} of {}:\n{}", mismatches.len(), replay.checked, mismatches.join("\n"));
+    assert!(
+        mismatches.is_empty(),
+        "{} of {} updates differ from upstream:\n{}",
+        mismatches.len(),
+        replay.checked,
+        mismatches.join("\n")
+    );
     assert!(replay.checked > 100, "only {} updates found", replay.checked);
 }

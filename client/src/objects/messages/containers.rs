@@ -6,7 +6,7 @@ use serde::Deserialize;
 use super::Time;
 
 /// The kubelet may restart a container this many seconds before it reports the pod as not ready.
-const REPORTING_DELAY: i64 = 2;
+const REPORTING_DELAY_SECONDS: i64 = 2;
 
 #[derive(Message, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -55,24 +55,26 @@ struct Terminated {
 impl ContainerStatus {
     /// The reason why this container is not ready, in a pod that has been unready since `unready_since` (Unix seconds).
     ///
-    /// A container that runs and fails its readiness probe has no reason.
+    /// Returns `None` for a running container that merely fails its readiness probe.
     pub(super) fn reason(&self, unready_since: Option<i64>) -> Option<&str> {
         let state = self.state.as_ref().filter(|_| !self.ready)?;
         match (&state.waiting, &state.terminated, &state.running) {
             (Some(waiting), ..) => Some(waiting.reason.as_str()),
             (_, Some(terminated), _) => Some(terminated.reason.as_str()),
-            // `lastState` stays until the next restart. It is the cause only if the pod has not been ready since the container restarted.
+            // `lastState` describes the previous exit, however long ago it was. That exit counts as the reason only if the pod has stayed
+            // unready ever since the container restarted.
             (.., Some(running)) => {
-                let restarted = running.started_at.second()?;
-                self.last_exit()
-                    .filter(|_| unready_since.is_some_and(|since| since <= restarted + REPORTING_DELAY))
+                let restarted_at = running.started_at.unix_seconds()?;
+                self.last_exit_reason().filter(|_| {
+                    unready_since.is_some_and(|since| since <= restarted_at + REPORTING_DELAY_SECONDS)
+                })
             }
             _ => None,
         }
     }
 
     /// The reason why the previous instance of this container exited.
-    pub(super) fn last_exit(&self) -> Option<&str> {
+    pub(super) fn last_exit_reason(&self) -> Option<&str> {
         Some(self.last_state.as_ref()?.terminated.as_ref()?.reason.as_str())
     }
 }

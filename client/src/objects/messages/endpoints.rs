@@ -27,6 +27,7 @@ impl From<EndpointSlice> for SliceWire {
     }
 }
 
+/// Sets the empty fields of a reference to `None`, as they would be after decoding JSON.
 fn omit_empty(reference: &mut RefWire) {
     let RefWire { kind, namespace, name, uid, api_version, resource_version, field_path } = reference;
     for field in [kind, namespace, name, uid, api_version, resource_version, field_path] {

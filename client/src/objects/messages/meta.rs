@@ -25,7 +25,7 @@ impl Time {
         Ok(Self { seconds: text.and_then(|text| text.parse().ok()).map(Timestamp::as_second) })
     }
 
-    pub(super) const fn second(&self) -> Option<i64> {
+    pub(super) const fn unix_seconds(&self) -> Option<i64> {
         self.seconds
     }
 
@@ -49,12 +49,12 @@ pub struct Entry {
 
 impl Entry {
     fn pair(self) -> (String, String) {
-        (self.key, lossy(self.value))
+        (self.key, to_string_lossy(self.value))
     }
 }
 
-/// Replaces each invalid byte, as Go's JSON encoder does.
-fn lossy(bytes: Vec<u8>) -> String {
+/// Replaces each byte that is not valid UTF-8 with U+FFFD, as Go's JSON encoder does.
+fn to_string_lossy(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).unwrap_or_else(|error| {
         let chunks = error.as_bytes().utf8_chunks();
         chunks
@@ -122,7 +122,7 @@ impl From<ObjectMeta> for MetaWire {
     }
 }
 
-/// Leaves out the name prefix, the generation and the owners.
+/// Leaves out `generateName`, `generation` and `ownerReferences`.
 impl From<ObjectMeta> for api::ObjectMeta {
     fn from(meta: ObjectMeta) -> Self {
         Self {
@@ -152,7 +152,7 @@ impl From<PartialObjectMetadata> for MetaWire {
     }
 }
 
-/// An object of any kind.
+/// An object of any kind, reduced to the metadata that identifies it.
 #[derive(Message)]
 pub(crate) struct Identified {
     #[prost(message, required, tag = 1)]
@@ -221,7 +221,7 @@ impl From<Status> for api::Status {
         };
         Self {
             code: Some(status.code),
-            message: Some(lossy(status.message)),
+            message: Some(to_string_lossy(status.message)),
             reason: Some(status.reason),
             details: Some(details),
             ..Self::default()

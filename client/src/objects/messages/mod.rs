@@ -1,6 +1,6 @@
 //! The messages of Kubernetes' `generated.proto` files, reduced to the fields that are read or written.
 //!
-//! Each message converts to the same value that its JSON form decodes to. Parts that have the same shape in both encodings are
+//! An object has the same value whether it is decoded from protobuf or from JSON. Parts that have the same shape in both encodings are
 //! declared once, in [`crate::objects`].
 #![allow(missing_docs, reason = "messages and fields are named after those of the Kubernetes API")]
 

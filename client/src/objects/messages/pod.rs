@@ -12,7 +12,7 @@ use crate::objects::{
 use crate::protobuf::DecodeError;
 
 /// The longest reason that is kept for the log. The API restricts neither the length nor the characters of a reason.
-const LONGEST_REASON: usize = 64;
+const MAX_REASON_LENGTH: usize = 64;
 
 #[derive(Message)]
 struct Pod {
@@ -83,13 +83,15 @@ struct PodStatus {
 
 /// Additional fields of a pod. New fields go here, because [`PodWire`] and its cached form are released types that cannot gain fields.
 ///
-/// Only details that differ from the default are cached, so the default should be what most pods have.
+/// A pod's details are cached only if they differ from `PodDetails::default()`. A new field should therefore have its default value for
+/// most pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PodDetails {
     /// Whether the phase is Failed.
     pub has_failed: bool,
-    /// `status.reason`, such as `Evicted`, or else the reason of the condition `DisruptionTarget`, if the reason is a single word.
+    /// `status.reason`, such as `Evicted`. If that field is empty, the reason of the condition `DisruptionTarget` is used. A reason that is
+    /// not a single word is ignored.
     pub reason: Option<String>,
     /// Why the pod is not ready, taken from the `reason` of a container or a condition, such as `OOMKilled` or `Unschedulable`.
     pub unready_reason: Option<String>,
@@ -122,18 +124,19 @@ impl PodStatus {
             return None;
         }
         self.container_reason().or_else(|| {
-            // The kubelet's other reasons for the condition Ready only repeat that a container is not ready.
-            let gated =
+            // Of the reasons for the condition `Ready`, only this one is useful. The others just repeat that a container is not ready.
+            let readiness_gate =
                 self.condition("Ready", "False").filter(|ready| ready.reason == "ReadinessGatesNotReady");
-            let reason = &self.condition("PodScheduled", "False").or(gated)?.reason;
+            let reason = &self.condition("PodScheduled", "False").or(readiness_gate)?.reason;
             is_single_word(reason).then(|| reason.clone())
         })
     }
 
-    /// The reason of the first container that has failed, or else of the first container that has not started or has completed.
+    /// The reason why one of the containers is not ready. The reason is taken from a failed container if there is one, otherwise from a
+    /// completed container, and otherwise from a container that is still starting.
     fn container_reason(&self) -> Option<String> {
         let unready_since =
-            self.condition("Ready", "False").and_then(|ready| ready.last_transition_time.second());
+            self.condition("Ready", "False").and_then(|ready| ready.last_transition_time.unix_seconds());
         let is_initializing = self.condition("Initialized", "False").is_some();
         let init = self.init_container_statuses.iter().map(|container| (container, is_initializing));
         let containers = init.chain(self.container_statuses.iter().map(|container| (container, false)));
@@ -147,15 +150,16 @@ impl PodStatus {
         let is_starting = |reason: &str| matches!(reason, "ContainerCreating" | "PodInitializing");
         let (reason, container, is_init) =
             reasons.min_by_key(|(reason, ..)| (is_starting(reason), *reason == "Completed"))?;
-        let ran_out_of_memory = reason == "CrashLoopBackOff" && container.last_exit() == Some("OOMKilled");
-        let after = if ran_out_of_memory { " after OOMKilled" } else { "" };
-        let place = if is_init && !is_starting(reason) { " in an init container" } else { "" };
-        Some(format!("{reason}{after}{place}"))
+        let ran_out_of_memory =
+            reason == "CrashLoopBackOff" && container.last_exit_reason() == Some("OOMKilled");
+        let oom_suffix = if ran_out_of_memory { " after OOMKilled" } else { "" };
+        let init_suffix = if is_init && !is_starting(reason) { " in an init container" } else { "" };
+        Some(format!("{reason}{oom_suffix}{init_suffix}"))
     }
 }
 
 fn is_single_word(reason: &str) -> bool {
-    (1..=LONGEST_REASON).contains(&reason.len()) && reason.bytes().all(|byte| byte.is_ascii_alphanumeric())
+    (1..=MAX_REASON_LENGTH).contains(&reason.len()) && reason.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 /// A pod that was decoded from either encoding.

@@ -21,7 +21,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Vis
 /// Fails if the metadata, or the text before it, cannot be decoded.
 pub fn metadata<M: Default + for<'de> Deserialize<'de>>(json: &[u8]) -> Result<M, serde_json::Error> {
     let found = RefCell::new(None);
-    let seed = Seed { found: &found, read: PhantomData };
+    let seed = MetadataSeed { found: &found, marker: PhantomData };
     let parse_result = seed.deserialize(&mut serde_json::Deserializer::from_slice(json));
     match (found.into_inner(), parse_result) {
         (Some(metadata), _) => Ok(metadata),
@@ -30,12 +30,12 @@ pub fn metadata<M: Default + for<'de> Deserialize<'de>>(json: &[u8]) -> Result<M
     }
 }
 
-struct Seed<'a, M> {
+struct MetadataSeed<'a, M> {
     found: &'a RefCell<Option<M>>,
-    read: PhantomData<M>,
+    marker: PhantomData<M>,
 }
 
-impl<'de, M: Deserialize<'de>> DeserializeSeed<'de> for Seed<'_, M> {
+impl<'de, M: Deserialize<'de>> DeserializeSeed<'de> for MetadataSeed<'_, M> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -43,7 +43,7 @@ impl<'de, M: Deserialize<'de>> DeserializeSeed<'de> for Seed<'_, M> {
     }
 }
 
-impl<'de, M: Deserialize<'de>> Visitor<'de> for Seed<'_, M> {
+impl<'de, M: Deserialize<'de>> Visitor<'de> for MetadataSeed<'_, M> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -52,7 +52,7 @@ impl<'de, M: Deserialize<'de>> Visitor<'de> for Seed<'_, M> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         while let Some(key) = map.next_key::<Key>()? {
-            if key.metadata {
+            if key.is_metadata {
                 *self.found.borrow_mut() = Some(map.next_value()?);
                 // An error is the only way to stop the parser early.
                 return Err(A::Error::custom("the remaining fields are not needed"));
@@ -65,7 +65,7 @@ impl<'de, M: Deserialize<'de>> Visitor<'de> for Seed<'_, M> {
 
 /// A key of the object; the text itself is not kept.
 struct Key {
-    metadata: bool,
+    is_metadata: bool,
 }
 
 impl<'de> Deserialize<'de> for Key {
@@ -77,7 +77,7 @@ impl<'de> Deserialize<'de> for Key {
                 f.write_str("a key")
             }
             fn visit_str<E>(self, key: &str) -> Result<Key, E> {
-                Ok(Key { metadata: key == "metadata" })
+                Ok(Key { is_metadata: key == "metadata" })
             }
         }
         deserializer.deserialize_str(KeyVisitor)

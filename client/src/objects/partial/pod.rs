@@ -19,7 +19,7 @@ pub fn pod_if(
     let found = RefCell::new((PodWire::default(), true));
     let mut deserializer = serde_json::Deserializer::from_slice(json);
     let parse_result = deserializer
-        .deserialize_map(Fields { found: &found, wanted: &wanted })
+        .deserialize_map(PodVisitor { found: &found, wanted: &wanted })
         .and_then(|()| deserializer.end());
     let (pod, is_wanted) = found.into_inner();
     match parse_result {
@@ -28,12 +28,13 @@ pub fn pod_if(
     }
 }
 
-struct Fields<'a, W> {
+struct PodVisitor<'a, W> {
+    /// Receives the decoded pod, and whether `wanted` accepted it.
     found: &'a RefCell<(PodWire, bool)>,
     wanted: &'a W,
 }
 
-impl<'de, W: Fn(&PodMetaWire) -> bool> Visitor<'de> for Fields<'_, W> {
+impl<'de, W: Fn(&PodMetaWire) -> bool> Visitor<'de> for PodVisitor<'_, W> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -60,6 +61,7 @@ impl<'de, W: Fn(&PodMetaWire) -> bool> Visitor<'de> for Fields<'_, W> {
                 }
             }
         }
+        // If the pod had metadata, the filter has already accepted it.
         let is_wanted = has_metadata || (self.wanted)(&pod.metadata);
         *self.found.borrow_mut() = (pod, is_wanted);
         Ok(())

@@ -1,6 +1,6 @@
 //! A fast path from kubectl's YAML to JSON: block mappings and sequences, one-line scalars and literal blocks.
 //!
-//! The fast path returns either the same result as the YAML library, or `None`. After `None`, the library parses the text.
+//! The fast path returns either the same result as the YAML library, or `None`. After `None`, the caller parses the text with the library.
 
 mod scalar;
 
@@ -11,11 +11,11 @@ use self::scalar::{double_quoted, plain, single_quoted};
 /// Deeper objects are left to the library.
 const MAX_DEPTH: usize = 64;
 /// YAML limits a key without `?` to 1,024 characters.
-const LONGEST_KEY: usize = 1000;
+const MAX_KEY_LENGTH: usize = 1000;
 
 /// Converts a YAML object to JSON. Returns `None` if the text uses syntax that the fast path does not support.
 pub(super) fn to_json(text: &str) -> Option<Vec<u8>> {
-    // The value of a final literal block depends on its line break.
+    // If the text ends with a literal block, a missing final line break changes the block's value. The library handles that case.
     if !text.ends_with('\n') {
         return None;
     }
@@ -47,7 +47,7 @@ impl<'a> Reader<'a> {
     /// Advances to the next line that is not blank.
     fn next_line(&mut self) -> Option<()> {
         loop {
-            let Some(raw) = self.take_raw() else {
+            let Some(raw) = self.take_raw_line() else {
                 self.line = None;
                 return Some(());
             };
@@ -65,7 +65,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Takes the next line, including its indentation.
-    fn take_raw(&mut self) -> Option<&'a str> {
+    fn take_raw_line(&mut self) -> Option<&'a str> {
         if self.rest.is_empty() {
             return None;
         }
@@ -101,11 +101,11 @@ impl<'a> Reader<'a> {
         }
         self.out.push(b'}');
         self.close_keys(first_key)?;
-        // A following line with any other indentation belongs to none of the open collections.
+        // The next line must have less indentation or be a list item. Otherwise it fits into no enclosing mapping or list.
         self.line.is_none_or(|line| line.indent < indent || line.text.starts_with("- ")).then_some(())
     }
 
-    /// Forgets the keys of a finished mapping; `None` if one of them repeats.
+    /// Removes the keys of a finished mapping from `keys`, starting at index `first`. Returns `None` if a key occurs twice.
     fn close_keys(&mut self, first: usize) -> Option<()> {
         let text = |key: &Range<usize>| &self.out[key.clone()];
         let keys = &mut self.keys[first..];
@@ -126,7 +126,7 @@ impl<'a> Reader<'a> {
             if text.starts_with(' ') || text.starts_with("- ") {
                 return None;
             }
-            if is_key(text) {
+            if starts_with_key(text) {
                 // The mapping starts on the line of its dash. Parse it as if it started on the line below.
                 self.line = Some(Line { indent: indent + 2, text });
                 self.mapping(indent + 2, depth + 1)?;
@@ -140,7 +140,7 @@ impl<'a> Reader<'a> {
 
     /// Writes the key at the start of a line, and returns the text after it.
     fn key(&mut self, text: &'a str) -> Option<&'a str> {
-        let end = key_end(text).filter(|end| *end < LONGEST_KEY)?;
+        let end = key_end(text).filter(|end| *end < MAX_KEY_LENGTH)?;
         let (key, value) = (&text[..end], &text[end + 1..]);
         match key.as_bytes().first()? {
             b'"' => double_quoted(key, &mut self.out)?,
@@ -186,7 +186,7 @@ impl<'a> Reader<'a> {
         let mut block_indent: Option<usize> = None;
         loop {
             let before = self.rest;
-            let Some(raw) = self.take_raw() else { break };
+            let Some(raw) = self.take_raw_line() else { break };
             let text = raw.trim_start_matches(' ');
             let line_indent = raw.len() - text.len();
             if text.is_empty() {
@@ -221,23 +221,23 @@ impl<'a> Reader<'a> {
 }
 
 /// Whether a text begins with a key of a mapping.
-fn is_key(text: &str) -> bool {
+fn starts_with_key(text: &str) -> bool {
     key_end(text).is_some()
 }
 
 /// Returns the position of the colon that ends a key.
 fn key_end(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
-    let from = match bytes.first()? {
+    let search_start = match bytes.first()? {
         quote @ (b'"' | b'\'') => scalar::quote_end(text, *quote)?,
         _ => 0,
     };
-    let mut at = from;
+    let mut at = search_start;
     loop {
         at += memchr::memchr(b':', &bytes[at..])?;
         if matches!(bytes.get(at + 1), None | Some(b' ')) {
-            // The colon must immediately follow a closing quote.
-            return (from == 0 || at == from).then_some(at);
+            // If the key is quoted, the colon must immediately follow the closing quote.
+            return (search_start == 0 || at == search_start).then_some(at);
         }
         at += 1;
     }

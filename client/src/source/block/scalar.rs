@@ -7,13 +7,13 @@ const RESERVED_WORDS: [&str; 14] =
 /// Characters that have or may have a special meaning at the start of a plain scalar.
 const SPECIAL_FIRST_BYTES: &[u8] = b"!&*?|>@%`\"'#{}[],:=<~+.";
 
-/// Writes `text` as a JSON string. Returns `None` if it has characters that not every YAML parser preserves.
+/// Writes `text` as a JSON string. Returns `None` if it has characters that some YAML parsers do not preserve.
 pub(super) fn string(text: &str, out: &mut Vec<u8>) -> Option<()> {
     let is_unportable = |c: char| {
         matches!(c, '\u{7f}'..='\u{a0}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
     };
-    let control = |byte: u8| byte < 0x20 && byte != b'\n';
-    if text.bytes().any(control)
+    let is_control = |byte: u8| byte < 0x20 && byte != b'\n';
+    if text.bytes().any(is_control)
         || (!text.is_ascii() && text.chars().any(is_unportable))
         || text.contains('\u{7f}')
     {
@@ -77,12 +77,12 @@ fn is_reserved_word(text: &str) -> bool {
     text.len() <= 8 && RESERVED_WORDS.iter().any(|word| text.eq_ignore_ascii_case(word))
 }
 
-/// Whether a scalar that starts with a digit has a letter that cannot occur in a timestamp, or in a number of any base or with an exponent.
+/// Whether a scalar that starts with a digit, such as `100m`, has a letter that rules out both a number and a timestamp.
 fn has_non_numeric_letter(bytes: &[u8]) -> bool {
-    let dashed_time = bytes.len() > 4 && bytes[..4].iter().all(u8::is_ascii_digit) && bytes[4] == b'-';
-    let other_base = bytes[0] == b'0' && bytes.get(1).is_some_and(u8::is_ascii_alphabetic);
-    let letter = |byte: &u8| byte.is_ascii_alphabetic() && !b"eExXoOTtZzINFinf".contains(byte);
-    !dashed_time && !other_base && bytes.iter().any(letter)
+    let starts_like_a_date = bytes.len() > 4 && bytes[..4].iter().all(u8::is_ascii_digit) && bytes[4] == b'-';
+    let has_radix_prefix = bytes[0] == b'0' && bytes.get(1).is_some_and(u8::is_ascii_alphabetic);
+    let is_non_numeric_letter = |byte: &u8| byte.is_ascii_alphabetic() && !b"eExXoOTtZzINFinf".contains(byte);
+    !starts_like_a_date && !has_radix_prefix && bytes.iter().any(is_non_numeric_letter)
 }
 
 /// Whether `bytes` is a UUID.

@@ -1,4 +1,4 @@
-//! Fuzzes the fast path against the library. `PROPTEST_CASES` makes the run longer.
+//! Checks on random input that the fast YAML parser gives the same results as the YAML library. Set `PROPTEST_CASES` for a longer run.
 
 use std::fmt::Write as _;
 
@@ -7,11 +7,11 @@ use serde_json::{Map, Value, json};
 
 use super::to_json;
 
-fn by_library(text: &str) -> Option<Value> {
+fn parse_with_library(text: &str) -> Option<Value> {
     crate::source::library::parse(text).ok()
 }
 
-fn by_fast_path(text: &str) -> Option<Value> {
+fn parse_with_fast_path(text: &str) -> Option<Value> {
     to_json(text).map(|json| serde_json::from_slice(&json).unwrap_or_else(|error| panic!("{error}: {text}")))
 }
 
@@ -67,12 +67,13 @@ fn print_after_key(value: &Value, indent: usize, out: &mut String) {
     }
 }
 
-/// Prints a scalar, without quotes if the library then still parses it to the same value.
+/// Prints a scalar. A string is printed without quotes if the library reads the unquoted text as the same string.
 fn scalar(value: &Value) -> String {
     let Value::String(text) = value else { return value.to_string() };
-    let plain = by_library(&format!("a: {text}\n")).is_some_and(|read| read == json!({"a": text}))
-        && by_library(&format!("- {text}\n")).is_some_and(|read| read == json!([text]))
-        && by_library(&format!("{text}: 1\n")).is_some_and(|read| read == json!({text: 1}))
+    let plain = parse_with_library(&format!("a: {text}\n"))
+        .is_some_and(|parsed| parsed == json!({"a": text}))
+        && parse_with_library(&format!("- {text}\n")).is_some_and(|parsed| parsed == json!([text]))
+        && parse_with_library(&format!("{text}: 1\n")).is_some_and(|parsed| parsed == json!({text: 1}))
         && !text.contains('\n');
     if plain { text.clone() } else { value.to_string() }
 }
@@ -166,8 +167,8 @@ proptest! {
     ) {
         for at in 0..=SAMPLE.len() - removed {
             let text = [&SAMPLE[..at], &inserted, &SAMPLE[at + removed..]].concat();
-            if let Some(read) = by_fast_path(&text) {
-                prop_assert_eq!(Some(read), by_library(&text), "{:?}", text);
+            if let Some(parsed) = parse_with_fast_path(&text) {
+                prop_assert_eq!(Some(parsed), parse_with_library(&text), "{:?}", text);
             }
         }
     }
@@ -177,8 +178,8 @@ proptest! {
         let value = json!({"a": value});
         let mut text = String::new();
         print_like_kubectl(&value, indent, &mut text);
-        if let Some(read) = by_fast_path(&text) {
-            prop_assert_eq!(Some(read), by_library(&text), "{}", text);
+        if let Some(parsed) = parse_with_fast_path(&text) {
+            prop_assert_eq!(Some(parsed), parse_with_library(&text), "{}", text);
         }
     }
 
@@ -195,8 +196,8 @@ proptest! {
             })
             .collect();
         let text = text.concat();
-        if let Some(read) = by_fast_path(&text) {
-            prop_assert_eq!(Some(read), by_library(&text), "{}", text);
+        if let Some(parsed) = parse_with_fast_path(&text) {
+            prop_assert_eq!(Some(parsed), parse_with_library(&text), "{}", text);
         }
     }
 }
@@ -204,7 +205,10 @@ proptest! {
 #[test]
 fn whitespace_around_a_value_is_not_part_of_it() {
     for text in ["a:  x\n", "a:  \u{1f600}\n", "a: x \n", "a:\n-  x\n"] {
-        assert!(by_fast_path(text).is_none_or(|read| Some(read) == by_library(text)), "{text:?}");
+        assert!(
+            parse_with_fast_path(text).is_none_or(|parsed| Some(parsed) == parse_with_library(text)),
+            "{text:?}"
+        );
     }
 }
 
@@ -281,8 +285,8 @@ fn a_pod_printed_by_kubectl_takes_the_fast_path() {
     - ip: 10.1.0.7
     - ip: fd00::7
 ";
-    let read = by_fast_path(text).expect("the fast path reads kubectl's output");
-    assert_eq!(Some(&read), by_library(text).as_ref());
-    assert_eq!(read["metadata"]["annotations"]["example.com/text"], "one\ntwo");
-    assert_eq!(read["spec"]["containers"][0]["args"][2], "it's: quoted");
+    let parsed = parse_with_fast_path(text).expect("the fast path reads kubectl's output");
+    assert_eq!(Some(&parsed), parse_with_library(text).as_ref());
+    assert_eq!(parsed["metadata"]["annotations"]["example.com/text"], "one\ntwo");
+    assert_eq!(parsed["spec"]["containers"][0]["args"][2], "it's: quoted");
 }

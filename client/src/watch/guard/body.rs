@@ -1,7 +1,8 @@
 //! The body of a watch, as kube's watcher reads it.
 //!
-//! Each frame is one event, and the watcher requests the next frame only when the consumer has processed the previous event. So a bookmark
-//! is never ahead of the consumer, and no event follows once the guard has closed the watch.
+//! Each frame is one event, and the watcher requests the next frame only after the watch's consumer has processed the previous event. So a
+//! bookmark advances the resource version only after all earlier events have been processed, and no event is passed on after the `Guard`
+//! has closed the watch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +22,8 @@ use crate::error::with_causes;
 use crate::protobuf::{DecodeError, pop_frame};
 use crate::watch::{bypass, line::Line, request::is_protobuf};
 
-/// How long a watch may outlive its timeout before the server counts as gone.
-const OVERDUE: Duration = Duration::from_secs(15);
+/// How long a watch may stay open after its timeout before the connection is considered dead.
+const TIMEOUT_GRACE: Duration = Duration::from_secs(15);
 
 /// The body of a response to the watcher.
 pub(crate) type WatcherBody = UnsyncBoxBody<Bytes, BoxError>;
@@ -93,16 +94,18 @@ impl Reader {
             biased;
             frame = body.frame() => match frame {
                 Some(Ok(frame)) => self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default()),
-                // kube logs a warning for each error that contains "unexpected EOF", but an outage should produce only one log line.
+                // Reword "unexpected EOF", because kube logs a warning for each error with that text, and an outage should be logged once.
                 Some(Err(error)) => return Err(with_causes(&error).replace("unexpected EOF", "unexpected end").into()),
                 None => self.body = None,
             },
             () = self.guard.phase_changed.notified() => {}
             () = sleep_until(self.opened + HEALTHY_AFTER), if !self.is_healthy => {
                 self.is_healthy = true;
+                // Reports the watch as healthy.
                 self.guard.works();
             }
-            () = sleep_until(self.opened + WATCH + OVERDUE) => return Err("the watch outlived its timeout".into()),
+            // `WATCH` is the longest timeout that a watch requests.
+            () = sleep_until(self.opened + WATCH + TIMEOUT_GRACE) => return Err("the watch outlived its timeout".into()),
         }
         Ok(())
     }

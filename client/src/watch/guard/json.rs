@@ -1,7 +1,7 @@
 //! Prepares JSON lists and events for kube's watcher.
 //!
-//! One undecodable object fails a whole page or event. An object that is quoted as a JSON string causes no such failure, because
-//! [`Lenient`] decodes it separately from that string. Quoting costs another pass, so it starts only after such a failure.
+//! Normally, one undecodable object fails a whole page or event. To prevent that, each object can be quoted: wrapped in a JSON string,
+//! which [`Lenient`] then decodes on its own. Quoting costs another pass over the data, so it starts only after a decoding failure.
 //!
 //! [`Lenient`]: crate::objects::Lenient
 

@@ -1,4 +1,4 @@
-//! Handles the list and watch requests of kube's watcher, and responds in JSON, which is all that the watcher reads.
+//! Handles the list and watch requests of kube's watcher, and responds in JSON, because the watcher can parse only JSON.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,18 +20,18 @@ use crate::protobuf::{ContentType, accept_both};
 use crate::status::METADATA;
 use crate::watch::{bypass, request};
 
-/// client-go's page size. Protobuf lists use it instead of the smaller page sizes, which exist to limit the memory that JSON pages need.
+/// client-go's page size. It is used for protobuf lists. JSON lists use smaller pages, to limit their memory use.
 const PROTOBUF_PAGE_SIZE: u32 = 500;
 
 /// A request of the watcher.
-struct Get<'a> {
+struct WatcherRequest<'a> {
     client: &'a kube::Client,
     path: &'a str,
     query: &'a str,
     accept: &'a str,
 }
 
-impl Get<'_> {
+impl WatcherRequest<'_> {
     fn parameter(&self, name: &str) -> Option<&str> {
         self.query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
     }
@@ -42,7 +42,7 @@ impl Get<'_> {
 
     fn uri_without_limit(&self) -> String {
         let kept: Vec<&str> = self.query.split('&').filter(|pair| !pair.starts_with("limit=")).collect();
-        Get { query: &kept.join("&"), ..*self }.uri()
+        WatcherRequest { query: &kept.join("&"), ..*self }.uri()
     }
 }
 
@@ -61,25 +61,25 @@ impl Guard {
     ) -> Result<Response<WatcherBody>, WatchError> {
         let (parts, _) = request.into_parts();
         let accept = parts.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
-        let get = Get {
+        let incoming = WatcherRequest {
             client: &client,
             path: parts.uri.path(),
             query: parts.uri.query().unwrap_or_default(),
             accept: accept.unwrap_or(request::JSON),
         };
-        let body = match (get.parameter("watch"), get.parameter("resourceVersion")) {
-            (Some("true"), Some(version)) => self.watch(&get, version).await?,
-            _ => Full::new(self.list(&get).await?).map_err(BoxError::from).boxed_unsync(),
+        let body = match (incoming.parameter("watch"), incoming.parameter("resourceVersion")) {
+            (Some("true"), Some(version)) => self.watch(&incoming, version).await?,
+            _ => Full::new(self.list(&incoming).await?).map_err(BoxError::from).boxed_unsync(),
         };
         Ok(Response::new(body))
     }
 
     /// One page of a list.
-    async fn list(&self, get: &Get<'_>) -> Result<Bytes, WatchError> {
+    async fn list(&self, incoming: &WatcherRequest<'_>) -> Result<Bytes, WatchError> {
         self.state.lock().phase = Phase::Listing;
-        let body = match get.parameter("continue") {
-            None => self.fetch_first_page(get).await?,
-            Some(_) => self.fetch_later_page(get).await?,
+        let body = match incoming.parameter("continue") {
+            None => self.fetch_first_page(incoming).await?,
+            Some(_) => self.fetch_later_page(incoming).await?,
         };
         self.responded();
         let mut state = self.state.lock();
@@ -97,20 +97,21 @@ impl Guard {
         Ok(page)
     }
 
-    /// As in client-go, a list whose continue token has expired is repeated as one request, which a compaction cannot interrupt.
-    async fn fetch_first_page(&self, get: &Get<'_>) -> Result<Bytes, WatchError> {
+    /// Requests the first page. If the continue token of the previous list expired, this requests the whole list without paging, as
+    /// client-go does, so that an etcd compaction cannot interrupt the list again.
+    async fn fetch_first_page(&self, incoming: &WatcherRequest<'_>) -> Result<Bytes, WatchError> {
         let is_unpaged = self.state.lock().token_expired;
-        let uri = if is_unpaged { get.uri_without_limit() } else { get.uri() };
-        let result = request::page(get.client, &uri, &self.accept(get.accept)).await;
-        // A throttled request is repeated as it is. After any other failure, a paged list is tried again, because the whole list may be too
-        // large for one response.
+        let uri = if is_unpaged { incoming.uri_without_limit() } else { incoming.uri() };
+        let result = request::page(incoming.client, &uri, &self.accept(incoming.accept)).await;
+        // If an unpaged request was throttled, the next attempt is unpaged too. After any other failure, the next attempt uses pages again,
+        // because the whole list may be too large for one response.
         let is_throttled = matches!(result, Err(WatchError::Refused(RequestError::Busy { .. })));
         self.state.lock().token_expired = is_unpaged && is_throttled;
         result
     }
 
-    async fn fetch_later_page(&self, get: &Get<'_>) -> Result<Bytes, WatchError> {
-        let (mut uri, accept) = (get.uri(), self.accept(get.accept));
+    async fn fetch_later_page(&self, incoming: &WatcherRequest<'_>) -> Result<Bytes, WatchError> {
+        let (mut uri, accept) = (incoming.uri(), self.accept(incoming.accept));
         if self.listed_in_protobuf() {
             let limit = |size| format!("limit={size}&");
             uri = uri.replacen(&limit(self.kind.page_size()), &limit(PROTOBUF_PAGE_SIZE), 1);
@@ -118,7 +119,7 @@ impl Guard {
         // Retry a throttled page here, because returning the error would make the watcher request the earlier pages again.
         let mut backoff = Backoff::default();
         loop {
-            match request::page(get.client, &uri, &accept).await {
+            match request::page(incoming.client, &uri, &accept).await {
                 Err(WatchError::Refused(busy @ RequestError::Busy { .. })) => {
                     let wait = backoff.after(&busy);
                     self.observer.failed(self.kind, &busy.into(), wait);
@@ -134,22 +135,26 @@ impl Guard {
     }
 
     /// Opens a watch at `version`.
-    async fn watch(self: &Arc<Self>, get: &Get<'_>, version: &str) -> Result<WatcherBody, WatchError> {
+    async fn watch(
+        self: &Arc<Self>,
+        incoming: &WatcherRequest<'_>,
+        version: &str,
+    ) -> Result<WatcherBody, WatchError> {
         self.state.lock().close_watch(version)?;
         let (was_interrupted, is_retry) = {
             let state = self.state.lock();
             (matches!(state.phase, Phase::Interrupted), state.failed_to_open)
         };
         if was_interrupted && !is_retry {
-            self.check_restore(get, version).await?;
+            self.check_restore(incoming, version).await?;
         }
         let metadata_only = self.metadata_only.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed));
-        let accept = self.accept(if metadata_only { METADATA } else { get.accept });
-        // As in client-go, each watch has a random timeout, so that processes that connected together drift apart.
+        let accept = self.accept(if metadata_only { METADATA } else { incoming.accept });
+        // As in client-go, each watch has a random timeout, so that processes that connected together do not reconnect together.
         let seconds = rand::random_range(WATCH.as_secs() / 2..=WATCH.as_secs());
         let timeout = |seconds| format!("timeoutSeconds={seconds}");
-        let uri = get.uri().replacen(&timeout(WATCH.as_secs()), &timeout(seconds), 1);
-        let response = request::open(get.client, &uri, &accept).await.inspect_err(|error| {
+        let uri = incoming.uri().replacen(&timeout(WATCH.as_secs()), &timeout(seconds), 1);
+        let response = request::open(incoming.client, &uri, &accept).await.inspect_err(|error| {
             let mut state = self.state.lock();
             state.phase = Phase::Interrupted;
             state.failed_to_open = true;
@@ -158,22 +163,24 @@ impl Guard {
                 WatchError::Refused(RequestError::Rejected { code: 403, .. } | RequestError::Unknown(_))
             );
         })?;
-        // While watches fail to open, checking for a restore before each attempt would double the requests. So a retry checks only after
-        // the watch has opened.
+        // On a retry, the check for a restore from backup runs only after the watch has opened. Checking before each failing attempt would
+        // double the number of requests.
         self.state.lock().failed_to_open = false;
         if was_interrupted && is_retry {
-            self.check_restore(get, version).await?;
+            self.check_restore(incoming, version).await?;
         }
         self.responded();
         self.state.lock().open_watch(version, Duration::from_secs(seconds));
         Ok(body::events(response, Arc::clone(self)))
     }
 
-    /// Fails if the server was restored to a version before `version`.
+    /// Fails if the server was restored from a backup that is older than `version`.
     ///
     /// A restored server accepts a watch from a version that it has not reached, and then stays silent.
-    async fn check_restore(&self, get: &Get<'_>, version: &str) -> Result<(), WatchError> {
-        let current = request::current_version(get.client, get.path, get.parameter("fieldSelector")).await?;
+    async fn check_restore(&self, incoming: &WatcherRequest<'_>, version: &str) -> Result<(), WatchError> {
+        let current =
+            request::current_version(incoming.client, incoming.path, incoming.parameter("fieldSelector"))
+                .await?;
         self.responded();
         self.state.lock().check_restore(version, &current)
     }

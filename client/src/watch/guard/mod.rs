@@ -9,7 +9,7 @@
 //! | Ignores `Retry-After` and restarts a throttled list | Waits, then repeats only the rejected page |
 //! | Restarts a paged list each time its continue token expires | Repeats the list as one request, as client-go does |
 //! | Gives every watch the same timeout | Chooses between 145 and 290 s each time, so that processes do not reconnect in step |
-//! | Reopens a closed watch immediately | Backs off if the watch delivered nothing |
+//! | Reopens a closed watch immediately | Backs off if the watch received no events |
 //! | Retries the same resource version after HTTP 410, or after an `Expired` error without a status code | Relists |
 //! | Retries a denied or failing watch for ever | Falls back to repeated lists, as client-go does |
 //! | Does not notice an etcd restore | When a watch closes early, relists if the server's resource version has decreased |
@@ -32,7 +32,7 @@ use self::state::{HEALTHY_AFTER, Phase, State};
 use crate::api::WatchError;
 use crate::objects::ObjectKind;
 
-/// The server closes a watch after this long at most, and the next watch resumes where the closed watch ended.
+/// The longest timeout of a watch request. When the server closes a watch, the next watch resumes where the closed watch ended.
 pub const WATCH: Duration = Duration::from_secs(290);
 
 /// Receives the health of a watch.
@@ -77,7 +77,7 @@ impl std::fmt::Debug for Guard {
 }
 
 impl Guard {
-    /// A guard for one watch. Watches that open while `partial` is true deliver only metadata; lists always deliver whole objects.
+    /// A guard for one watch. Watches that open while `partial` is true return only metadata; lists always return whole objects.
     #[must_use]
     pub fn new(kind: ObjectKind, observer: Arc<dyn Observer>, partial: Option<Arc<AtomicBool>>) -> Arc<Self> {
         let (state, phase_changed, list_requested) = Default::default();
@@ -98,7 +98,7 @@ impl Guard {
 
     /// The resource version that the consumer's cache has reached, or `None` while a list is incomplete.
     ///
-    /// Once [`ListEnds`](super::stream::WatchEvent::ListEnds) has been delivered, this is the list's version. An event or a bookmark
+    /// Once [`ListEnds`](super::stream::WatchEvent::ListEnds) has been emitted, this is the list's version. An event or a bookmark
     /// advances the version once the consumer has processed it and all earlier events.
     #[must_use]
     pub fn resource_version(&self) -> Option<u64> {
@@ -106,13 +106,14 @@ impl Guard {
         if matches!(state.phase, Phase::Listing) { None } else { state.version.parse().ok() }
     }
 
-    /// Whether the watch has been open for a while. A restore of the API server would have closed it.
+    /// Whether the watch has been open for more than a second. If so, the API server was not restored from a backup during that time,
+    /// because a restore closes all watches.
     #[must_use]
     pub fn is_steady(&self) -> bool {
         matches!(&self.state.lock().phase, Phase::Watching { opened, .. } if opened.elapsed() > HEALTHY_AFTER)
     }
 
-    /// Whether the server's last response to a list request was protobuf.
+    /// Whether the server used protobuf in its last response to a list request.
     pub fn listed_in_protobuf(&self) -> bool {
         self.state.lock().format.listed_in_protobuf
     }
@@ -137,7 +138,7 @@ impl Guard {
         self.leave_watch(Phase::Idle);
     }
 
-    /// Causes a new list, in any phase. The open watch continues until the server responds successfully to a list request.
+    /// Asks for the kind to be listed again. This works in any phase. An open watch continues until a list request has succeeded.
     pub fn request_list(&self) {
         self.list_requested.notify_one();
     }
@@ -156,14 +157,14 @@ impl Guard {
         std::mem::take(&mut self.state.lock().restored)
     }
 
-    /// Whether the server has responded, and whether a watch has been healthy, since the last call.
+    /// Returns two flags that cover the time since the last call: whether the server has responded, and whether a watch has been healthy.
     #[must_use]
     pub fn take_progress(&self) -> (bool, bool) {
         let mut state = self.state.lock();
         (std::mem::take(&mut state.responded), std::mem::take(&mut state.healthy))
     }
 
-    /// Records that the watch has lasted a while or delivered an event.
+    /// Records that the watch is healthy, because it has stayed open for a second or has received an event.
     pub fn works(&self) {
         let was_healthy = std::mem::replace(&mut self.state.lock().healthy, true);
         if !was_healthy {
@@ -176,8 +177,8 @@ impl Guard {
         self.observer.answered(self.kind);
     }
 
-    /// Quotes JSON objects from now on, so that an undecodable object does not affect other objects. Returns whether quoting was off
-    /// before.
+    /// Wraps each JSON object in a string from now on, so that an undecodable object does not affect other objects (see `json`). Returns
+    /// `false` if this was already enabled.
     pub(crate) fn quote_objects(&self) -> bool {
         !std::mem::replace(&mut self.state.lock().format.quoted, true)
     }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::api::WatchError;
 use crate::watch::bypass::Batch;
 
-/// A watch is healthy once it has lasted this long or delivered an event.
+/// A watch is healthy once it has lasted this long or received an event.
 pub(super) const HEALTHY_AFTER: Duration = Duration::from_secs(1);
 
 /// Where a watch is in its cycle.
@@ -28,7 +28,7 @@ pub(crate) enum Phase {
     Watching { opened: Instant, from: String, timeout: Duration },
     /// A watch failed or closed early. The server may have been restored meanwhile, so its version is checked first.
     Interrupted,
-    /// No watch can resume, for this reason; a list is needed.
+    /// The watch cannot resume, so a list is needed. Holds the reason.
     Invalid(WatchError),
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct State {
     page_version: String,
     /// The continue token of the last list expired, so the next list is not paged.
     pub(super) token_expired: bool,
-    /// A list was older than `version`, and the consumer has not been notified.
+    /// The server was restored from a backup, and the consumer has not been notified yet. A list that is older than `version` sets this.
     pub(super) restored: bool,
     /// The server has responded since the last error.
     pub(super) responded: bool,
@@ -60,10 +60,10 @@ pub(crate) struct State {
     pub(super) healthy: bool,
     /// The last request for a watch failed.
     pub(super) failed_to_open: bool,
-    /// The server denied that request or had an internal error, so lists may work although watches do not.
+    /// The last watch request was denied or caused an internal server error. List requests may still succeed.
     pub(crate) lists_may_work: bool,
     pub(crate) format: Format,
-    /// The protobuf objects behind the placeholder that the watcher is reading.
+    /// The protobuf objects of the current page or event. kube's watcher parses only JSON, so it gets a placeholder instead of them.
     pub(crate) batch: Batch,
 }
 
@@ -89,9 +89,9 @@ impl State {
         match &self.phase {
             Phase::Watching { opened, from, timeout } => {
                 let lasted = opened.elapsed();
-                let was_useless = lasted <= HEALTHY_AFTER && from == version;
+                let closed_immediately = lasted <= HEALTHY_AFTER && from == version;
                 self.phase = if lasted + HEALTHY_AFTER < *timeout { Phase::Interrupted } else { Phase::Idle };
-                if was_useless {
+                if closed_immediately {
                     return Err(WatchError::Broken("the watch closed immediately".to_owned()));
                 }
                 Ok(())
@@ -106,7 +106,7 @@ impl State {
         self.phase = Phase::Watching { opened: Instant::now(), from: version.to_owned(), timeout };
     }
 
-    /// Fails and requires a list if the server is at an earlier version than `our_version`.
+    /// Detects a restore from backup. If `server_version` is older than `our_version`, returns an error and makes a relist necessary.
     pub(super) fn check_restore(
         &mut self,
         our_version: &str,
@@ -131,7 +131,7 @@ impl State {
 }
 
 /// Whether both versions are numbers and the first is lower.
-fn is_before(one: &str, other: &str) -> bool {
+fn is_before(first: &str, second: &str) -> bool {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    (one.len(), one) < (other.len(), other) && is_number(one) && is_number(other)
+    (first.len(), first) < (second.len(), second) && is_number(first) && is_number(second)
 }

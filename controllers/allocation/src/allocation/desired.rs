@@ -1,4 +1,4 @@
-//! The records (IPAddress and NodePort objects) that a Service should have. Pure.
+//! The records (IPAddress and NodePort objects) that a Service should have. This module does no I/O.
 
 use std::net::IpAddr;
 
@@ -14,7 +14,7 @@ use crate::text::Uid;
 pub(crate) struct DesiredRecord {
     pub(crate) kind: RecordKind,
     pub(crate) name: Box<str>,
-    /// The Service that holds the value.
+    /// The Service that the address or port is allocated to.
     pub(crate) parent: ServiceKey,
     /// The UID of that Service.
     pub(crate) parent_uid: Uid,
@@ -39,17 +39,17 @@ impl DesiredRecord {
         self.kind.value_of(&self.name)
     }
 
-    /// Whether this is the desired state of `record`.
+    /// Whether `record` has the same kind and name as this object.
     pub(crate) fn is_for(&self, record: &Record) -> bool {
         self.kind == record.kind && self.name == record.name
     }
 
-    /// Whether `record` belongs to the same Service, and not just to a Service of the same name.
-    pub(crate) fn has_parent_of(&self, record: &Record) -> bool {
+    /// Whether `record` belongs to the same Service. Both the name and the UID of the Service must match.
+    pub(crate) fn has_same_parent_as(&self, record: &Record) -> bool {
         record.parent.as_ref() == Some(&self.parent) && record.parent_uid.as_ref() == Some(&self.parent_uid)
     }
 
-    /// The record as it is cached until the request that creates it gets a response. See [`Record::is_assumed`].
+    /// The placeholder that the cache holds while the create request for this object is in flight. See [`Record::is_assumed`].
     pub(crate) fn assumed(&self, now: Seconds) -> Record {
         Record {
             kind: self.kind,
@@ -60,8 +60,8 @@ impl DesiredRecord {
             parent_uid: Some(self.parent_uid.clone()),
             managed: true,
             created: now,
-            going: false,
-            guarded: false,
+            going: false,   // Not being deleted.
+            guarded: false, // No finalizer.
             port: self.port.clone(),
         }
     }

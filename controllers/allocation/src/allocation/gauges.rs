@@ -1,5 +1,7 @@
 //! Gauges for the usage of ranges and pools, the time until they are full, and the audits' findings. They are computed at each
 //! scrape.
+//!
+//! The gauges read the ledger, the cache of allocated cluster IPs and node ports. A finding is an inconsistency in those allocations.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,7 +30,8 @@ pub struct Gauges(Arc<OnceLock<Sources>>);
 struct Sources {
     ledger: Ledger,
     findings: FindingCounter,
-    since: Instant,
+    /// The trends measure time from this instant.
+    started: Instant,
     /// The trends of the address ranges and of the node port ranges.
     trends: Mutex<[Trends; 2]>,
 }
@@ -86,8 +89,8 @@ impl Gauges {
     }
 
     pub(super) fn attach(&self, ledger: Ledger, findings: FindingCounter) {
-        let (since, trends) = (Instant::now(), Mutex::default());
-        let _ = self.0.set(Sources { ledger, findings, since, trends });
+        let (started, trends) = (Instant::now(), Mutex::default());
+        let _ = self.0.set(Sources { ledger, findings, started, trends });
     }
 }
 
@@ -98,7 +101,7 @@ fn set(gauge: &Gauge, count: u64) {
 
 impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let Some(Sources { ledger, findings, since, trends }) = self.0.get() else { return Ok(()) };
+        let Some(Sources { ledger, findings, started, trends }) = self.0.get() else { return Ok(()) };
         let (mut addresses, mut ports) = (Vec::new(), Vec::new());
         let pools: Family<PoolLabels, Gauge> = Family::default();
         let pending: Gauge = Gauge::default();
@@ -119,6 +122,7 @@ impl Collector for Gauges {
                 addresses.push(RangeUsage { range: range.prefix.to_string(), used, free });
             }
             for (name, _, _) in cache.allocations().ports.named_ranges() {
+                // `fill` returns the numbers of used and free ports, for the lower and the upper band of the range.
                 let Some([lower, upper]) = cache.allocations().ports.fill(name) else { continue };
                 let (used, free) = (lower.0 + upper.0, lower.1 + upper.1);
                 ports.push(RangeUsage { range: name.to_owned(), used, free });
@@ -143,19 +147,19 @@ impl Collector for Gauges {
             set(&found.get_or_create(&FindingLabels { reason }), count as u64);
         }
         let mut trends = trends.lock();
-        let [of_addresses, of_ports] = &mut *trends;
-        let now = since.elapsed();
+        let [address_trends, port_trends] = &mut *trends;
+        let now = started.elapsed();
         encode_usage(
             &mut encoder,
             ("service_ledger_addresses", "addresses of ServiceCIDRs"),
             &addresses,
-            (of_addresses, now),
+            (address_trends, now),
         )?;
         encode_usage(
             &mut encoder,
             ("service_ledger_node_ports", "node ports of ranges"),
             &ports,
-            (of_ports, now),
+            (port_trends, now),
         )?;
         encode_metric(&mut encoder, "service_pool_values", "Values of ServicePools by state", &pools)?;
         encode_metric(&mut encoder, "service_ledger_findings", "Current audit findings, by reason", &found)?;
@@ -171,7 +175,7 @@ impl Collector for Gauges {
     }
 }
 
-/// Encodes the usage of each range, and the time until it is full.
+/// Encodes the usage of each range, and the time until it is full. `name` is the name of the metric, and `noun` goes into its help text.
 fn encode_usage(
     encoder: &mut DescriptorEncoder<'_>,
     (name, noun): (&str, &str),
@@ -186,8 +190,8 @@ fn encode_usage(
             set(&counts.get_or_create(&RangeStateLabels { range: range.clone(), state }), count);
         }
         let trend = trends.entry(range.clone()).or_default();
-        if let Some(full_in) = trend.full_in(now, *used, *free) {
-            set(&forecasts.get_or_create(&RangeLabels { range: range.clone() }), full_in.as_secs());
+        if let Some(time_until_full) = trend.time_until_full(now, *used, *free) {
+            set(&forecasts.get_or_create(&RangeLabels { range: range.clone() }), time_until_full.as_secs());
         }
     }
     encode_metric(encoder, name, &format!("The {noun}, by state"), &counts)?;

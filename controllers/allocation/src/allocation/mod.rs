@@ -1,13 +1,13 @@
-//! The five controllers that share the ledger of cluster IPs and node ports.
+//! The five controllers that share the ledger, which tracks the allocated cluster IPs and node ports.
 //!
 //! | Module | Controllers | Job |
 //! | --- | --- | --- |
-//! | `service` | service-allocation-controller | Allocates and releases the values of a Service |
+//! | `service` | service-allocation-controller | Allocates and releases the cluster IPs and node ports of a Service |
 //! | `audit` | The two audit controllers | Compare Services with the ledger, and report and repair differences |
 //! | `ranges` | The controllers of NodePortRanges and ServicePools | Maintain finalizers, conditions and usage |
 //!
-//! Every replica keeps the ledger up to date, but only the leader writes. `desired` has the records that a Service should have,
-//! `writes` has the requests to the API server, and `work` has the queues.
+//! Every replica keeps the ledger up to date, but only the leader writes. `desired` computes the IPAddress and NodePort objects that a
+//! Service should have, `writes` sends the requests to the API server, and `work` has the queues.
 
 mod audit;
 mod desired;
@@ -23,5 +23,5 @@ mod writes;
 pub use audit::reconcile::Repair;
 pub use gauges::Gauges;
 pub(crate) use ranges::plan::{WantedCondition, with_condition};
-pub(crate) use ranges::pools::{level_in, level_named};
+pub(crate) use ranges::pools::{recorded_usage_level, usage_level_of_reason};
 pub use run::{LedgerControllers, Settings, start};

@@ -1,4 +1,4 @@
-//! Starts the controllers of the ledger.
+//! Starts the controllers that share the ledger, which is the cache of allocated cluster IPs and node ports.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,14 +50,14 @@ pub struct Settings {
     pub metrics: Metrics,
     /// The readiness of the process, which is not ready until the ledger's first lists are complete.
     pub readiness: Readiness,
-    /// What the audits do about their findings.
+    /// What the audit controllers do about the inconsistencies that they find.
     pub repair: Repair,
-    /// Whether IPAddresses get a finalizer while a Service has them, so that deleting an IPAddress does not let its address be allocated
-    /// again.
+    /// Whether an IPAddress gets a finalizer while a Service uses its address. Deleting the IPAddress then cannot free the address for
+    /// another Service.
     pub protect: bool,
     /// The metrics of the ledger's usage.
     pub gauges: Gauges,
-    /// The listeners that get each reconcile, in addition to the log.
+    /// The listeners that are notified of each reconcile. The reconcile is also logged.
     pub told: Listeners,
     /// The failure log, which all controllers of the process share.
     pub failures: Arc<FailureLog>,
@@ -65,10 +65,10 @@ pub struct Settings {
 
 /// Runs the controllers of the ledger on a runtime of their own, until `shutdown`.
 pub async fn start(client: Client, settings: Settings, shutdown: CancellationToken) {
-    let Settings { metrics, told, failures, readiness, .. } = &settings;
+    let Settings { metrics, told: listeners, failures, readiness, .. } = &settings;
     let leadership = settings.leadership.clone();
     let api = KubeApi::new(client, settings.kube_api_qps, settings.kube_api_burst, leadership.clone());
-    let runtime = Runtime::new(api, metrics, told, failures, readiness, &shutdown);
+    let runtime = Runtime::new(api, metrics, listeners, failures, readiness, &shutdown);
     let mut controllers = LedgerControllers::watch(runtime, settings, &shutdown);
     let result = tokio::select! {
         biased;
@@ -83,14 +83,15 @@ pub async fn start(client: Client, settings: Settings, shutdown: CancellationTok
     }
 }
 
-/// The ledger with its watches, and the controllers that run on it when this replica leads.
+/// The ledger, its watches, and the controllers that use it. The controllers run only while this replica is the leader.
 #[derive(Debug)]
 pub struct LedgerControllers {
     runtime: Runtime,
     settings: Settings,
     ledger: Ledger,
     queues: Queues,
-    filled: CancellationToken,
+    /// Cancelled once the ledger's first lists are complete.
+    synced: CancellationToken,
 }
 
 impl LedgerControllers {
@@ -123,12 +124,12 @@ impl LedgerControllers {
         runtime.spawn(watch);
         let unready = settings.readiness.wait_for("ledger");
         runtime.spawn(lists.complete.clone().cancelled_owned().map(|()| drop(unready)));
-        Self { runtime, settings, ledger, queues, filled: lists.complete }
+        Self { runtime, settings, ledger, queues, synced: lists.complete }
     }
 
     /// Waits for the ledger's first lists.
     pub fn cache_filled(&self) -> impl Future<Output = ()> + use<> {
-        self.filled.clone().cancelled_owned()
+        self.synced.clone().cancelled_owned()
     }
 
     /// Waits until a watch has panicked. The caller should await this until it calls [`run`](Self::run).
@@ -174,11 +175,12 @@ fn add_controllers(runtime: &mut Runtime, settings: &Settings, ledger: &Ledger, 
     if audits.iter().any(|audit| controllers.contains(&audit.controller)) {
         ledger.with(LedgerCache::start_logging_values);
     }
-    let reporting = audits
+    let reporting_audits = audits
         .iter()
         .map(|audit| audit.controller)
         .filter(|audit| controllers.contains(audit) && *repair != Repair::Off);
-    let allocation = AllocationController::new(server, ledger.clone(), queues.clone(), reporting.collect());
+    let allocation =
+        AllocationController::new(server, ledger.clone(), queues.clone(), reporting_audits.collect());
     runtime.add_controller(Controller::Allocation, allocation);
     for controller in [Controller::PortRanges, Controller::Pools] {
         let patcher = runtime.patcher();

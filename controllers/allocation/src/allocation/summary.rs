@@ -1,4 +1,4 @@
-//! Describes the writes of a reconcile for the log. Pure.
+//! Describes the writes of a reconcile for the log. This module does no I/O.
 
 use crate::report::words::few;
 

@@ -1,4 +1,4 @@
-//! Predicts when a range will be full from its recent usage. Pure.
+//! Uses the recent usage of a range to predict when it will be full. This module does no I/O.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,20 +7,20 @@ use std::time::Duration;
 const SAMPLE_INTERVAL: Duration = Duration::from_mins(5);
 /// How long samples are kept.
 const RETENTION: Duration = Duration::from_hours(24);
-/// How long samples must have been collected before there is a prediction.
+/// There is no prediction until the oldest sample is this old.
 const MIN_HISTORY: Duration = Duration::from_mins(30);
 
 /// The samples of one range.
 #[derive(Debug, Default)]
 pub(super) struct Trend {
-    /// The time and the number of allocated values, oldest first.
+    /// The time and the number of allocated addresses or ports, oldest first.
     counts: VecDeque<(Duration, u64)>,
 }
 
 impl Trend {
-    /// Records the number of allocated values at `now`, which is a monotonic time. Returns how long it will take to allocate `free` more
-    /// values at the rate of the last day. There is no prediction if usage is not growing, or during the first half hour.
-    pub(super) fn full_in(&mut self, now: Duration, used: u64, free: u64) -> Option<Duration> {
+    /// Records that `used` addresses or ports are allocated at `now`, which is a monotonic time. Returns how long it will take to allocate
+    /// `free` more at the rate of the last day. There is no prediction if usage is not growing, or during the first half hour.
+    pub(super) fn time_until_full(&mut self, now: Duration, used: u64, free: u64) -> Option<Duration> {
         while self.counts.front().is_some_and(|(when, _)| *when + RETENTION < now) {
             self.counts.pop_front();
         }
@@ -65,21 +65,21 @@ mod tests {
     fn estimate_after(counts: impl IntoIterator<Item = u64>, free: u64) -> Option<Duration> {
         let (mut trend, mut estimate) = (Trend::default(), None);
         for (minute, count) in (0..).zip(counts) {
-            estimate = trend.full_in(minutes(minute), count, free);
+            estimate = trend.time_until_full(minutes(minute), count, free);
             assert!(trend.counts.len() <= 24 * 12 + 1, "{}", trend.counts.len());
         }
         estimate
     }
 
     #[test]
-    fn full_in_extrapolates_a_steady_rate() {
-        // At two allocations a minute, the remaining 100 values last 50 minutes.
+    fn time_until_full_extrapolates_a_steady_rate() {
+        // At two allocations a minute, the remaining 100 addresses last 50 minutes.
         let estimate = estimate_after((0..120).map(|minute| 1_000_000 + 2 * minute), 100).unwrap();
         assert!(estimate.abs_diff(minutes(50)) < Duration::from_secs(1), "{estimate:?}");
     }
 
     #[test]
-    fn full_in_predicts_nothing_without_history_or_growth() {
+    fn time_until_full_predicts_nothing_without_history_or_growth() {
         assert_eq!(estimate_after(0..29, 100), None);
         assert_eq!(estimate_after([7; 100], 100), None);
         assert_eq!(estimate_after((0..100).rev(), 100), None);
@@ -87,14 +87,14 @@ mod tests {
     }
 
     #[test]
-    fn full_in_ignores_samples_older_than_a_day() {
+    fn time_until_full_ignores_samples_older_than_a_day() {
         let growing = (0..600).map(|minute| minute * 100);
         let steady = std::iter::repeat_n(60_000, 25 * 60);
         assert_eq!(estimate_after(growing.chain(steady), 100), None);
     }
 
     #[test]
-    fn full_in_is_zero_for_a_full_range() {
+    fn time_until_full_is_zero_for_a_full_range() {
         assert_eq!(estimate_after(0..60, 0), Some(Duration::ZERO));
     }
 }

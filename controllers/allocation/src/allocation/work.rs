@@ -1,4 +1,4 @@
-//! Maps changes of the ledger to the keys of its controllers.
+//! Maps changes of the ledger (the cache of allocated cluster IPs and node ports) to the work queue keys of its controllers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,11 +26,13 @@ pub(crate) struct Queues(pub(super) BTreeMap<Controller, Arc<WorkQueue>>);
 impl Queues {
     /// Enqueues the keys that a change of the ledger affects.
     pub(crate) fn ledger_changed(&self, changes: &Changes) {
+        // `Event::Fill` means that the usage of a range or pool has changed.
         let event = if changes.ranges { Event::RangesOrPools } else { Event::Fill };
         for (controller, queue) in &self.0 {
             if matches!(controller, Controller::PortRanges | Controller::Pools) {
                 if changes.ranges || changes.usage_changed() {
-                    // A new range needs its finalizer before an administrator can delete it.
+                    // A new range is reconciled immediately, because nothing protects it from deletion until it has its finalizer.
+                    // A change of usage is debounced (`Urgency::Settle`).
                     let urgency = if changes.ranges { Urgency::Now } else { Urgency::Settle };
                     self.enqueue_everything(*controller, urgency, event);
                 }
@@ -57,8 +59,8 @@ impl Queues {
         }
     }
 
-    /// Enqueues the Services that need work, including deleted Services that still hold values. Most Services need no work, and queueing
-    /// all of them would take more memory than the ledger.
+    /// Enqueues the Services that need work, including deleted Services that still have an IPAddress or NodePort. Most Services need no
+    /// work, and queueing all of them would take more memory than the ledger.
     pub(crate) fn enqueue_services(
         &self,
         controller: Controller,
@@ -88,9 +90,9 @@ fn key(controller: Controller, service: &ServiceKey) -> Key {
 
 /// The subject of a reconcile.
 pub(crate) enum Subject {
-    /// The object of this name; its namespace is empty for ranges and pools.
+    /// One Service, range or pool. Ranges and pools have an empty namespace.
     One(ServiceKey),
-    /// All keys, because of this event.
+    /// All keys of the controller, with the event that triggered the reconcile.
     Everything(Event),
 }
 

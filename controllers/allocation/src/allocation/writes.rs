@@ -1,4 +1,7 @@
 //! The requests of the ledger's controllers. Each patch and delete has a precondition: the resource version that the plan was based on.
+//!
+//! The *ledger* is the cache of allocated cluster IPs and node ports.
+//! A *record* is the IPAddress or NodePort object that marks a cluster IP or node port as allocated.
 
 use std::net::IpAddr;
 
@@ -22,8 +25,8 @@ use crate::ledger::{IN_USE, LAST_CLAIM, Ledger, MANAGED_BY, MANAGER, Record, Rec
 use crate::objects::Stored;
 use crate::text::Uid;
 
-/// The field manager of these writes. The lab, which is our embedded API server, recognizes this name and records no owner for
-/// the allocated fields of a Service.
+/// The field manager of these writes. Our embedded API server (the lab) recognizes this name, and then omits the allocated fields
+/// of a Service from `managedFields`.
 const FIELD_MANAGER: &str = "service-allocation-controller";
 
 /// The API server, with the requests that the ledger's controllers send.
@@ -114,7 +117,7 @@ impl Server {
         }))
     }
 
-    /// Creates a record. It fails with [`RequestError::Exists`] if the value is already allocated.
+    /// Creates a record. It fails with [`RequestError::Exists`] if the address or port is already allocated.
     pub(crate) async fn create(&self, attempt: &Attempt, desired: &DesiredRecord) -> Answer<Record> {
         let params = PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
         let request = async {
@@ -159,7 +162,7 @@ impl Server {
                 return stored.map(|Stored(stored)| Record::of_address(&stored));
             };
             patch["spec"] = json!(spec);
-            // A merge patch keeps a field that it omits.
+            // Serialization omits an empty `portNames`, and a merge patch would then keep the old names.
             patch["spec"]["portNames"] = json!(spec.port_names);
             patch["metadata"]["labels"] = json!({MANAGED_BY: MANAGER});
             let stored = self.ports.patch(&desired.name, &patch_params(), &Patch::Merge(&patch)).await;

@@ -1,4 +1,4 @@
-//! Aliases that keep the names from earlier releases working after items were renamed. New code uses the items that they forward to.
+//! Aliases for renamed items, so that the names from earlier releases still work. New code uses the current names.
 
 use std::collections::BTreeSet;
 

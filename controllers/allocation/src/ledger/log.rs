@@ -1,6 +1,8 @@
-//! The log lines for the cluster IPs and node ports that Services get and release, which kube-apiserver does not log.
+//! Logs a line whenever a Service gets or releases a cluster IP or node port. kube-apiserver does not log this.
 //!
-//! The ledger only observes Services and cannot tell who chose a value, so it logs a new value as recorded, not as allocated.
+//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated.
+//!
+//! This module only observes Services and cannot tell who chose a value, so the line says "recorded" rather than "allocated".
 
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Pools, Value, fields_of};
@@ -22,9 +24,10 @@ pub(super) fn changed_values(
         (_, None) => Event::ServiceDeleted,
         _ => Event::ServiceChanged,
     });
-    for (verb, with, without) in [("released", old, new), ("recorded", new, old)] {
-        let is_changed = |value| without.is_none_or(|service| !service.has_value(value));
-        let Some(service) = with.filter(|service| service.values().any(is_changed)) else { continue };
+    // A value is released if only the old version has it, and recorded if only the new version has it.
+    for (verb, version, other_version) in [("released", old, new), ("recorded", new, old)] {
+        let is_changed = |value| other_version.is_none_or(|service| !service.has_value(value));
+        let Some(service) = version.filter(|service| service.values().any(is_changed)) else { continue };
         for field in fields_of(&service.to_service()).into_iter().filter(|field| is_changed(field.value)) {
             let controller = match field.value {
                 Value::Address(_) => Controller::Addresses,

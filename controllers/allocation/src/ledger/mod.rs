@@ -11,7 +11,7 @@
 //!
 //! A *value* is a cluster IP or a node port, and its *record* is the IPAddress or NodePort object that is named after it.
 //!
-//! The ledger decides nothing and writes nothing. A controller applies the response to each of its writes, so that the next
+//! The ledger decides nothing and writes nothing. After each write, a controller puts the response into the cache, so that the next
 //! decision in this process sees the write even before the watch delivers it.
 
 mod aliases;

@@ -1,4 +1,6 @@
 //! The record of an allocation: an IPAddress or NodePort object, reduced to the fields that decisions depend on.
+//!
+//! The *value* of a record is the cluster IP or node port that it marks as allocated.
 
 use std::net::IpAddr;
 
@@ -16,9 +18,10 @@ use crate::text::Uid;
 /// The annotation with the UID of the Service for which a record was created. Unlike a name, a UID is never reused, so a
 /// record can safely be released at any time after its Service is deleted.
 pub const SERVICE_UID: &str = "service-control-plane.io/service-uid";
-/// The annotation with the time at which an existing record was reclaimed. Setting it gives the record a new version.
+/// The annotation with the time at which a record was last reclaimed. To *reclaim* a record is to patch it so that it stays with its
+/// Service. Setting the annotation gives the record a new version.
 pub const LAST_CLAIM: &str = "service-control-plane.io/claimed-at";
-/// The finalizer of IPAddresses that are kept while a Service has them.
+/// The finalizer that keeps an IPAddress for as long as a Service uses its address.
 pub const IN_USE: &str = "service-control-plane.io/in-use";
 /// The label of the NodePorts that our controllers manage.
 pub const MANAGED_BY: &str = "service-control-plane.io/managed-by";
@@ -75,11 +78,11 @@ pub struct Record {
     pub uid: Uid,
     /// Its resource version, which is 0 while it is [assumed](Self::is_assumed).
     pub version: u64,
-    /// The Service that holds it, or `None` if its parent is of another kind.
+    /// The Service that its value is allocated to, or `None` if `spec.parentRef` names another kind of object.
     pub parent: Option<ServiceKey>,
     /// The UID of that Service, on records that our controllers created.
     pub parent_uid: Option<Uid>,
-    /// Whether an allocator created it, either our allocator or an API server's. Otherwise a user created it.
+    /// Whether our controllers or an API server created it. Otherwise a user created it.
     pub managed: bool,
     /// When it was created.
     pub created: Seconds,
@@ -138,7 +141,7 @@ impl Record {
         }
     }
 
-    /// Whether it has a deletion timestamp. Its value stays allocated until it is gone.
+    /// Whether it has a deletion timestamp. Its value stays allocated until the object is gone.
     pub const fn is_being_deleted(&self) -> bool {
         self.going
     }
@@ -148,8 +151,8 @@ impl Record {
         self.guarded
     }
 
-    /// Whether the request that creates the record is still waiting for a response. Like a pod that kube-scheduler assumes, such a record
-    /// is cached in advance, so that no other reconcile chooses its value.
+    /// Whether the request that creates the record is still waiting for a response. Such a record is cached in advance, so that no other
+    /// reconcile chooses its value. The term comes from kube-scheduler's assumed pods.
     pub const fn is_assumed(&self) -> bool {
         self.version == 0
     }
@@ -173,10 +176,10 @@ impl Record {
 /// The resource version of an object. A version that is not a number counts as the largest possible version, so that it never seems
 /// stale.
 pub(crate) fn version_of(meta: &ObjectMeta) -> u64 {
-    version_in(meta.resource_version.as_deref().unwrap_or_default())
+    parse_version(meta.resource_version.as_deref().unwrap_or_default())
 }
 
 /// Like [`version_of`], for the text of a resource version.
-pub(super) fn version_in(text: &str) -> u64 {
+pub(super) fn parse_version(text: &str) -> u64 {
     text.parse().unwrap_or(u64::MAX)
 }

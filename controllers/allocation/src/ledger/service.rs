@@ -1,4 +1,4 @@
-//! A Service reduced to the fields that decisions about its values depend on.
+//! A Service reduced to the fields that matter for allocating its values. A *value* is a cluster IP or a node port.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -39,17 +39,19 @@ pub struct CachedService {
 /// The fields that few Services need.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Extras {
+    /// The cluster IPs that are not valid addresses.
     invalid: Vec<String>,
+    /// The cluster IPs that have a non-canonical spelling in the spec, each with that spelling.
     non_canonical: Vec<(IpAddr, String)>,
     ports: Vec<(u16, Protocols)>,
-    /// The whole Service, while it is pending.
+    /// The whole Service, while it still needs a cluster IP or a node port.
     pending: Option<Box<Service>>,
     /// The Service reduced to its node ports.
     port_spec: Option<Box<Service>>,
 }
 
 impl CachedService {
-    /// Reduces the Service that has this key and UID.
+    /// Builds the cached form of `service`, which has this key and UID.
     pub fn of(key: &ServiceKey, uid: Uid, service: &Service) -> Self {
         let meta = &service.metadata;
         let is_being_deleted = meta.deletion_timestamp.is_some();
@@ -92,7 +94,7 @@ impl CachedService {
         service
     }
 
-    /// The values in its spec.
+    /// The values in its spec, as input for `service_allocators::audit`.
     pub fn claim(&self) -> Claim {
         Claim {
             service: self.service.clone(),
@@ -216,10 +218,10 @@ mod tests {
 
     #[rstest]
     #[case::single_stack("SingleStack", &[], false)]
-    #[case::prefers_in_a_single_stack_cluster("PreferDualStack", &["IPv4"], false)]
-    #[case::prefers_in_a_dual_stack_cluster("PreferDualStack", &["IPv4", "IPv6"], true)]
-    #[case::prefers_without_families("PreferDualStack", &[], true)]
-    #[case::requires("RequireDualStack", &["IPv4"], true)]
+    #[case::prefer_dual_stack_in_a_single_stack_cluster("PreferDualStack", &["IPv4"], false)]
+    #[case::prefer_dual_stack_in_a_dual_stack_cluster("PreferDualStack", &["IPv4", "IPv6"], true)]
+    #[case::prefer_dual_stack_without_families("PreferDualStack", &[], true)]
+    #[case::require_dual_stack("RequireDualStack", &["IPv4"], true)]
     fn needs_values_decides_whether_one_address_is_enough(
         #[case] policy: &str,
         #[case] ip_families: &[&str],

@@ -1,7 +1,7 @@
-//! The watches that fill the ledger, one for each kind.
+//! The watches that fill the ledger (the cache of allocated cluster IPs and node ports), one for each kind.
 //!
-//! A completed list replaces the cached objects, whatever their versions; only writes that are newer than the list survive it. An object
-//! that cannot be decoded stays as it was cached. If the server does not serve a kind, the watches of the other kinds still work.
+//! A completed list replaces the cached objects, whatever their versions; only writes that are newer than the list survive it. If an
+//! object cannot be decoded, its cached copy stays. If the server does not serve a kind, the watches of the other kinds still work.
 
 use std::collections::{HashMap, HashSet};
 use std::future::Future;
@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::Ledger;
 use super::cache::LedgerCache;
 use super::pool::WatchedPool;
-use super::record::{RecordKind, version_in};
+use super::record::{RecordKind, parse_version};
 use super::trimmed::Trimmed;
 use crate::api::WatchError;
 use crate::objects::{IdentityWire, Lenient, ObjectKind, Read, Watched};
@@ -32,29 +32,29 @@ use crate::watch::set::WatchSet;
 use crate::watch::stream::WatchEvent;
 
 /// The namespace and name of an object. The namespace of a cluster-scoped object is empty.
-type Name = (String, String);
+type ObjectKey = (String, String);
 
 /// A function that starts one watch.
 type StartWatch = Box<dyn FnOnce(&mut WatchSet) + Send>;
 
 /// How the objects of a kind are cached.
 struct Handlers<K> {
-    /// The cached objects and their resource versions. The version is 0 for kinds that only the watch writes.
-    cached: fn(&LedgerCache) -> HashMap<Name, u64>,
+    /// The cached objects and their resource versions. Only Services, IPAddresses and NodePorts have a version; other kinds have 0.
+    cached: fn(&LedgerCache) -> HashMap<ObjectKey, u64>,
     set: fn(&mut LedgerCache, K),
-    /// Removes an object that did not exist at this resource version.
-    remove: fn(&mut LedgerCache, &Name, Option<u64>),
+    /// Removes an object. The last argument is the resource version at which the object is known to be gone.
+    remove: fn(&mut LedgerCache, &ObjectKey, Option<u64>),
     /// Marks the cached objects as awaiting the list, so that any version replaces them.
     begin_list: fn(&mut LedgerCache),
 }
 
 /// A list in progress.
 #[derive(Default)]
-struct List {
+struct ListProgress {
     /// The objects that were cached when the list began.
-    before: HashMap<Name, u64>,
-    listed: HashSet<Name>,
-    /// How many listed objects have an older version than the cache had when the list began.
+    before: HashMap<ObjectKey, u64>,
+    listed: HashSet<ObjectKey>,
+    /// How many listed objects are older than their version in `before`.
     older: usize,
     /// Whether the list follows a restore of etcd that set resource versions back.
     restored: bool,
@@ -120,11 +120,11 @@ fn now() -> i64 {
     Timestamp::now().as_second()
 }
 
-fn cluster_scoped<'a>(names: impl Iterator<Item = &'a str>) -> HashMap<Name, u64> {
+fn cluster_scoped<'a>(names: impl Iterator<Item = &'a str>) -> HashMap<ObjectKey, u64> {
     names.map(|name| ((String::new(), name.to_owned()), 0)).collect()
 }
 
-fn records(cache: &LedgerCache, kind: RecordKind) -> HashMap<Name, u64> {
+fn records(cache: &LedgerCache, kind: RecordKind) -> HashMap<ObjectKey, u64> {
     let of_kind = cache.records().filter(|record| record.kind == kind);
     of_kind.map(|record| ((String::new(), record.name.to_string()), record.version)).collect()
 }
@@ -231,20 +231,20 @@ impl SharedState {
         &self,
         handlers: &Handlers<K>,
         event: WatchEvent<Lenient<K>>,
-        list: &mut Option<List>,
+        list: &mut Option<ListProgress>,
         guard: &Guard,
     ) {
         match event {
             WatchEvent::ListBegins => self.ledger.with(|cache| {
                 (handlers.begin_list)(cache);
-                *list = Some(List { before: (handlers.cached)(cache), ..List::default() });
+                *list = Some(ListProgress { before: (handlers.cached)(cache), ..ListProgress::default() });
             }),
             WatchEvent::Restored => {
                 self.metrics.restored(K::KIND);
                 list.get_or_insert_default().restored = true;
             }
             WatchEvent::ListEnds => {
-                let List { listed, older, restored, .. } = list.take().unwrap_or_default();
+                let ListProgress { listed, older, restored, .. } = list.take().unwrap_or_default();
                 let version = guard.resource_version();
                 self.ledger.with(|cache| {
                     for name in (handlers.cached)(cache).keys().filter(|name| !listed.contains(name)) {
@@ -261,7 +261,7 @@ impl SharedState {
             WatchEvent::Seen(object) => {
                 if let Some(list) = list {
                     let name = name_of(object.identity());
-                    let version = version_in(object.version());
+                    let version = parse_version(object.version());
                     list.older += usize::from(list.before.get(&name).is_some_and(|cached| version < *cached));
                     list.listed.insert(name);
                 }
@@ -270,14 +270,14 @@ impl SharedState {
                 }
             }
             WatchEvent::Gone(object) => {
-                let version = version_in(object.version());
+                let version = parse_version(object.version());
                 let name = name_of(object.identity());
                 self.ledger.with(|cache| (handlers.remove)(cache, &name, Some(version)));
             }
         }
     }
 
-    /// Records that a kind is listed or is not served, and signals completion once every kind is listed or not served.
+    /// Calls `mark` to record that a kind is either listed or not served. Cancels `complete` once every kind has been marked.
     fn finish_list(&self, kind: ObjectKind, mark: fn(&mut LedgerCache, &'static str)) {
         let complete = self.ledger.with(|cache| {
             mark(cache, kind.resource());
@@ -320,6 +320,7 @@ impl Observer for LedgerWatch {
     }
 
     fn works(&self, kind: ObjectKind) {
+        // The watch is healthy, so the cached objects of this kind are current.
         self.report.works(kind);
         self.shared.ledger.with(|cache| cache.set_stale(kind.resource(), false));
     }
@@ -334,6 +335,6 @@ impl Observer for LedgerWatch {
     }
 }
 
-fn name_of(identity: IdentityWire) -> Name {
+fn name_of(identity: IdentityWire) -> ObjectKey {
     (identity.namespace, identity.name)
 }

@@ -1,4 +1,6 @@
-//! Starts the watches, and reconciles Services and pools.
+//! Starts the watches of load-balancer-controller, and reconciles Services and pools.
+//!
+//! A *native* pool is a LoadBalancerPool, as opposed to MetalLB's IPAddressPool.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +28,7 @@ use crate::allocation::WantedCondition;
 const CONCURRENCY: usize = 8;
 /// The shortest time between two writes of a pool's status.
 const POOL_INTERVAL: Duration = Duration::from_secs(1);
-/// The shortest time between two writes of a Service whose status another controller keeps overwriting.
+/// If another controller keeps overwriting the status of a Service, we wait at least this long between our own writes.
 const CONTESTED_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How load-balancer-controller runs.
@@ -61,22 +63,27 @@ pub fn add_to(runtime: &mut Runtime, settings: Settings) {
         let selectors = Selectors { fields: Some(format!("metadata.namespace={namespace}")), labels: None };
         runtime.follow_kind(selectors, &state, State::metallb_pool_event);
     }
-    let services =
-        Services { state: Arc::clone(&state), patcher: runtime.patcher(), reported: Mutex::default() };
+    let services = ServiceReconciler {
+        state: Arc::clone(&state),
+        patcher: runtime.patcher(),
+        reported: Mutex::default(),
+    };
     runtime.add_reconciler(service_queue, services);
-    runtime
-        .add_reconciler(pool_queue, Pools { state, patcher: runtime.patcher(), reported: Mutex::default() });
+    runtime.add_reconciler(
+        pool_queue,
+        PoolReconciler { state, patcher: runtime.patcher(), reported: Mutex::default() },
+    );
 }
 
-struct Services {
+struct ServiceReconciler {
     state: Arc<Mutex<State>>,
     patcher: Patcher,
-    /// The message of the last Event about each Service. It is kept here because a Service that never had an address from this controller
-    /// gets no condition that would record the message.
+    /// The message of the last Event about each Service. The Service's condition usually records that message too, but a Service
+    /// that belongs to another controller may not have our condition.
     reported: Mutex<BTreeMap<ObjectName, String>>,
 }
 
-impl Reconciler<ObjectName> for Services {
+impl Reconciler<ObjectName> for ServiceReconciler {
     fn enqueue_all(&self) {
         self.state.lock().enqueue_services(Event::Start);
     }
@@ -116,10 +123,11 @@ impl Reconciler<ObjectName> for Services {
     }
 }
 
-impl Services {
-    /// Decides the patch of a Service, and claims the chosen addresses before another reconcile can choose them.
+impl ServiceReconciler {
+    /// Decides the patch of a Service, and marks the chosen addresses as taken before another reconcile can choose them.
     fn decide(&self, name: &ObjectName, now: Timestamp) -> Option<(Arc<Service>, Decision)> {
         let state = &mut *self.state.lock();
+        // This call brings the allocator up to date for `current_allocator` below.
         state.caches.allocator(now.as_second());
         let caches = &state.caches;
         let (service, manager) = caches.services.get(name).cloned()?;
@@ -146,20 +154,20 @@ impl Services {
             state.caches.ownership.get_mut(name).zip(decision.addresses.clone())
             && ownership.claim(addresses, decision.patch.is_some())
         {
-            state.update_claim(name);
+            state.update_allocator(name);
         }
         Some((service, decision))
     }
 }
 
-struct Pools {
+struct PoolReconciler {
     state: Arc<Mutex<State>>,
     patcher: Patcher,
-    /// The faults and the level of usage that the last Events of each pool named.
+    /// For each pool, the faults (invalid entries and overlaps) and the level of usage that have already been reported in Events.
     reported: Mutex<BTreeMap<ObjectName, (Vec<String>, Level)>>,
 }
 
-impl Reconciler<ObjectName> for Pools {
+impl Reconciler<ObjectName> for PoolReconciler {
     fn enqueue_all(&self) {
         self.state.lock().enqueue_pools(Event::Start, |_| true);
     }
@@ -188,35 +196,45 @@ impl Reconciler<ObjectName> for Pools {
             );
             (native_pool, metallb, usage, conditions)
         };
+        // The conditions are `Ready`, `Filling` (how full the pool is) and `Compliant`, in that order.
         let events = self.new_events(name, &usage, &conditions[1]);
         attempt.decided(|| format!("{}, {}", conditions[0].summary(), conditions[1].message));
         attempt.hold_back(POOL_INTERVAL);
         if let Some(object) = native_pool {
-            self.apply(attempt, &object, events, pool::native_status(&object, &usage, conditions, now))
-                .await?;
+            self.apply(
+                attempt,
+                &object,
+                events,
+                pool::load_balancer_pool_patch(&object, &usage, conditions, now),
+            )
+            .await?;
         } else if let Some(object) = metallb {
-            self.apply(attempt, &object, events, pool::metallb_status(&object, &usage)).await?;
+            self.apply(attempt, &object, events, pool::metallb_pool_patch(&object, &usage)).await?;
         }
-        let next = [usage.withheld_v4, usage.withheld_v6].iter().filter_map(|one| one.first_available).min();
+        let next = [usage.withheld_v4, usage.withheld_v6]
+            .iter()
+            .filter_map(|withheld| withheld.first_available)
+            .min();
         Ok(next.map(|at| Duration::from_secs((at - now.as_second()).max(1).unsigned_abs())))
     }
 }
 
-impl Pools {
-    /// The Events about faults that are new, and about a level of usage that has risen.
+impl PoolReconciler {
+    /// The Events for new faults, and for a rise in the level of usage.
     fn new_events(
         &self,
         name: &ObjectName,
         usage: &service_allocators::load_balancer::Usage,
         filling: &WantedCondition,
     ) -> Vec<(&'static str, String)> {
-        let level = crate::allocation::level_named(&filling.reason);
+        let level = crate::allocation::usage_level_of_reason(&filling.reason);
         let faults = usage.faults.iter().map(|fault| fault.message.clone()).collect();
         let (reported_faults, before) =
             self.reported.lock().insert(name.clone(), (faults, level)).unwrap_or_default();
-        let new = usage.faults.iter().filter(|fault| !reported_faults.contains(&fault.message)).take(5);
-        let risen = (level > before).then(|| (level.reason(), filling.message.clone()));
-        new.map(|fault| (fault.reason, fault.message.clone())).chain(risen).collect()
+        let new_faults =
+            usage.faults.iter().filter(|fault| !reported_faults.contains(&fault.message)).take(5);
+        let usage_event = (level > before).then(|| (level.reason(), filling.message.clone()));
+        new_faults.map(|fault| (fault.reason, fault.message.clone())).chain(usage_event).collect()
     }
 
     async fn apply(

@@ -1,4 +1,4 @@
-//! The usage of the pools, and the number of Services by the reason of their condition.
+//! Gauges for the usage and faults of load balancer pools, and for the number of Services with and without an address.
 
 use k8s_openapi::api::core::v1::Service;
 use prometheus_client::metrics::family::Family;
@@ -57,7 +57,7 @@ impl LoadBalancerMetrics {
     /// Adds `change` (1 or -1) to the gauge that counts Services in this Service's state.
     pub(super) fn count_service(&self, service: &Service, change: i64) {
         if let Some(condition) = condition(service, ASSIGNED_CONDITION) {
-            // Other clients can write the condition, and label values are not escaped.
+            // The reason is sanitized, because other clients can write the condition and the encoder does not escape label values.
             let reason = condition.reason.chars().filter(char::is_ascii_alphanumeric).take(64).collect();
             let labels = vec![("assigned", (condition.status == "True").to_string()), ("reason", reason)];
             self.services.get_or_create(&labels).inc_by(change);

@@ -1,4 +1,6 @@
 //! The caches of the controller. Each watch event updates them and enqueues the Services and pools that it affects.
+//!
+//! A *native* pool is a LoadBalancerPool, as opposed to MetalLB's IPAddressPool.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -28,12 +30,12 @@ use service_controllers_runtime::report::trigger::{Event, Trigger};
 use super::metrics::LoadBalancerMetrics;
 use super::plan::ownership::{Ownership, other_manager};
 
-/// For how long an address is chosen only as a last resort after another host has answered for it.
+/// If another host answers ARP or NDP requests for an address, the allocator treats that address as a last resort for this long.
 const AVOID_PERIOD: Seconds = 3600;
 
 type Watched<K> = WatchEvent<Lenient<K>>;
 
-/// A Service without its managed fields, and the other field manager of its load balancer status.
+/// A Service without its managed fields, and the name of any field manager other than ours that wrote its load balancer status.
 pub(super) type CachedService = (Arc<Service>, Option<String>);
 
 pub(super) struct State {
@@ -58,22 +60,22 @@ pub(super) struct Caches {
     /// The Services that would take an address that became free.
     pub(super) waiting: BTreeSet<ObjectName>,
     allocator: LoadBalancers,
-    /// Whether the allocator has the cached pools and exclusions. The allocator is updated on its next use, so a whole list of objects
-    /// causes only one update.
-    is_current: bool,
+    /// Whether the allocator reflects the cached pools, nodes and CIDRs. It is updated only on its next use, so a whole list of objects
+    /// causes just one update.
+    is_allocator_current: bool,
 }
 
 impl Caches {
     pub(super) fn allocator(&mut self, now: Seconds) -> &LoadBalancers {
-        if !std::mem::replace(&mut self.is_current, true) {
+        if !std::mem::replace(&mut self.is_allocator_current, true) {
             let nodes = self
                 .nodes
                 .iter()
-                .flat_map(|(node, all)| all.iter().map(|one| Exclusion::node(&node.name, *one)));
+                .flat_map(|(node, ips)| ips.iter().map(|ip| Exclusion::node(&node.name, *ip)));
             let cidrs = self
                 .cidrs
                 .iter()
-                .flat_map(|(cidr, all)| all.iter().map(|one| Exclusion::service_cidr(&cidr.name, *one)));
+                .flat_map(|(cidr, nets)| nets.iter().map(|net| Exclusion::service_cidr(&cidr.name, *net)));
             self.allocator.set_pools(self.pools(), nodes.chain(cidrs).collect(), now);
         }
         self.allocator.advance(now);
@@ -94,10 +96,10 @@ impl State {
         let changed = self.caches.services.apply(event, |mut service| {
             let has_condition = [ASSIGNED_CONDITION, ANNOUNCED_CONDITION]
                 .iter()
-                .any(|one| condition(&service, one).is_some());
+                .any(|kind| condition(&service, kind).is_some());
             let manager = other_manager(&service, ControllerId::LoadBalancer.name());
             service.metadata.managed_fields = None;
-            let has_external_ips = spec_of(&service).external_ips.as_ref().is_some_and(|all| !all.is_empty());
+            let has_external_ips = spec_of(&service).external_ips.as_ref().is_some_and(|ips| !ips.is_empty());
             (is_load_balancer(&service) || has_condition || has_external_ips)
                 .then(|| (Arc::new(service), manager))
         });
@@ -129,9 +131,10 @@ impl State {
         for (service, change) in [(old, -1), (new, 1)] {
             let Some(service) = service.filter(|service| is_served(service)) else { continue };
             self.metrics.count_service(service, change);
+            // `Event::Fill` means that the usage of the pool may have changed.
             self.enqueue_pools(Event::Fill, |pool| recorded_pools(service).any(|recorded| recorded == pool));
         }
-        self.update_claim(name);
+        self.update_allocator(name);
         let event = match (old, new) {
             (None, _) => Event::ServiceAdded,
             (_, None) => Event::ServiceDeleted,
@@ -141,7 +144,8 @@ impl State {
         self.enqueue(name.clone(), event);
     }
 
-    /// Logs the addresses that a Service `held` and has lost. A deletion causes no write, so no reconcile would report it.
+    /// Logs each address in `held` that the Service no longer has. This cannot be left to the reconcile, which does nothing for a
+    /// deleted Service.
     fn log_releases(&self, name: &ObjectName, held: &[IpAddr], event: Event) {
         let kept = self.caches.ownership.get(name).map_or(&[][..], |ownership| &ownership.addresses);
         for address in held.iter().filter(|address| !kept.contains(address)) {
@@ -158,9 +162,10 @@ impl State {
     }
 
     /// Updates the allocator with the current addresses of a Service, and enqueues the Services and pools that this affects.
-    pub(super) fn update_claim(&mut self, name: &ObjectName) {
+    pub(super) fn update_allocator(&mut self, name: &ObjectName) {
         let Caches { services, ownership, allocator, waiting, .. } = &mut self.caches;
         let (key, now) = (ServiceKey::new(&*name.namespace, &*name.name), Timestamp::now().as_second());
+        // Neighbours are the other Services that have or request one of this Service's addresses, or have its sharing key.
         let (mut neighbours, mut addresses) =
             (allocator.neighbours(&key), allocator.addresses(&key).to_vec());
         let freed = if let Some((service, _)) = services.get(name) {
@@ -173,7 +178,7 @@ impl State {
         };
         neighbours.extend(allocator.neighbours(&key));
         let pools: Vec<String> =
-            addresses.iter().filter_map(|one| Some(allocator.pool_of(*one)?.name.clone())).collect();
+            addresses.iter().filter_map(|ip| Some(allocator.pool_of(*ip)?.name.clone())).collect();
         self.enqueue_pools(Event::Fill, |pool| pools.iter().any(|affected| affected == pool));
         for other in neighbours {
             let item = WorkItem::new(
@@ -190,17 +195,17 @@ impl State {
 
     pub(super) fn native_pool_event(&mut self, event: Watched<LoadBalancerPool>) {
         for (name, old) in self.caches.native_pools.apply(event, Some) {
-            let is_same =
+            let has_same_spec =
                 old.map(|old| old.spec).as_ref() == self.caches.native_pools.get(&name).map(|new| &new.spec);
-            self.pool_changed(name, is_same);
+            self.pool_changed(name, has_same_spec);
         }
     }
 
     pub(super) fn metallb_pool_event(&mut self, event: Watched<IPAddressPool>) {
         for (name, old) in self.caches.metallb_pools.apply(event, Some) {
-            let is_same =
+            let has_same_spec =
                 old.map(|old| old.spec).as_ref() == self.caches.metallb_pools.get(&name).map(|new| &new.spec);
-            self.pool_changed(name, is_same);
+            self.pool_changed(name, has_same_spec);
         }
     }
 
@@ -213,8 +218,8 @@ impl State {
 
     pub(super) fn namespace_event(&mut self, event: Watched<Namespace>) {
         for (namespace, _) in self.caches.namespaces.apply(event, |namespace| namespace.metadata.labels) {
-            let from = self.caches.services.range(ObjectName::new(namespace.name.clone(), "")..);
-            for (name, _) in from.take_while(|(name, _)| name.namespace == namespace.name) {
+            let services = self.caches.services.range(ObjectName::new(namespace.name.clone(), "")..);
+            for (name, _) in services.take_while(|(name, _)| name.namespace == namespace.name) {
                 self.enqueue(name.clone(), Event::RangesOrPools);
             }
         }
@@ -222,7 +227,7 @@ impl State {
 
     pub(super) fn node_event(&mut self, event: Watched<Node>) {
         let addresses = |node: Node| {
-            Some(node.status?.addresses?.iter().filter_map(|one| one.address.parse().ok()).collect())
+            Some(node.status?.addresses?.iter().filter_map(|entry| entry.address.parse().ok()).collect())
         };
         for (name, old) in self.caches.nodes.apply(event, addresses) {
             let mut addresses = old.iter().chain(self.caches.nodes.get(&name)).flatten();
@@ -234,15 +239,15 @@ impl State {
 
     pub(super) fn cidr_event(&mut self, event: Watched<ServiceCIDR>) {
         let cidrs =
-            |cidr: ServiceCIDR| Some(cidr.spec?.cidrs?.iter().filter_map(|one| one.parse().ok()).collect());
+            |cidr: ServiceCIDR| Some(cidr.spec?.cidrs?.iter().filter_map(|text| text.parse().ok()).collect());
         if !self.caches.cidrs.apply(event, cidrs).is_empty() {
             self.invalidate();
         }
     }
 
-    /// The pools or exclusions changed, which may affect every Service and pool.
+    /// Handles a change of the pools or of the excluded addresses (those of nodes and ServiceCIDRs). It may affect every Service and pool.
     fn invalidate(&mut self) {
-        if std::mem::take(&mut self.caches.is_current) {
+        if std::mem::take(&mut self.caches.is_allocator_current) {
             self.enqueue_services(Event::RangesOrPools);
             self.enqueue_pools(Event::RangesOrPools, |_| true);
         }

@@ -1,4 +1,4 @@
-//! Aliases that keep the names from earlier releases working after methods were renamed. New code uses the methods that they forward to.
+//! Aliases for renamed methods, so that the names from earlier releases still work. New code uses the current names.
 
 use super::object::{Ready, ServiceCidr};
 

@@ -19,17 +19,18 @@ pub(super) struct CidrCache {
     cidrs: Cache<Arc<ServiceCidr>>,
     /// The IPAddresses that are allocated to Services.
     addresses: Cache<(IpAddr, Parent)>,
-    /// The ServiceCIDRs whose cached version we have replaced. They are skipped until their next event.
+    /// The ServiceCIDRs whose cached copy is outdated because we have patched them. They are skipped until their next event.
     outdated: BTreeSet<Text>,
-    /// The ServiceCIDRs whose finalizer we have decided to remove. No other range may count on them to cover its addresses until their
-    /// next event.
-    released: BTreeSet<Text>,
+    /// The ServiceCIDRs whose finalizer we have decided to remove. Until its next event, such a ServiceCIDR does not count as covering
+    /// the addresses of another ServiceCIDR that is being deleted.
+    losing_finalizer: BTreeSet<Text>,
 }
 
 impl CidrCache {
     /// Returns whether a ServiceCIDR has changed.
     pub(super) fn apply_cidr_event(&mut self, event: WatchEvent<Lenient<ServiceCidr>>) -> bool {
-        // After a restore that undid our write, a list delivers the ServiceCIDR exactly as it is cached.
+        // If a restore of etcd undid our write, the next list returns the ServiceCIDR exactly as it is cached. `apply` then reports no
+        // change, so the loop below would not forget the write.
         if let WatchEvent::Seen(cidr) = &event {
             self.forget_writes(&cidr.identity().name.into());
         }
@@ -54,24 +55,25 @@ impl CidrCache {
         self.cidrs.values()
     }
 
-    /// The ServiceCIDR of this name, unless we have replaced the cached version.
+    /// The ServiceCIDR of this name, unless one of our patches has made the cached copy outdated.
     pub(super) fn current(&self, name: &Text) -> Option<Arc<ServiceCidr>> {
         let cached = self.cidrs.get(&ObjectName::new("", name.clone()));
         cached.filter(|_| !self.outdated.contains(name)).cloned()
     }
 
-    /// Records that we have replaced this version, unless the watch has already delivered a newer one.
+    /// Records that our patch has made this copy outdated, unless the watch has already delivered a newer version.
     pub(super) fn mark_outdated(&mut self, cidr: &Arc<ServiceCidr>) {
         if self.cidrs().any(|cached| Arc::ptr_eq(cached, cidr)) {
             self.outdated.insert(cidr.name());
         }
     }
 
-    /// Decides whether a ServiceCIDR that is being deleted can lose its finalizer, and if so, remembers that decision.
+    /// Decides whether a ServiceCIDR that is being deleted can lose its finalizer, and if so (`Hold::Free`), remembers that decision.
     pub(super) fn decide_removal(&mut self, cidr: &Arc<ServiceCidr>, grace: Duration, now: f64) -> Hold {
         let range = Range::of(cidr);
         let remains = |other: &&Arc<ServiceCidr>| {
-            other.deleted().is_none() || (other.has_finalizer() && !self.released.contains(&other.name()))
+            other.deleted().is_none()
+                || (other.has_finalizer() && !self.losing_finalizer.contains(&other.name()))
         };
         let ranges: Vec<Range> = self.cidrs().filter(remains).map(Range::of).collect();
         let is_inside = |address: &IpAddr| range.prefixes.iter().any(|prefix| prefix.contains(address));
@@ -79,14 +81,14 @@ impl CidrCache {
             self.addresses.values().filter(|(address, _)| is_inside(address)).cloned().collect();
         let hold = plan::hold(&range, &ranges, &addresses, grace, now);
         if hold == Hold::Free {
-            self.released.insert(cidr.name());
+            self.losing_finalizer.insert(cidr.name());
         }
         hold
     }
 
     fn forget_writes(&mut self, name: &Text) {
         self.outdated.remove(name);
-        self.released.remove(name);
+        self.losing_finalizer.remove(name);
     }
 }
 
@@ -96,20 +98,20 @@ mod tests {
 
     use super::*;
 
-    fn seen(version: &str) -> WatchEvent<Lenient<ServiceCidr>> {
+    fn cidr_event(version: &str) -> WatchEvent<Lenient<ServiceCidr>> {
         let cidr = json!({"metadata": {"name": "extra", "resourceVersion": version}, "spec": {"cidrs": ["10.97.0.0/24"]}});
         WatchEvent::Seen(serde_json::from_value(cidr).unwrap())
     }
 
     #[test]
-    fn a_relist_restores_a_version_that_we_replaced_and_removes_unlisted_ranges() {
+    fn a_relist_clears_the_outdated_mark_and_removes_unlisted_ranges() {
         let (mut cache, name) = (CidrCache::default(), Text::from("extra"));
-        assert!(cache.apply_cidr_event(seen("5")));
+        assert!(cache.apply_cidr_event(cidr_event("5")));
         let cidr = cache.current(&name).unwrap();
         cache.mark_outdated(&cidr);
         assert_eq!(cache.current(&name), None);
 
-        for event in [WatchEvent::ListBegins, seen("5"), WatchEvent::ListEnds] {
+        for event in [WatchEvent::ListBegins, cidr_event("5"), WatchEvent::ListEnds] {
             assert!(!cache.apply_cidr_event(event));
         }
         assert_eq!(cache.current(&name), Some(cidr));

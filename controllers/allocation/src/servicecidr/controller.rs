@@ -28,12 +28,12 @@ use super::cache::CidrCache;
 use super::object::{Ready, ServiceCidr};
 use super::plan::{self, Hold};
 
-/// The condition of a blocked deletion names Services, which may be deleted one after the other. The condition is updated at most this
-/// often.
+/// While the deletion of a ServiceCIDR is blocked, its condition is updated at most once per interval. The condition names the blocking
+/// Services, so it would otherwise be rewritten each time one of them is deleted.
 const CONDITION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Adds the controller and its watches to `runtime`, if `runtime` has a queue for it. `grace` is the time that allocators get to notice
-/// the deletion of a ServiceCIDR.
+/// Adds the controller and its watches to `runtime`, if `runtime` has a queue for it. After a ServiceCIDR is deleted, the controller waits
+/// for `grace` so that allocators can notice the deletion.
 pub fn add_to(runtime: &mut Runtime, grace: Duration) {
     let Some(queue) = runtime.queues().remove(&Controller::Cidrs) else { return };
     let (addresses, cidrs) = (runtime.watch(ObjectKind::Addresses), runtime.watch(ObjectKind::Cidrs));
@@ -45,9 +45,9 @@ pub fn add_to(runtime: &mut Runtime, grace: Duration) {
         queue,
         grace,
     });
-    let (of_addresses, of_cidrs) = (Arc::clone(&controller), Arc::clone(&controller));
-    runtime.follow(addresses, &[], move |event| of_addresses.on_address_event(event));
-    runtime.follow(cidrs, &[], move |event| of_cidrs.on_cidr_event(event));
+    let (for_address_watch, for_cidr_watch) = (Arc::clone(&controller), Arc::clone(&controller));
+    runtime.follow(addresses, &[], move |event| for_address_watch.on_address_event(event));
+    runtime.follow(cidrs, &[], move |event| for_cidr_watch.on_cidr_event(event));
     runtime.add_controller(Controller::Cidrs, controller);
 }
 
@@ -77,6 +77,7 @@ impl Reconciler for CidrController {
             (false, true) => self.set_condition(attempt, &cidr, &plan::usable(&cidr.prefixes())).await,
             (true, true) => match self.decide_removal(&cidr) {
                 Hold::Free => self.toggle_finalizer(attempt, &cidr, "remove the finalizer").await,
+                // The grace period has not ended yet.
                 Hold::Notice(wait) => return Ok(Some(wait)),
                 Hold::Addresses { count, parents } => {
                     self.report_blocked(attempt, &cidr, count, &parents).await
@@ -93,19 +94,19 @@ impl Reconciler for CidrController {
 
 impl CidrController {
     fn on_cidr_event(&self, event: WatchEvent<Lenient<ServiceCidr>>) {
-        let is_listed = matches!(event, WatchEvent::ListEnds);
+        let is_end_of_list = matches!(event, WatchEvent::ListEnds);
         let has_changed = self.cache.lock().apply_cidr_event(event);
         // A change of one ServiceCIDR can affect the others, because they may cover the same addresses. There are few, so all are
         // enqueued.
-        if is_listed || has_changed {
+        if is_end_of_list || has_changed {
             self.enqueue_all();
         }
     }
 
     fn on_address_event(&self, event: WatchEvent<Lenient<IpAddressWire>>) {
-        let is_listed = matches!(event, WatchEvent::ListEnds);
+        let is_end_of_list = matches!(event, WatchEvent::ListEnds);
         let has_changed = self.cache.lock().apply_address_event(event);
-        if is_listed {
+        if is_end_of_list {
             self.enqueue_all();
         } else if has_changed {
             self.enqueue(|cidr| cidr.deleted().is_some());
@@ -133,6 +134,7 @@ impl CidrController {
         parents: &[Parent],
     ) -> Answer<()> {
         self.set_condition(attempt, cidr, &plan::blocked(count, parents)).await?;
+        // The ServiceCIDR is being deleted. `is_terminating` is true only once its Ready condition says so.
         if !cidr.is_terminating() {
             attempt.emit(in_use(cidr, &plan::holders(count, parents)));
         }
@@ -195,7 +197,7 @@ pub(crate) fn finalizer_error(error: &kube::Error) -> RequestError {
     }
 }
 
-/// The Event about a ServiceCIDR whose deletion is blocked by allocated addresses.
+/// The Event about a ServiceCIDR whose deletion is blocked by allocated addresses. `holders` describes those addresses and their Services.
 pub(crate) fn in_use(cidr: &ServiceCidr, holders: &str) -> Note {
     Note {
         kind: "ServiceCIDR",
@@ -206,7 +208,7 @@ pub(crate) fn in_use(cidr: &ServiceCidr, holders: &str) -> Note {
         warning: true,
         reason: "ServiceCIDRInUse",
         message: format!(
-            "The ServiceCIDR will be deleted when no allocated address depends on it: it has {holders}"
+            "The ServiceCIDR will be deleted when no allocated address depends on it: it still contains {holders}"
         ),
         controller: Controller::Cidrs,
     }

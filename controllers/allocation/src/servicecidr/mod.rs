@@ -1,7 +1,7 @@
 //! The ServiceCIDR controller: a range is not removed while addresses depend on it (KEP-1880).
 //!
-//! `controller` has the reconciler, `cache` the watched objects, `plan` the decisions, and `object` a ServiceCIDR as it is read and
-//! written.
+//! `controller` has the reconciler, `cache` stores the watched objects, `plan` makes the decisions, and `object` decodes and patches a
+//! ServiceCIDR.
 
 mod aliases;
 mod cache;

@@ -40,7 +40,8 @@ impl<'de> Deserialize<'de> for ServiceCidr {
             whole => whole,
         };
         let take = |whole: &mut Value, key: &str| whole.get_mut(key).map(Value::take).unwrap_or_default();
-        // The status is not repaired, because the conditions of other clients are written back.
+        // `stored::repair` replaces the timestamps that cannot be decoded. The status is taken out first, because our status patch
+        // includes the conditions of other clients and must leave them unchanged.
         let status = take(&mut whole, "status");
         stored::repair(&mut whole);
         let spec = take(&mut whole, "spec");
@@ -64,8 +65,7 @@ impl Followed for ServiceCidr {
     }
 }
 
-/// The controller's cache skips an object whose metadata cannot be decoded, so the controller's watch treats such an object as a decoding
-/// error.
+/// The controller's watch reports invalid metadata as a decoding error, so that the cache skips the object.
 impl Watched for ServiceCidr {
     const KIND: ObjectKind = ObjectKind::Cidrs;
 

@@ -1,4 +1,5 @@
-//! Decides the condition of a ServiceCIDR, and when a ServiceCIDR that is being deleted may lose its finalizer. Pure.
+//! Decides the condition of a ServiceCIDR, and when a ServiceCIDR that is being deleted may lose its finalizer.
+//! This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,7 +14,7 @@ use crate::index::addresses::Parent;
 
 /// The allocators of a real API server may take this long to notice that a range is being deleted.
 pub const GRACE: Duration = Duration::from_secs(10);
-/// Addresses are allocated only from IPv6 prefixes of at least this length (KEP-1880).
+/// An IPv6 prefix is usable only if it has at least this length (KEP-1880).
 const MIN_IPV6_PREFIX_LENGTH: u8 = 64;
 /// How many of the Services that block a deletion are named.
 const MAX_NAMED_SERVICES: usize = 3;
@@ -36,7 +37,7 @@ pub enum Hold {
         /// Their Services, in the order of the addresses.
         parents: Vec<Parent>,
     },
-    /// Allocators may not have noticed the deletion yet; wait this long.
+    /// The remaining grace period, in which allocators may not have noticed the deletion yet.
     Notice(Duration),
 }
 
@@ -59,7 +60,7 @@ impl Range {
     }
 }
 
-/// The Ready condition of a range with these prefixes that is not being deleted.
+/// The Ready condition of a live range (one that is not being deleted) with these prefixes.
 #[must_use]
 pub fn usable(prefixes: &[IpNet]) -> Ready {
     let large = prefixes.iter().find(|p| p.addr().is_ipv6() && p.prefix_len() < MIN_IPV6_PREFIX_LENGTH);
@@ -76,7 +77,7 @@ pub fn usable(prefixes: &[IpNet]) -> Ready {
     }
 }
 
-/// The Ready condition of a deleted range that addresses still depend on.
+/// The Ready condition of a range whose deletion is blocked by `count` allocated addresses.
 #[must_use]
 pub fn blocked(count: usize, parents: &[Parent]) -> Ready {
     let message = format!("{BLOCKED}: {}", holders(count, parents));
@@ -111,7 +112,7 @@ pub fn hold(
     grace: Duration,
     now: f64,
 ) -> Hold {
-    // Any address that is allocated in the meantime is in the other range as well, so there is nothing to wait for.
+    // If other ranges cover this whole range, they also cover any address that is allocated from it later, so no grace period is needed.
     if is_inside_live_ranges(range, ranges) {
         return Hold::Free;
     }
@@ -120,8 +121,12 @@ pub fn hold(
         return Hold::Addresses { count: parents.len(), parents };
     }
     #[allow(clippy::cast_precision_loss)] // seconds since 1970
-    let left = range.deleted.unwrap_or_default() as f64 + grace.as_secs_f64() - now;
-    if left > 0.0 { Hold::Notice(Duration::from_secs_f64(left.min(grace.as_secs_f64()))) } else { Hold::Free }
+    let remaining = range.deleted.unwrap_or_default() as f64 + grace.as_secs_f64() - now;
+    if remaining > 0.0 {
+        Hold::Notice(Duration::from_secs_f64(remaining.min(grace.as_secs_f64())))
+    } else {
+        Hold::Free
+    }
 }
 
 /// The other ranges that could cover the addresses of `range`. A range that is not [`usable`] covers nothing.
@@ -149,7 +154,7 @@ fn dependants(range: &Range, ranges: &[Range], addresses: &BTreeMap<IpAddr, Pare
 
 /// Whether an address needs a range that is being deleted.
 ///
-/// If all of its ranges are being deleted, the address needs exactly one of them: the smallest range, and among equals the first by name.
+/// If all ranges that contain the address are being deleted, the address needs only the smallest range, with ties broken by name.
 /// Without that rule, two ranges would each rely on the other, and both would be removed.
 fn depends_on(ip: IpAddr, range: &Range, ranges: &[Range]) -> bool {
     let Some(own_size) = host_bits_for(ip, range) else { return false };
@@ -159,7 +164,7 @@ fn depends_on(ip: IpAddr, range: &Range, ranges: &[Range]) -> bool {
     })
 }
 
-/// The number of host bits in the prefix from which `range` allocates `ip`, if it has one.
+/// Finds the prefix of `range` that can allocate `ip`, and returns its number of host bits.
 fn host_bits_for(ip: IpAddr, range: &Range) -> Option<u8> {
     let prefix = range.prefixes.iter().find(|prefix| is_allocatable(prefix, ip))?;
     Some(prefix.max_prefix_len() - prefix.prefix_len())
@@ -225,17 +230,17 @@ mod tests {
         for inner_deleted in [992, 1000, 1004, 1008] {
             let outer = range("a", "10.50.0.0/16", true);
             let inner = Range { deleted: Some(inner_deleted), ..range("b", "10.50.0.0/24", true) };
-            let twin = range("c", "10.50.0.0/24", true);
+            let same_as_inner = range("c", "10.50.0.0/24", true);
             let address = ["10.50.0.9"];
             assert_eq!(
-                hold_of_first(&[inner.clone(), outer.clone(), twin.clone()], &address, 2000.0),
+                hold_of_first(&[inner.clone(), outer.clone(), same_as_inner.clone()], &address, 2000.0),
                 blocked_by(&address)
             );
             assert_eq!(
-                hold_of_first(&[twin.clone(), outer.clone(), inner.clone()], &address, 2000.0),
+                hold_of_first(&[same_as_inner.clone(), outer.clone(), inner.clone()], &address, 2000.0),
                 Hold::Free
             );
-            let outer_first = [outer, inner, twin];
+            let outer_first = [outer, inner, same_as_inner];
             assert_eq!(hold_of_first(&outer_first, &address, 1004.0), Hold::Notice(Duration::from_secs(6)));
             assert_eq!(hold_of_first(&outer_first, &address, 1010.0), Hold::Free);
             assert_eq!(
@@ -261,13 +266,13 @@ mod tests {
 
     #[test]
     fn hold_uses_the_given_grace_period() {
-        let (terminating, none) = ([range("a", "10.1.0.0/16", true)], BTreeMap::new());
-        let two = Duration::from_secs(2);
+        let (terminating, no_addresses) = ([range("a", "10.1.0.0/16", true)], BTreeMap::new());
+        let grace = Duration::from_secs(2);
         assert_eq!(
-            hold(&terminating[0], &terminating, &none, two, 1000.5),
+            hold(&terminating[0], &terminating, &no_addresses, grace, 1000.5),
             Hold::Notice(Duration::from_millis(1500))
         );
-        assert_eq!(hold(&terminating[0], &terminating, &none, two, 1002.0), Hold::Free);
+        assert_eq!(hold(&terminating[0], &terminating, &no_addresses, grace, 1002.0), Hold::Free);
     }
 
     #[test]
@@ -300,7 +305,7 @@ mod tests {
             assert_eq!(hold_of_first(&terminating, unused, 2000.0), Hold::Free, "{prefix}");
             assert_eq!(hold_of_first(&terminating, &[unused, &[used]].concat(), 2000.0), blocked_by(&[used]));
         }
-        // The first and last addresses of a smaller range depend on the larger range.
+        // The smaller range cannot allocate its own first and last addresses, so they depend on the larger range.
         let both = [range("a", "172.20.8.0/22", true), range("b", "172.20.9.0/24", false)];
         for (address, blocks) in
             [("172.20.9.0", true), ("172.20.9.1", false), ("172.20.9.254", false), ("172.20.9.255", true)]

@@ -1,4 +1,7 @@
-//! The text of a replica's annotation in the Lease, and the claims that it omits if they do not all fit.
+//! The text of a replica's annotation in the Lease, and the choice of which claims to omit if they do not all fit.
+//!
+//! A *claim* lists the values (cluster IPs and node ports) that the webhook has admitted for one request. It reserves those values
+//! until the API server has stored the Service. The replicas share their claims through one Lease.
 
 use std::cmp::Reverse;
 
@@ -7,13 +10,13 @@ use service_allocators::ServiceKey;
 
 use super::claim::{Claim, Millis};
 
-/// The size at which an annotation omits further claims. All annotations of an object are limited to 256 KiB.
+/// Once the annotation reaches this size, further claims are omitted. All annotations of an object together are limited to 256 KiB.
 const MAX_BYTES: usize = 16 * 1024;
 
 /// Lists claims, one on each line.
 ///
-/// A claim that may hold the address of an update does not count towards the limit. If such a claim were omitted, two Services could be
-/// stored with that address, whereas omitting any other claim can only make a request fail.
+/// If an update of a Service claims an address, that claim is exempt from the size limit. If it were omitted, two Services could be
+/// stored with the same address. Omitting any other claim can at worst make a request fail.
 pub(super) fn text<'a>(claims: impl Iterator<Item = &'a Claim>, now: Millis) -> String {
     let mut claims: Vec<&Claim> = claims.collect();
     claims.sort_by_key(|claim| (Reverse(claim.at), &claim.values));

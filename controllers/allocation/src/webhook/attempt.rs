@@ -1,5 +1,12 @@
-//! One attempt to decide a request from the cache and the known claims, and the check that the decision still holds after the replicas
-//! have exchanged their claims.
+//! One attempt to decide a request from the cache and the known claims, and the check that the decision is still valid after the
+//! replicas have exchanged their claims.
+//!
+//! * A *value* is a cluster IP or a node port.
+//! * A *claim* lists the values that a replica has admitted for a request. While the claim *holds* them, no other request gets them.
+//! * A request is *superseded* if another write changes the Service before the webhook decides the request. The webhook rejects a
+//!   superseded update, so the API server frees its values. Those values are *rolled back*.
+//! * An update is *overtaken* if the other write comes after the webhook has admitted the update. The API server may then *leak* the
+//!   update's values: they stay allocated although no Service has them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,18 +19,18 @@ use tokio::time::Instant;
 
 use super::claim::{Claim, LONGEST_WRITE, Millis, Outcome};
 use super::claims::{Claims, MAX_OVERTAKEN};
-use super::decide::{Decision, Doubt, Input};
+use super::decide::{Decision, Input, WaitReason};
 use super::review::{Change, Stage};
 use crate::ledger::{LONGEST_REQUEST, LedgerCache, SLOW_RELEASE};
 
-/// How long watches get to deliver a change that has already happened.
+/// A request waits at most this long for the watches to deliver a change that has already happened.
 const WATCH_LAG: Duration = Duration::from_millis(250);
 /// How long a request waits for the API server to respond, or for a leftover IPAddress to be deleted.
 pub(super) const API_WAIT: Duration = Duration::from_secs(3);
-/// The time that the API server gets even when a request has reached its deadline.
+/// The shortest timeout of a call to the API server. It applies even if the admission request has reached its deadline.
 pub(super) const MIN_CALL_TIME: Duration = Duration::from_millis(500);
-/// Requests for one Service take turns (see the module `claim`). If a claim expires at the end of its turn, other Services get this long
-/// to take its values before a retry claims them again.
+/// Requests for one Service are admitted one at a time: each has a *turn*, during which the next request waits (see `Claim::turn`). If a
+/// claim expires at the end of its turn, other Services get this long to take its values before a retry claims them again.
 const HEAD_START: Duration = Duration::from_millis(200);
 
 pub(super) type Labels = BTreeMap<String, String>;
@@ -37,7 +44,7 @@ pub(super) struct Job {
     pub(super) deadline: Instant,
     /// The labels of the namespace, once they have been read from the API server.
     pub(super) namespace: Option<Labels>,
-    /// The newest version of the Service that is known not to have superseded the request.
+    /// The version of the Service that was cached when a read from the API server last showed the request to be still valid.
     pub(super) checked_version: u64,
     /// Whether the Service was written after the request read it. The API server will allocate values for the request, but cannot store
     /// the result.
@@ -50,8 +57,8 @@ impl Job {
         Self { stage, change, arrived, deadline, namespace: None, checked_version: 0, is_superseded: false }
     }
 
-    /// For a create, the version of a cached Service with the same name, unless that version has already been checked. Such a Service
-    /// suggests that the create comes too late.
+    /// If the request creates a Service that is already cached, the create may be a duplicate. Returns the cached version in that case,
+    /// unless that version has already been checked.
     pub(super) fn unchecked_version(&self, cache: &LedgerCache) -> Option<u64> {
         let version = cache.service(&self.change.key)?.version;
         (self.stage == Stage::Mutate
@@ -61,29 +68,30 @@ impl Job {
             .then_some(version)
     }
 
-    fn waits_for(&self, doubt: Doubt) -> bool {
-        let until = match doubt {
-            Doubt::Cache => self.arrived + WATCH_LAG,
-            Doubt::Leftover => self.arrived + API_WAIT,
-            Doubt::Claims => self.deadline,
+    /// Whether the request can still wait for this reason before it is decided again. Each reason has its own time limit.
+    fn can_wait_for(&self, wait_reason: WaitReason) -> bool {
+        let until = match wait_reason {
+            WaitReason::CacheMayLag => self.arrived + WATCH_LAG,
+            WaitReason::LeftoverIpAddress => self.arrived + API_WAIT,
+            WaitReason::PendingClaims => self.deadline,
         };
         Instant::now() < until.min(self.deadline)
     }
 
-    /// The claims of other requests for the same Service that may still be stored.
+    /// The claims of other requests for the same Service, if those requests may still be stored.
     fn earlier_claims(&self, claims: &Claims, cache: &LedgerCache, now: Millis) -> Vec<Claim> {
         let Change { key, new, withdrawn, .. } = &*self.change;
         if self.is_superseded || !withdrawn.values.is_empty() {
             return Vec::new();
         }
-        // A claim that has only requested values may be this request's own claim, from before the API server reinvoked the webhook.
+        // Skip a claim if this request specifies all of its values. It may be the request's own claim, from an earlier invocation.
         let requested = values_of(new);
-        let mut earlier = claims.open(key, cache, now);
+        let mut earlier = claims.in_flight(key, cache, now);
         earlier.retain(|claim| !claim.values.iter().all(|value| requested.contains(value)));
         earlier
     }
 
-    /// The values of earlier claims that the request may use although those claims still hold them.
+    /// The values that the request may take over from earlier claims, even though those claims still hold them.
     fn inherited(&self, earlier: &[Claim], cache: &LedgerCache, now: Millis) -> Vec<Value> {
         let mut inherited = Vec::new();
         // A Service with two current claims reuses the newer claim's values, so that its retries cannot fill a pool.
@@ -94,11 +102,12 @@ impl Job {
         {
             inherited.extend(newest.values.iter().copied().filter(|value| cache.is_in_a_pool(*value)));
         }
-        // Otherwise ports are chosen again, because the API server may have rejected them for a reason that no watch shows.
+        // Apart from that case, only addresses are reused. New ports are chosen, because the API server may have rejected the earlier
+        // ports for a reason that no watch shows.
         for claim in earlier.iter().filter(|claim| claim.is_valid_update() && claim.age(now) < LONGEST_WRITE)
         {
             let is_reusable = |address: &Value| {
-                !claim.is_current(now) || (claim.has_had_its_turn(now) && cache.is_in_a_pool(*address))
+                !claim.is_current(now) || (claim.is_turn_over(now) && cache.is_in_a_pool(*address))
             };
             let addresses = claim.values.iter().copied().filter(|value| value.kind() != Kind::Port);
             inherited.extend(addresses.filter(is_reusable));
@@ -107,21 +116,22 @@ impl Job {
     }
 }
 
-/// A tentative decision. It holds if the namespace's labels were current and no other replica claimed the same values first.
+/// A tentative decision. It becomes final if the namespace's labels were current and no other replica claimed the same values first.
 pub(super) struct Attempt {
     pub(super) namespace: Labels,
     pub(super) decision: Decision,
     pub(super) claim: Option<Claim>,
-    pub(super) waits: bool,
+    /// Whether the request waits to be decided again, instead of getting this decision.
+    pub(super) must_wait: bool,
     at: Millis,
     hints: Hints,
     earlier: Vec<Claim>,
-    /// The values that were chosen despite a known claim, such as a value that is reserved for the Service. Another attempt would choose
-    /// them again.
-    despite_claims: Vec<Value>,
+    /// The values that were chosen although another Service's claim holds them. This happens, for example, if a value is reserved for this
+    /// Service. Another attempt would choose the same values, so they cause no retry.
+    chosen_despite_claims: Vec<Value>,
 }
 
-/// Decides jobs from the cache and claims their values in memory. Values in `share` are preferred.
+/// Decides jobs from the cache and claims their values in memory. `share` is the part of the free values that this replica prefers.
 pub(super) fn attempt<'a>(
     cache: &mut LedgerCache,
     claims: &mut Claims,
@@ -149,7 +159,7 @@ pub(super) fn attempt<'a>(
 
     let decide_and_claim = |job| {
         let attempt = Attempt::new(job, cache, claims, hints.clone(), share, time);
-        // A dry run claims nothing, but the dry run fails if another request takes its values meanwhile.
+        // A dry run claims nothing, but it fails if another request takes its values meanwhile. So other requests should avoid them.
         cache.releases.mark_used(attempt.decision.chosen.iter().copied());
         if let Some(claim) = &attempt.claim {
             for value in &claim.values {
@@ -175,7 +185,7 @@ impl Attempt {
         let earlier = job.earlier_claims(claims, cache, at);
         let overtaken = claims.overtaken(&change.key, cache, at);
         let mut rolled_back = claims.rolled_back(&change.key, cache, at);
-        let is_repeated = !overtaken.is_empty() || !rolled_back.is_empty();
+        let was_overtaken_before = !overtaken.is_empty() || !rolled_back.is_empty();
         let is_contested = |value: &Value| claims.is_contested(*value, &change.key, cache, at);
         rolled_back.retain(|value| !hints.leaked.contains(value) && !is_contested(value));
         let awaits_rollback = rolled_back.iter().any(|value| cache.allocations().contains(*value));
@@ -186,6 +196,7 @@ impl Attempt {
         hints.preferred =
             [change.withdrawn.values.clone(), job.inherited(&earlier, cache, at), in_pools, retried].concat();
         hints.rolled_back = outside_pools;
+        // The values of a superseded request are disposable, because they will never be stored.
         hints.disposable = job.is_superseded;
         let is_rejected = job.is_superseded && change.old.is_some();
         let namespace =
@@ -194,7 +205,7 @@ impl Attempt {
         let mut decision =
             if is_rejected && job.stage == Stage::Validate && Instant::now() + MIN_CALL_TIME > job.deadline {
                 // The API server may ignore a rejection that comes this late. The update's values would then leak, although the Lease
-                // would show them as free.
+                // would show them as free. So the update is admitted instead.
                 Decision::default()
             } else if is_rejected {
                 input.reject_superseded(job.stage)
@@ -202,25 +213,27 @@ impl Attempt {
                 input.decide(job.stage, share, &mut rand::rng())
             };
 
-        // If a repeated update waited for the cache before each fallback from its pool, other writes could overtake it again and again.
-        if is_repeated && !decision.rejects() {
-            decision.doubt = decision.doubt.filter(|doubt| *doubt != Doubt::Cache);
+        // A request whose pool is full normally waits for the cache before it takes a value from elsewhere. An update that has already
+        // lost to another write skips that wait. Otherwise it could lose again during every wait.
+        if was_overtaken_before && !decision.rejects() {
+            decision.wait_reason =
+                decision.wait_reason.filter(|wait_reason| *wait_reason != WaitReason::CacheMayLag);
         }
         if awaits_rollback && chooses_from_a_pool(&decision, cache) {
-            decision.doubt = decision.doubt.max(Some(Doubt::Cache));
+            decision.wait_reason = decision.wait_reason.max(Some(WaitReason::CacheMayLag));
         }
 
         // In a pool, requests for one Service take turns. Only one request can be stored, so the other requests would leak or withhold
         // values.
         let is_in_flight = |claim: &Claim| claim.age(at) <= claim.turn() + HEAD_START;
         if chooses_from_a_pool(&decision, cache) && !change.dry_run && earlier.iter().any(is_in_flight) {
-            decision.doubt = Some(Doubt::Claims);
+            decision.wait_reason = Some(WaitReason::PendingClaims);
         }
         if !decision.chosen.is_empty() && change.withdrawn.values.is_empty() && !job.is_superseded {
             decision.warnings.extend(wrong_range_warning(change, cache, claims));
         }
-        let waits = decision.doubt.is_some_and(|doubt| job.waits_for(doubt));
-        let claim = (!waits && !decision.claim.is_empty()).then(|| Claim {
+        let must_wait = decision.wait_reason.is_some_and(|wait_reason| job.can_wait_for(wait_reason));
+        let claim = (!must_wait && !decision.claim.is_empty()).then(|| Claim {
             at,
             seen: cache.releases.seen,
             service: change.key.clone(),
@@ -229,39 +242,41 @@ impl Attempt {
             outcome: if is_rejected {
                 Outcome::Rejected
             } else if input.is_expected_to_fail() {
-                Outcome::Failing
+                Outcome::ExpectedToFail
             } else {
                 Outcome::Unknown
             },
         });
-        let despite_claims = decision.chosen.iter().copied().filter(is_contested).collect();
-        Self { namespace, decision, claim, waits, at, hints, earlier, despite_claims }
+        let chosen_despite_claims = decision.chosen.iter().copied().filter(is_contested).collect();
+        Self { namespace, decision, claim, must_wait, at, hints, earlier, chosen_despite_claims }
     }
 
     /// Whether the decision depends on the current claims of the other replicas.
     pub(super) fn needs_exchange(&self) -> bool {
-        let is_final_choice = !self.waits && !self.decision.chosen.is_empty();
-        self.claim.is_some() || is_final_choice || self.decision.doubt == Some(Doubt::Claims)
+        let is_final_choice = !self.must_wait && !self.decision.chosen.is_empty();
+        self.claim.is_some()
+            || is_final_choice
+            || self.decision.wait_reason == Some(WaitReason::PendingClaims)
     }
 
-    /// Whether the exchange of claims with the other replicas showed a claim that the decision should have taken into account.
+    /// Whether the exchange with the other replicas revealed a claim that the decision should have taken into account.
     ///
-    /// `now` must be the current time. With an earlier time, this could object to a value that the next attempt does not avoid, and the
-    /// attempts would never end.
+    /// `now` must be the current time. With an earlier time, an expired claim could cause a retry. The next attempt would ignore that
+    /// claim and could make the same choice, so the attempts would never end.
     pub(super) fn is_contested(&self, job: &Job, cache: &LedgerCache, claims: &Claims, now: Millis) -> bool {
-        if self.waits || self.decision.chosen.is_empty() {
+        if self.must_wait || self.decision.chosen.is_empty() {
             return false;
         }
         let is_new_claim = |claim: &Claim| !self.earlier.contains(claim);
-        if job.waits_for(Doubt::Claims)
+        if job.can_wait_for(WaitReason::PendingClaims)
             && chooses_from_a_pool(&self.decision, cache)
             && (job.earlier_claims(claims, cache, now).iter().any(is_new_claim)
-                || self.assumed_a_false_leak(cache, claims))
+                || self.avoided_a_disproved_leak(cache, claims))
         {
             return true;
         }
         let is_newly_contested = |value: &Value| {
-            !self.despite_claims.contains(value)
+            !self.chosen_despite_claims.contains(value)
                 && claims.is_contested(*value, &job.change.key, cache, self.at)
         };
         if self.decision.chosen.iter().any(is_newly_contested) {
@@ -277,15 +292,17 @@ impl Attempt {
         })
     }
 
-    /// Whether a value that the decision avoided had not leaked after all. A leak that has merely expired since does not count, because
-    /// another leak could expire during every attempt.
-    fn assumed_a_false_leak(&self, cache: &LedgerCache, claims: &Claims) -> bool {
+    /// Whether the decision avoided a value that seemed leaked, but the exchange of claims has shown that it did not leak.
+    ///
+    /// The check uses the time of the attempt, so a leak that has merely expired since then causes no retry. Otherwise the retries might
+    /// never end, because a different leak could expire during each attempt.
+    fn avoided_a_disproved_leak(&self, cache: &LedgerCache, claims: &Claims) -> bool {
         let leaked = claims.leaked(cache, self.at);
         self.hints.leaked.iter().any(|value| leaked.binary_search(value).is_err())
     }
 }
 
-/// Whether the decision gives the Service a pool's value, or falls back from a pool.
+/// Whether the decision gives the Service a pool's value, or a value from elsewhere because its pool is full.
 fn chooses_from_a_pool(decision: &Decision, cache: &LedgerCache) -> bool {
     let falls_back = !decision.chosen.is_empty() && !decision.exhausted.is_empty();
     falls_back || decision.chosen.iter().any(|value| cache.is_in_a_pool(*value))
@@ -312,11 +329,12 @@ fn retried_values(
 /// of a wrong flag is that valid requests fail.
 fn wrong_range_warning(change: &Change, cache: &LedgerCache, claims: &Claims) -> Option<String> {
     let is_retried = |claim: &&Claim| claim.base == change.base() && claim.outcome == Outcome::Unknown;
-    let mut lost = claims.of(&change.key).filter(is_retried).flat_map(|claim| claim.never_stored(cache));
-    let port = lost.find(|value| value.kind() == Kind::Port && !cache.is_in_a_pool(*value))?;
+    let mut never_stored =
+        claims.of(&change.key).filter(is_retried).flat_map(|claim| claim.never_stored(cache));
+    let port = never_stored.find(|value| value.kind() == Kind::Port && !cache.is_in_a_pool(*value))?;
     Some(format!(
         "an earlier request for this Service got node port {port} and was not stored; if that port was out of range, the webhook's \
-         --service-node-port-range ({}) must be set to the API server's",
-        cache.flag_ports()
+         --service-node-port-range ({}) must be set to the API server's range",
+        cache.configured_ports()
     ))
 }

@@ -1,4 +1,7 @@
 //! Decides requests in batches, so that concurrent requests share one write of the Lease and one read of each namespace.
+//!
+//! A *value* is a cluster IP or a node port. A *claim* lists the values that a replica has admitted for a request that is not stored yet.
+//! The replicas exchange their claims through the Lease, so that they do not choose the same values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,19 +29,19 @@ use crate::client::request_error_of;
 use crate::ledger::Ledger;
 use crate::objects::Stored;
 
-/// The most new requests in a batch.
-pub(super) const BATCH: usize = 64;
+/// A batch takes at most this many new requests from the queue.
+pub(super) const MAX_BATCH_SIZE: usize = 64;
 /// How often a waiting request is decided again.
-pub(super) const RETRY: Duration = Duration::from_millis(50);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const MANAGER: &str = "service-webhook";
 /// The start of the warning that a client gets if its values could not be claimed in the Lease. The `verify` command fails when it sees
 /// this text, even from a webhook of another release, so the text must not change.
 pub const CLAIM_NOT_WRITTEN: &str = "the webhook could not write its claim";
 
-/// A job, and the channel for its decision. The channel gets `None` if another write may have superseded the request.
+/// A job, and the channel for its decision. The channel gets `None` if another write to the Service may have made the request obsolete.
 pub(super) type Queued = (Job, oneshot::Sender<Option<Decision>>);
 
-/// The deadline for a call to the API server on behalf of a request with this deadline.
+/// Derives the deadline of a call to the API server from the deadline of the admission request.
 pub(super) fn call_deadline(request: Instant) -> Instant {
     let now = Instant::now();
     request.clamp(now + MIN_CALL_TIME, now + API_WAIT)
@@ -54,20 +57,21 @@ pub(super) struct Batcher {
     pub(super) metrics: WebhookMetrics,
     /// The share of the free values that this replica prefers while it cannot write the Lease.
     pub(super) share: Share,
-    pub(super) isolated: bool,
+    /// Whether the last write of the Lease failed, so that this replica cannot exchange claims with the others.
+    pub(super) is_isolated: bool,
 }
 
 impl Batcher {
     /// Runs until all senders are dropped.
     pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Queued>) {
         let mut jobs = Vec::new();
-        let mut pause = RETRY;
+        let mut pause = RETRY_INTERVAL;
         loop {
             if jobs.is_empty() {
-                if queue.recv_many(&mut jobs, BATCH).await == 0 {
+                if queue.recv_many(&mut jobs, MAX_BATCH_SIZE).await == 0 {
                     return;
                 }
-            } else if timeout(pause, queue.recv_many(&mut jobs, BATCH)).await == Ok(0) {
+            } else if timeout(pause, queue.recv_many(&mut jobs, MAX_BATCH_SIZE)).await == Ok(0) {
                 return;
             }
             jobs.retain(|(_, reply)| !reply.is_closed());
@@ -79,7 +83,7 @@ impl Batcher {
     async fn decide_batch(&mut self, queued: Vec<Queued>) -> (Vec<Queued>, Duration) {
         let jobs: Vec<&Job> = queued.iter().map(|(job, _)| job).collect();
         let deadline = call_deadline(jobs.iter().map(|job| job.deadline).min().unwrap_or_else(Instant::now));
-        let share = if self.isolated { self.share } else { Share::WHOLE };
+        let share = if self.is_isolated { self.share } else { Share::WHOLE };
         let (attempts, needs_namespace_labels) = self.ledger.with(|cache| {
             let attempts = attempt(cache, &mut self.claims.lock(), share, jobs.iter().copied());
             (attempts, cache.pool_state().selects_namespaces())
@@ -87,7 +91,7 @@ impl Batcher {
         let unread = jobs.iter().filter(|job| needs_namespace_labels && job.namespace.is_none());
         let unread = unread.map(|job| job.change.key.namespace().to_owned()).collect();
         let must_exchange = attempts.iter().any(Attempt::needs_exchange);
-        let (namespaces, was_isolated) = (self.namespaces.clone(), self.isolated);
+        let (namespaces, was_isolated) = (self.namespaces.clone(), self.is_isolated);
         let (labels, ()) = tokio::join!(read_labels(&namespaces, unread, deadline), async {
             if must_exchange {
                 self.exchange(deadline).await;
@@ -95,16 +99,17 @@ impl Batcher {
         });
 
         let mut to_retry = Vec::new();
-        let mut pause = RETRY;
+        let mut pause = RETRY_INTERVAL;
         for ((mut job, reply), mut attempt) in queued.into_iter().zip(attempts) {
             let Change { key, withdrawn, .. } = &*job.change;
-            let current = job
+            let current_labels = job
                 .namespace
                 .get_or_insert_with(|| labels.get(key.namespace()).unwrap_or(&attempt.namespace).clone());
-            let is_relabelled = *current != attempt.namespace;
-            // One slow write of the Lease is no reason to risk a collision, if the request has time for another attempt.
+            let is_relabelled = *current_labels != attempt.namespace;
+            // If the write of the Lease has just begun to fail, the claim was not compared with the other replicas' claims and could
+            // collide with them. So the request is retried if it has time.
             let is_unchecked =
-                self.isolated && !was_isolated && attempt.claim.is_some() && Instant::now() < job.deadline;
+                self.is_isolated && !was_isolated && attempt.claim.is_some() && Instant::now() < job.deadline;
             // The decision is checked against all claims but its own.
             if let Some(claim) = &attempt.claim {
                 self.claims.lock().withdraw(claim);
@@ -122,12 +127,13 @@ impl Batcher {
             } else if is_relabelled || is_contested || is_unchecked {
                 pause = Duration::ZERO;
                 to_retry.push((job, reply));
-            } else if attempt.waits {
+            } else if attempt.must_wait {
                 to_retry.push((job, reply));
             } else {
-                if self.isolated && attempt.claim.is_some() && !job.is_superseded {
+                if self.is_isolated && attempt.claim.is_some() && !job.is_superseded {
                     attempt.decision.warnings.push(format!(
-                        "{CLAIM_NOT_WRITTEN} to the Lease {}, so another replica may choose the same values; its log names the cause",
+                        "{CLAIM_NOT_WRITTEN} to the Lease {}, so another replica may choose the same values; the webhook's log \
+                         names the cause",
                         self.lease
                     ));
                 }
@@ -148,7 +154,7 @@ impl Batcher {
         let (error, code) = match timeout_at(deadline, self.publish()).await {
             Ok(Ok(Stored(lease))) => {
                 self.claims.lock().decode(lease.annotations(), Timestamp::now().as_millisecond());
-                if std::mem::take(&mut self.isolated) {
+                if std::mem::take(&mut self.is_isolated) {
                     tracing::info!(lease = self.lease, "sharing claims with other replicas again");
                 }
                 return;
@@ -160,10 +166,12 @@ impl Batcher {
             Err(_) => ("timed out".to_owned(), None),
         };
         self.metrics.claim_failed();
-        if !std::mem::replace(&mut self.isolated, true) {
+        if !std::mem::replace(&mut self.is_isolated, true) {
             let advice = match code {
-                Some(403) => "the webhook needs create and patch on it",
-                Some(422) => "if it is full, stop the clients that keep retrying denied updates of Services",
+                Some(403) => "the webhook needs create and patch permissions on the Lease",
+                Some(422) => {
+                    "if the Lease is full, stop the clients that keep retrying denied updates of Services"
+                }
                 _ => "check that the API server is healthy and that the FlowSchema service-webhook exists",
             };
             tracing::warn!(
@@ -174,8 +182,8 @@ impl Batcher {
         }
     }
 
-    /// Patches the Lease, even if it is full of obsolete annotations. A rejected patch does not show which annotations to remove, so this
-    /// then reads the Lease and patches it again.
+    /// Patches the Lease. If the patch is rejected, the Lease may be full of obsolete annotations. In that case, this reads the Lease to
+    /// learn which annotations to remove, and patches it again.
     async fn publish(&self) -> kube::Result<Stored<Lease>> {
         match self.patch().await {
             Err(kube::Error::Api(status)) if status.code == 422 => {
@@ -205,8 +213,8 @@ impl Batcher {
     }
 }
 
-/// Reads labels from the API server: a namespace is often created or labelled just before its first Service. For a namespace
-/// that cannot be read, the cached labels are used.
+/// Reads the labels of namespaces from the API server. The cache may lag, because a namespace is often created or labelled just before its
+/// first Service. A namespace that cannot be read is left out, and the caller uses its cached labels.
 async fn read_labels(
     api: &Api<Stored<Namespace>>,
     names: BTreeSet<String>,

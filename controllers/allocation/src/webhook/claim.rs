@@ -1,15 +1,21 @@
 //! A claim: the values that the webhook has admitted for one request, and what the watches show about the outcome of that request.
 //!
+//! A *value* is a cluster IP or a node port. While a claim *holds* a value, no other request gets it. A value is *leaked* if
+//! it stays allocated in the API server although no Service has it.
+//!
 //! kube-apiserver undoes the allocations of a create that fails, so the deletion of an IPAddress ends a create's claim. An update is
 //! different. The server commits the update's allocations first, and then stores the Service only if the Service still has the version
 //! that the update was based on. After a conflict, the server repeats admission and leaks the values that it had allocated. Meanwhile its
 //! repair loop may delete the new IPAddress of an update that then succeeds. So only the Service itself shows how an update ended.
 //!
-//! * A slow request can outlast its claim, so for a minute its values are chosen only if no other values are free.
-//! * In a pool, requests for one Service take turns of one second, because only one of them can be stored. A Service with two claims
-//!   reuses the newer claim's values. If admission takes longer than a turn, concurrent requests can therefore leak a value or fail.
-//! * A replica's annotation in the Lease is limited to 16 KiB. Claims of addresses for updates are exempt from that limit, because
-//!   nothing else protects those addresses. The whole Lease holds 256 KiB.
+//! Claims have these rules and limits:
+//!
+//! * A slow request can outlast its claim. So until the claim is a minute old, its values are chosen only if no other values are free.
+//! * In a pool, requests for one Service are admitted one at a time, because only one of them can be stored. Each has a *turn* of one
+//!   second, during which the next request waits. A Service with two claims reuses the newer claim's values. If admission takes longer
+//!   than a turn, concurrent requests can therefore leak a value or fail.
+//! * Each replica publishes its claims in one annotation of a shared Lease, limited to 16 KiB. An update's claim of an address is exempt
+//!   from that limit, because nothing else protects the address. All annotations together are limited to 256 KiB.
 //! * A released node port is not used for one second, and other ports are preferred for ten minutes, because no API shows when
 //!   kube-apiserver frees it.
 
@@ -24,42 +30,46 @@ use crate::ledger::{LONGEST_REQUEST, LedgerCache, MAX_LEAK_DURATION, RELEASE_DEL
 /// Milliseconds since 1970.
 pub(super) type Millis = i64;
 
-/// How long a claim keeps its values from other requests if the watches show no outcome of its request. After that, the claim is
-/// *overdue*.
+/// If the watches show no outcome of a request, its claim holds the values for this long. After that, the claim is *overdue*.
 const LIFETIME: Duration = Duration::from_secs(5);
-/// The lifetime for a request that is expected to fail. The API server allocates its values for a moment, before it validates.
+/// The lifetime for a request that is expected to fail. The API server allocates the values before it validates the request, so they are
+/// briefly in use.
 const SHORT_LIFETIME: Duration = Duration::from_secs(1);
 /// The length of a request's *turn*: how long the next request for the same Service waits. By then, a request that has not been stored
 /// was probably denied.
 const TURN: Duration = Duration::from_secs(1);
-/// kube-apiserver abandons a write after 34 s. Until then, only the claim keeps an update's address from a second Service.
+/// kube-apiserver abandons a write after 34 s. Until then, only the claim stops a second Service from getting an update's address.
 pub(super) const LONGEST_WRITE: Duration = Duration::from_secs(35);
 /// If a Service changes this soon after an update was admitted, the update may have conflicted with that change. This duration is a
 /// webhook's default timeout.
 const CONFLICT_WINDOW: Duration = Duration::from_secs(10);
-/// A claim from further in the future comes from a wrong clock, and is ignored.
+/// A claim that is dated this far in the future, or further, comes from a wrong clock and is ignored.
 const MAX_CLOCK_SKEW: Millis = 20_000;
 
-// These fields follow the values, where releases before 0.4.0 ignore them.
+// In the text of a claim, these fields come after the values, because releases before 0.4.0 ignore unknown fields there.
 const BASE_FIELD: &str = "base=";
-const OUTCOME_FIELDS: [(Outcome, &str); 3] =
-    [(Outcome::Failing, "failing"), (Outcome::Conflicted, "conflicted"), (Outcome::Rejected, "rejected")];
+const OUTCOME_FIELDS: [(Outcome, &str); 3] = [
+    (Outcome::ExpectedToFail, "failing"),
+    (Outcome::Conflicted, "conflicted"),
+    (Outcome::Rejected, "rejected"),
+];
 
 /// The outcome of a request as far as one replica knows it. Other replicas cannot learn this from their watches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     Unknown,
     /// The API server is expected to reject the request, and so to free the values.
-    Failing,
+    ExpectedToFail,
     /// Another write overtook the update after it was admitted.
     Conflicted,
-    /// The validating stage rejected the update, so the API server frees the values if the response reaches it.
+    /// The webhook's validating stage rejected the update. If that response reaches the API server, the server frees the values.
     Rejected,
 }
 
 /// The values of one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Claim {
+    /// When the claim was made.
     pub(super) at: Millis,
     /// The newest resource versions that the replica had seen when it made the claim. A newer object with one of the values is the
     /// outcome of this request.
@@ -116,20 +126,20 @@ impl Claim {
     }
 
     fn lifetime(&self) -> Duration {
-        if self.outcome == Outcome::Failing { SHORT_LIFETIME } else { LIFETIME }
+        if self.outcome == Outcome::ExpectedToFail { SHORT_LIFETIME } else { LIFETIME }
     }
 
     pub(super) fn is_current(&self, now: Millis) -> bool {
         self.age(now) <= self.lifetime()
     }
 
-    /// How long the next request for the Service waits at most. The denial of a create shows in the deletion of its IPAddress, which ends
-    /// the wait early. So the turn of a create that has an address can last for the claim's whole lifetime.
+    /// The longest time that the next request for the Service waits. For a create with an address, that is the claim's whole lifetime.
+    /// Such a long turn is harmless: if the create is denied, the deletion of its IPAddress ends the wait early.
     pub(super) fn turn(&self) -> Duration {
         if self.base.is_none() && self.has_address() { self.lifetime() } else { TURN }
     }
 
-    pub(super) fn has_had_its_turn(&self, now: Millis) -> bool {
+    pub(super) fn is_turn_over(&self, now: Millis) -> bool {
         self.age(now) > self.turn()
     }
 
@@ -144,8 +154,8 @@ impl Claim {
 
     /// Whether this claim is for a retry of `earlier`.
     ///
-    /// The earlier request had its turn and left the Service unchanged, so it was probably rejected. But it may only be slow, so the
-    /// retry replaces it only if the retry takes over the addresses that the earlier claim holds.
+    /// The earlier request had its turn and left the Service unchanged, so it was probably rejected. But that request may just be slow, and
+    /// its addresses must stay protected. So this claim replaces `earlier` only if it takes over the addresses that `earlier` holds.
     pub(super) fn replaces(&self, earlier: &Self) -> bool {
         let is_retry = self.base == earlier.base && self.is_for(&earlier.service) && earlier.at < self.at;
         let holds_addresses = earlier.is_valid_update() && earlier.age(self.at) < LONGEST_WRITE;
@@ -154,11 +164,11 @@ impl Claim {
         };
         is_retry
             && ![self.outcome, earlier.outcome].contains(&Outcome::Rejected)
-            && earlier.has_had_its_turn(self.at)
+            && earlier.is_turn_over(self.at)
             && (!holds_addresses || earlier.values.iter().all(stays_safe))
     }
 
-    /// Whether this claim records the rejection of the update for which the mutating stage made `claim`.
+    /// Whether this claim records that an update was rejected, and `claim` is the mutating stage's claim for the same update.
     pub(super) fn cancels(&self, claim: &Self) -> bool {
         self.outcome == Outcome::Rejected
             && claim.is_valid_update()
@@ -167,24 +177,25 @@ impl Claim {
     }
 
     /// Whether the request may still be stored.
-    pub(super) fn is_open(&self, cache: &LedgerCache) -> bool {
+    pub(super) fn may_still_be_stored(&self, cache: &LedgerCache) -> bool {
         self.outcome != Outcome::Rejected
             && self.time_since_end(cache).is_none()
             && !self.is_superseded(cache)
     }
 
-    /// The values that the claim keeps from other requests.
+    /// The values that the claim holds, so that no other request gets them.
     pub(super) fn held(&self, cache: &LedgerCache, now: Millis) -> impl Iterator<Item = Value> {
         let holds_all =
             self.is_current(now) && self.time_since_end(cache).is_none_or(|ago| ago < RELEASE_DELAY);
-        let holds_addresses = self.is_valid_update() && self.age(now) < LONGEST_WRITE && self.is_open(cache);
+        let holds_addresses =
+            self.is_valid_update() && self.age(now) < LONGEST_WRITE && self.may_still_be_stored(cache);
         self.values.iter().copied().filter(move |value| match value {
             Value::Port(_) => holds_all,
             Value::Address(_) => holds_addresses || (holds_all && !self.is_rolled_back(*value, cache)),
         })
     }
 
-    /// Whether this is the claim of an address for an update that is recent enough to be stored, and is not known to have failed.
+    /// Whether the request is an update that claims an address and may still succeed: it is recent, and no failure is known.
     pub(super) fn may_hold_address_of_update(&self, now: Millis) -> bool {
         self.base.is_some()
             && self.outcome == Outcome::Unknown
@@ -217,13 +228,14 @@ impl Claim {
     }
 
     /// Whether the claim can still affect a choice.
-    pub(super) fn matters(&self, cache: &LedgerCache, now: Millis) -> bool {
+    pub(super) fn can_affect_a_choice(&self, cache: &LedgerCache, now: Millis) -> bool {
         self.is_current(now)
             || self.is_overdue(cache, now)
-            || (self.age(now) < LONGEST_WRITE && self.is_valid_update() && self.is_open(cache))
+            || (self.age(now) < LONGEST_WRITE && self.is_valid_update() && self.may_still_be_stored(cache))
             || self.leaked(cache, now).next().is_some()
     }
 
+    /// Whether the request is an update that has passed the webhook so far and is expected to pass the API server's validation.
     pub(super) const fn is_valid_update(&self) -> bool {
         self.base.is_some() && matches!(self.outcome, Outcome::Unknown | Outcome::Conflicted)
     }
@@ -246,7 +258,8 @@ impl Claim {
         }
     }
 
-    /// How long ago the create was rolled back or the Service released a value, if that has been seen.
+    /// The time since the claim ended, or `None` if the watches show no end. A claim ends when its create request is rolled back, or when
+    /// the stored Service releases one of the values.
     fn time_since_end(&self, cache: &LedgerCache) -> Option<Duration> {
         let is_released = |value: &&Value| {
             self.was_stored_and_released(**value, cache) || self.is_rolled_back(**value, cache)
@@ -256,11 +269,19 @@ impl Claim {
     }
 
     fn was_stored_and_released(&self, value: Value, cache: &LedgerCache) -> bool {
-        cache.releases.recent.get(&value).is_some_and(|(by, _)| by.services > self.seen.services)
+        cache
+            .releases
+            .recent
+            .get(&value)
+            .is_some_and(|(released_at, _)| released_at.services > self.seen.services)
     }
 
     fn is_rolled_back(&self, value: Value, cache: &LedgerCache) -> bool {
         self.base.is_none()
-            && cache.releases.recent.get(&value).is_some_and(|(by, _)| by.addresses > self.seen.addresses)
+            && cache
+                .releases
+                .recent
+                .get(&value)
+                .is_some_and(|(released_at, _)| released_at.addresses > self.seen.addresses)
     }
 }

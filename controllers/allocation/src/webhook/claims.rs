@@ -1,5 +1,9 @@
 //! The values that replicas have handed out, and that the API server may not have stored yet.
 //!
+//! A *value* is a cluster IP or a node port. A *claim* lists the values of one request, and *holds* them so that no other request
+//! gets them. An update is *overtaken* if another write changes the Service first. The API server may then *leak* the update's values: they
+//! stay allocated although no Service has them.
+//!
 //! Each replica lists its claims in its own annotation of one Lease. The response to its patch shows the other replicas' claims as of
 //! that write, so if two replicas claim the same value, the second replica finds out before it responds to the API server.
 
@@ -15,10 +19,10 @@ use crate::ledger::{LedgerCache, RELEASE_DELAY};
 
 /// A replica starts a new annotation this often, so that old annotations can be removed without racing their writers.
 const EPOCH: Millis = 20_000;
-/// After this many consecutive updates of one Service were overtaken by other writes, they count as denied instead of as leaks.
+/// If this many consecutive updates of one Service seem overtaken, they were probably denied instead, so their values have not leaked.
 ///
-/// An update that a quota or another webhook denies looks like a leak if another write follows. But after a real conflict, the repeated
-/// update rarely conflicts more than once.
+/// A quota or another webhook may deny an update. If another write follows, the denial looks like a conflict. But real conflicts rarely
+/// happen more than twice in a row.
 pub(super) const MAX_OVERTAKEN: usize = 3;
 const PREFIX: &str = "claims.service-control-plane.io/";
 
@@ -70,6 +74,7 @@ pub(super) struct Claims {
     /// The claims that this replica publishes. Its annotation may omit some of them.
     own: ByService,
     others: ByService,
+    /// The keys of the old annotations that the next patch removes.
     obsolete: Vec<String>,
 }
 
@@ -87,24 +92,28 @@ impl Claims {
         self.own.remove(claim);
     }
 
-    /// Removes values from this replica's claims for a Service, because a reinvocation of the webhook no longer chose them.
+    /// Removes values from this replica's claims for a Service, because the webhook was invoked again and chose other values.
     pub(super) fn release(&mut self, service: &ServiceKey, is_unused: impl Fn(&Value) -> bool) {
         for claim in self.own.of_mut(service) {
             claim.values.retain(|value| !is_unused(value));
         }
     }
 
-    /// Forgets the claims that no longer matter. The claim of a retry or a rejection is kept for as long as another replica publishes the
-    /// claim that it overrides, because the overridden claim would otherwise look like a leak.
+    /// Forgets the claims that can no longer affect a choice.
+    ///
+    /// The claim of a retry or a rejection overrides an earlier claim. The overriding claim is kept while another replica still publishes
+    /// the earlier claim, which would otherwise look like a leak.
     pub(super) fn expire(&mut self, cache: &LedgerCache, now: Millis) {
         let mut kept = ByService::default();
         for claim in self.own.iter().filter(|claim| !self.is_cancelled(claim)) {
-            let is_needed = || claim.matters(cache, now) || self.overrides_another(claim, cache, now);
+            let is_needed =
+                || claim.can_affect_a_choice(cache, now) || self.overrides_another(claim, cache, now);
             if claim.is_current(now) || (is_needed() && !self.is_replaced(claim)) {
                 kept.push(claim.clone());
             }
         }
-        // Every replica that has seen a conflict publishes it. Another replica may still withdraw a current claim.
+        // Every replica that has seen a conflict publishes it. Another replica's current claim is skipped, because that replica may still
+        // withdraw it.
         let mut conflicts = BTreeMap::new();
         for claim in self.effective(cache, now).filter(|claim| claim.leaked(cache, now).next().is_some()) {
             if kept.contains(claim) || !claim.is_current(now) {
@@ -123,7 +132,9 @@ impl Claims {
 
     fn overrides_another(&self, claim: &Claim, cache: &LedgerCache, now: Millis) -> bool {
         let mut others = self.others.related_to(claim).iter();
-        others.any(|other| (claim.replaces(other) || claim.cancels(other)) && other.matters(cache, now))
+        others.any(|other| {
+            (claim.replaces(other) || claim.cancels(other)) && other.can_affect_a_choice(cache, now)
+        })
     }
 
     fn is_replaced(&self, claim: &Claim) -> bool {
@@ -151,9 +162,9 @@ impl Claims {
         claims.take_while(|other| other.is_for(&claim.service))
     }
 
-    /// Whether a claim matters, and has been neither replaced nor cancelled.
+    /// Whether a claim can still affect a choice, and has been neither replaced nor cancelled.
     fn is_effective(&self, claim: &Claim, cache: &LedgerCache, now: Millis) -> bool {
-        (claim.is_current(now) || (claim.matters(cache, now) && !self.is_replaced(claim)))
+        (claim.is_current(now) || (claim.can_affect_a_choice(cache, now) && !self.is_replaced(claim)))
             && !self.is_cancelled(claim)
     }
 
@@ -161,7 +172,7 @@ impl Claims {
         self.all().filter(move |claim| self.is_effective(claim, cache, now))
     }
 
-    /// The values that automatic choice must not use.
+    /// The values that the webhook must not choose: those that claims hold, and node ports that were just released.
     pub(super) fn pending(&self, cache: &LedgerCache, now: Millis) -> Vec<Value> {
         let recent = self.all().filter(|claim| claim.age(now) < LONGEST_WRITE);
         let held = recent
@@ -195,10 +206,10 @@ impl Claims {
         leaked.into_iter().collect()
     }
 
-    /// The claims of the requests for this Service that may still be stored.
-    pub(super) fn open(&self, service: &ServiceKey, cache: &LedgerCache, now: Millis) -> Vec<Claim> {
-        let of_service = self.of(service).filter(|claim| self.is_effective(claim, cache, now));
-        of_service.filter(|claim| claim.is_open(cache)).cloned().collect()
+    /// The claims for this Service whose requests may still be stored.
+    pub(super) fn in_flight(&self, service: &ServiceKey, cache: &LedgerCache, now: Millis) -> Vec<Claim> {
+        let effective_claims = self.of(service).filter(|claim| self.is_effective(claim, cache, now));
+        effective_claims.filter(|claim| claim.may_still_be_stored(cache)).cloned().collect()
     }
 
     /// The values that the API server frees because an update of this Service has just been rejected.
@@ -267,7 +278,7 @@ impl Claims {
                 if is_obsolete && !self.own.contains(&claim) {
                     self.own.push(claim.clone());
                 }
-                // Every replica repeats the conflicts that it knows of.
+                // Every replica publishes the conflicts that it knows of, so duplicates are skipped.
                 if claim.outcome != Outcome::Conflicted || !self.others.contains(&claim) {
                     self.others.push(claim);
                 }
@@ -297,17 +308,17 @@ mod tests {
         ledger
     }
 
-    fn create(values: &[Value]) -> Claim {
+    fn create_claim(values: &[Value]) -> Claim {
         let (seen, service) =
             (ResourceVersions { services: 7, addresses: 9 }, ServiceKey::new("shop", "web"));
         Claim { at: NOW, seen, service, values: values.to_vec(), base: None, outcome: Outcome::Unknown }
     }
 
-    fn update(values: &[Value]) -> Claim {
-        Claim { base: Some(7), ..create(values) }
+    fn update_claim(values: &[Value]) -> Claim {
+        Claim { base: Some(7), ..create_claim(values) }
     }
 
-    fn store(cache: &mut LedgerCache, version: u64, node_port: u16) {
+    fn store_service(cache: &mut LedgerCache, version: u64, node_port: u16) {
         let metadata = json!({"namespace": "shop", "name": "web", "resourceVersion": version.to_string()});
         let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": node_port}]});
         cache.set_service(&serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap(), 0);
@@ -329,11 +340,15 @@ mod tests {
     async fn other_replicas_respect_a_claim_until_its_request_is_rolled_back() {
         let (address, ledger) = (Value::parse("fd00::5").unwrap(), ledger());
         let service = ServiceKey::new("shop", "web\n1 1");
-        let second = replica_that_read(Claim { service, ..create(&[address, PORT]) }, NOW);
+        let second = replica_that_read(Claim { service, ..create_claim(&[address, PORT]) }, NOW);
         ledger.with(|cache| {
             assert!(second.is_contested(PORT, &ServiceKey::new("shop", "api"), cache, NOW));
             cache.releases.note_deleted_ip_address(address, 9);
-            assert_eq!(second.pending(cache, NOW), [address, PORT], "a late event about the previous holder");
+            assert_eq!(
+                second.pending(cache, NOW),
+                [address, PORT],
+                "the deletion of an older IPAddress does not end the claim"
+            );
             cache.releases.note_deleted_ip_address(address, 10);
             assert_eq!(second.pending(cache, NOW), [PORT]);
         });
@@ -343,7 +358,7 @@ mod tests {
 
     #[test]
     fn another_replica_avoids_an_expired_claim_until_its_request_must_have_ended() {
-        let second = replica_that_read(create(&[PORT]), EXPIRED);
+        let second = replica_that_read(create_claim(&[PORT]), EXPIRED);
         ledger().with(|cache| {
             assert_eq!(
                 (second.pending(cache, EXPIRED), second.overdue(cache, EXPIRED)),
@@ -351,16 +366,20 @@ mod tests {
             );
             assert_eq!(second.overdue(cache, NOW + 60_000), []);
             cache.releases.note_release_by_service(PORT, 8);
-            assert_eq!(second.overdue(cache, EXPIRED), [], "its Service was stored and deleted");
+            assert_eq!(
+                second.overdue(cache, EXPIRED),
+                [],
+                "the claim ends once its Service was stored and deleted"
+            );
         });
     }
 
     #[test]
     fn an_update_holds_its_address_for_as_long_as_it_can_be_stored() {
         let address = Value::parse("10.96.0.5").unwrap();
-        let second = replica_that_read(update(&[address, PORT]), NOW);
+        let second = replica_that_read(update_claim(&[address, PORT]), NOW);
         ledger().with(|cache| {
-            store(cache, 7, 30000);
+            store_service(cache, 7, 30000);
             cache.releases.note_deleted_ip_address(address, 10);
             assert_eq!(second.pending(cache, NOW), [address, PORT]);
             assert_eq!(second.pending(cache, NOW + 34_000), [address]);
@@ -370,16 +389,17 @@ mod tests {
 
     #[test]
     fn leaked_reports_only_a_valid_update_that_conflicted_with_another_write() {
-        let valid = replica_that_read(update(&[PORT]), NOW);
-        let invalid = replica_that_read(Claim { outcome: Outcome::Failing, ..update(&[PORT]) }, NOW);
+        let valid = replica_that_read(update_claim(&[PORT]), NOW);
+        let invalid =
+            replica_that_read(Claim { outcome: Outcome::ExpectedToFail, ..update_claim(&[PORT]) }, NOW);
         ledger().with(|cache| {
-            store(cache, 7, 30000);
-            assert_eq!(valid.leaked(cache, NOW), [], "it may still be stored");
-            store(cache, 8, 30000);
+            store_service(cache, 7, 30000);
+            assert_eq!(valid.leaked(cache, NOW), [], "the update may still be stored");
+            store_service(cache, 8, 30000);
             assert_eq!((valid.leaked(cache, NOW), invalid.leaked(cache, NOW)), (vec![PORT], vec![]));
-            assert_eq!(valid.leaked(cache, NOW + 20_000), [], "the other write came long after it");
+            assert_eq!(valid.leaked(cache, NOW + 20_000), [], "the other write came long after the update");
             for (version, port) in [(9, 30001), (10, 30000)] {
-                store(cache, version, port);
+                store_service(cache, version, port);
                 assert_eq!(valid.leaked(cache, NOW), [], "the port has been allocated since");
             }
         });
@@ -390,12 +410,14 @@ mod tests {
     #[case::after_its_lifetime(EXPIRED)]
     #[tokio::test(start_paused = true)]
     async fn a_retry_on_another_replica_replaces_the_rejected_update(#[case] at: Millis) {
-        let (mut second, ledger) = (replica_that_read(update(&[PORT]), NOW), ledger());
-        second.add(Claim { at, ..update(&[Value::Port(30002)]) });
+        let (mut second, ledger) = (replica_that_read(update_claim(&[PORT]), NOW), ledger());
+        second.add(Claim { at, ..update_claim(&[Value::Port(30002)]) });
         let is_held =
             ledger.with(|cache| second.is_contested(PORT, &ServiceKey::new("shop", "api"), cache, at));
-        assert_eq!(is_held, at < EXPIRED, "the first update may only be slow");
-        ledger.with(|cache| [(7, 30000), (8, 30002)].map(|(version, port)| store(cache, version, port)));
+        assert_eq!(is_held, at < EXPIRED, "the first claim holds its port until it expires");
+        ledger.with(|cache| {
+            [(7, 30000), (8, 30002)].map(|(version, port)| store_service(cache, version, port))
+        });
         tokio::time::advance(Duration::from_secs(10)).await;
         let now = EXPIRED + 10_000;
         ledger.with(|cache| {
@@ -406,11 +428,12 @@ mod tests {
 
     #[test]
     fn an_update_that_another_replica_rejected_has_not_leaked() {
-        let mut second = replica_that_read(Claim { outcome: Outcome::Rejected, ..update(&[PORT]) }, NOW);
-        second.add(update(&[PORT]));
+        let mut second =
+            replica_that_read(Claim { outcome: Outcome::Rejected, ..update_claim(&[PORT]) }, NOW);
+        second.add(update_claim(&[PORT]));
         ledger().with(|cache| {
-            store(cache, 7, 30000);
-            store(cache, 8, 30000);
+            store_service(cache, 7, 30000);
+            store_service(cache, 8, 30000);
             assert_eq!((second.leaked(cache, NOW), second.pending(cache, NOW)), (vec![], vec![PORT]));
             assert_eq!(second.rolled_back(&ServiceKey::new("shop", "web"), cache, NOW), [PORT]);
             second.expire(cache, NOW);
@@ -420,8 +443,8 @@ mod tests {
 
     #[test]
     fn an_old_claim_does_not_replace_a_new_one() {
-        let mut second = replica_that_read(create(&[PORT]), NOW);
-        second.add(Claim { at: NOW - 100_000, ..create(&[Value::Port(30002)]) });
+        let mut second = replica_that_read(create_claim(&[PORT]), NOW);
+        second.add(Claim { at: NOW - 100_000, ..create_claim(&[Value::Port(30002)]) });
         assert!(ledger().with(|cache| second.is_contested(
             PORT,
             &ServiceKey::new("shop", "api"),
@@ -433,10 +456,10 @@ mod tests {
     #[test]
     fn a_retry_does_not_end_the_hold_on_an_address() {
         let address = Value::parse("10.96.0.5").unwrap();
-        let mut second = replica_that_read(update(&[address]), NOW);
-        second.add(Claim { at: EXPIRED, outcome: Outcome::Failing, ..update(&[address]) });
+        let mut second = replica_that_read(update_claim(&[address]), NOW);
+        second.add(Claim { at: EXPIRED, outcome: Outcome::ExpectedToFail, ..update_claim(&[address]) });
         ledger().with(|cache| {
-            store(cache, 7, 30000);
+            store_service(cache, 7, 30000);
             assert_eq!(second.pending(cache, NOW + 20_000), [address]);
         });
     }
@@ -444,20 +467,20 @@ mod tests {
     #[test]
     fn a_new_replica_does_not_mistake_a_finished_update_for_a_leak() {
         ledger().with(|cache| {
-            store(cache, 9, 30000);
-            assert_eq!(replica_that_read(update(&[PORT]), EXPIRED).leaked(cache, EXPIRED), []);
+            store_service(cache, 9, 30000);
+            assert_eq!(replica_that_read(update_claim(&[PORT]), EXPIRED).leaked(cache, EXPIRED), []);
         });
     }
 
     #[test]
-    fn a_leak_outlives_the_annotation_of_a_dead_replica() {
+    fn a_replica_adopts_the_claims_of_a_dead_replica_and_still_reports_their_leaks() {
         let now = NOW + 5 * EPOCH;
         let (mut second, mut third) = (
-            replica_that_read(Claim { outcome: Outcome::Conflicted, ..update(&[PORT]) }, now),
+            replica_that_read(Claim { outcome: Outcome::Conflicted, ..update_claim(&[PORT]) }, now),
             Claims::new(3),
         );
         ledger().with(|cache| {
-            store(cache, 8, 30000);
+            store_service(cache, 8, 30000);
             second.expire(cache, now);
             assert_eq!(second.encode(now)[&format!("{PREFIX}{:016x}-{}", 1, NOW / EPOCH)], None);
             third.decode(&lease(&second, now), now);
@@ -472,14 +495,17 @@ mod tests {
     fn leaked_ignores_thousands_of_denied_updates_but_reports_the_leak_of_another_service() {
         let mut claims = Claims::new(1);
         let service = ServiceKey::new("shop", "api");
-        claims.add(Claim { service, base: Some(3), outcome: Outcome::Conflicted, ..update(&[PORT]) });
+        claims.add(Claim { service, base: Some(3), outcome: Outcome::Conflicted, ..update_claim(&[PORT]) });
         ledger().with(|cache| {
-            store(cache, 99, 30000);
+            store_service(cache, 99, 30000);
             for attempt in 100..2600 {
-                store(cache, attempt.into(), 30000);
-                claims.add(Claim { base: Some(attempt.into()), ..update(&[Value::Port(30000 + attempt)]) });
+                store_service(cache, attempt.into(), 30000);
+                claims.add(Claim {
+                    base: Some(attempt.into()),
+                    ..update_claim(&[Value::Port(30000 + attempt)])
+                });
             }
-            store(cache, 2600, 30000);
+            store_service(cache, 2600, 30000);
             claims.expire(cache, EXPIRED);
             assert_eq!(claims.overtaken(&ServiceKey::new("shop", "web"), cache, EXPIRED).len(), 2500);
             assert_eq!(claims.leaked(cache, EXPIRED), [PORT]);
@@ -488,12 +514,12 @@ mod tests {
 
     #[test]
     fn only_the_newest_conflict_over_the_same_values_is_kept() {
-        let newest = Claim { at: NOW + 1, base: Some(8), ..update(&[PORT]) };
-        let mut second = replica_that_read(update(&[PORT]), NOW);
+        let newest = Claim { at: NOW + 1, base: Some(8), ..update_claim(&[PORT]) };
+        let mut second = replica_that_read(update_claim(&[PORT]), NOW);
         second.add(newest.clone());
         ledger().with(|cache| {
             for version in 7..=9 {
-                store(cache, version, 30000);
+                store_service(cache, version, 30000);
             }
             second.expire(cache, EXPIRED);
         });
@@ -502,7 +528,7 @@ mod tests {
     }
 
     /// Adds more claims than an annotation can hold.
-    fn flood(claims: &mut Claims, claim: impl Fn(u16) -> Claim) {
+    fn overfill_annotation(claims: &mut Claims, claim: impl Fn(u16) -> Claim) {
         for number in 1..1000 {
             claims.add(Claim { values: vec![Value::Port(31000 + number)], ..claim(number) });
         }
@@ -525,30 +551,30 @@ mod tests {
         let addresses: Vec<Value> =
             (1..500).map(|host| Value::parse(&format!("fd00::{host}")).unwrap()).collect();
         for address in &addresses {
-            claims.add(update(&[*address]));
+            claims.add(update_claim(&[*address]));
         }
-        flood(&mut claims, |number| {
+        overfill_annotation(&mut claims, |number| {
             let service = ServiceKey::new("shop", format!("api-{number}"));
-            Claim { at: now - 1, service, base, outcome, ..create(&[]) }
+            Claim { at: now - 1, service, base, outcome, ..create_claim(&[]) }
         });
-        claims.add(Claim { at: now, service: ServiceKey::new("shop", "new"), ..create(&[PORT]) });
+        claims.add(Claim { at: now, service: ServiceKey::new("shop", "new"), ..create_claim(&[PORT]) });
 
         let reader = read_by_another_replica(&claims, now);
         let pending = ledger().with(|cache| {
-            store(cache, 7, 30000);
+            store_service(cache, 7, 30000);
             reader.pending(cache, now)
         });
         assert_eq!(addresses.iter().find(|address| !pending.contains(address)), None);
-        assert!(pending.contains(&PORT), "the addresses displace no new claim either");
-        assert!(reader.all().count() < claims.all().count(), "the other claims are limited");
+        assert!(pending.contains(&PORT), "the addresses do not displace a new claim");
+        assert!(reader.all().count() < claims.all().count(), "some of the other claims are omitted");
     }
 
     #[test]
     fn the_denied_updates_of_one_service_do_not_displace_the_leak_of_another() {
         let (mut claims, now) = (Claims::new(1), NOW + 100_000);
-        let leak = Claim { outcome: Outcome::Conflicted, ..update(&[PORT]) };
+        let leak = Claim { outcome: Outcome::Conflicted, ..update_claim(&[PORT]) };
         claims.add(leak.clone());
-        flood(&mut claims, |number| Claim {
+        overfill_annotation(&mut claims, |number| Claim {
             at: NOW + Millis::from(number),
             service: ServiceKey::new("shop", "api"),
             base: Some(number.into()),
@@ -560,16 +586,16 @@ mod tests {
     #[test]
     fn current_claims_are_published_before_those_of_any_other_service() {
         let (mut claims, now) = (Claims::new(1), NOW + 100_000);
-        flood(&mut claims, |number| Claim {
+        overfill_annotation(&mut claims, |number| Claim {
             service: ServiceKey::new("shop", format!("api-{number}")),
             outcome: Outcome::Conflicted,
-            ..update(&[])
+            ..update_claim(&[])
         });
         for port in 30000..30100 {
             claims.add(Claim {
                 at: now,
                 service: ServiceKey::new("shop", ""),
-                ..create(&[Value::Port(port)])
+                ..create_claim(&[Value::Port(port)])
             });
         }
         let reader = read_by_another_replica(&claims, now);
@@ -578,6 +604,6 @@ mod tests {
 
     #[test]
     fn the_claims_of_release_0_3_are_read_as_creates() {
-        assert_eq!(Claim::parse("1000000 7 9 shop/web 30001"), Some(create(&[PORT])));
+        assert_eq!(Claim::parse("1000000 7 9 shop/web 30001"), Some(create_claim(&[PORT])));
     }
 }

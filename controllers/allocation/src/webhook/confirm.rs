@@ -1,5 +1,7 @@
 //! Confirms with the API server that a pool is full, before a Service is rejected.
 //!
+//! A *value* is a cluster IP or a node port. Its *holder* is the Service or IPAddress that has it.
+//!
 //! The confirmation reads the Services and IPAddresses that hold the pool's values, one by one. So its cost grows with the size of the
 //! pool, not with the size of the cluster. Such reads go to etcd even when the API server's own cache lags.
 
@@ -19,10 +21,11 @@ use tokio::time::Instant;
 use crate::ledger::{Ledger, RecordKind};
 use crate::objects::Stored;
 
-/// A confirmation serves only the requests that began before it, and the API server waits no longer than this for any of them.
+/// How long a confirmation is kept. A request can use only a confirmation that began after the request arrived. After this time, all
+/// such requests have timed out.
 const CONFIRMATION_LIFETIME: Duration = Duration::from_secs(30);
 
-/// The most objects of a kind that are read for one pool.
+/// For one pool, at most this many Services and this many IPAddresses are read.
 const MAX_READS: usize = 256;
 const CONCURRENT_READS: usize = 8;
 
@@ -45,7 +48,8 @@ impl Confirmer {
         Self { client, ledger, confirmed: Mutex::default() }
     }
 
-    /// Removes from the cache the values of these pools that were released before `since`. Returns whether every holder could be read.
+    /// Refreshes the cached holders of these pools, so that the cache shows every release before `since`. Returns whether every holder
+    /// could be read.
     pub(super) async fn confirm(&self, pools: &[String], since: Instant) -> bool {
         let mut confirmed = self.confirmed.lock().await;
         confirmed.retain(|_, confirmation| confirmation.begun.elapsed() < CONFIRMATION_LIFETIME);
@@ -79,6 +83,7 @@ impl Confirmer {
         })
     }
 
+    /// The pool's addresses that have an IPAddress, but that no cached Service has.
     fn unbound_addresses_in(&self, pool: &str) -> Vec<String> {
         self.ledger.with(|cache| {
             let unbound = cache.unbound_addresses().map(|(address, _)| Value::Address(address));

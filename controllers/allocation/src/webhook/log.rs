@@ -1,11 +1,13 @@
 //! The log lines of a decision.
+//!
+//! A *value* is a cluster IP or a node port.
 
 use service_allocators::pools::object_name;
 
 use super::decide::{ChosenValue, Decision, Reason};
 use super::review::{Change, Stage, Verdict};
 
-/// Logs a decision that chose values, warned of a rule or rejected the request. Other decisions are logged at debug level.
+/// Logs a decision. The level is info if it chose values, warned of a broken rule or rejected the request, and debug otherwise.
 pub(super) fn decision(stage: Stage, change: &Change, decision: &Decision) {
     if !decision.descriptions.is_empty() {
         chosen_values(stage, change, decision);
@@ -43,11 +45,11 @@ fn outcome(stage: Stage, change: &Change, decision: &Decision) {
         (!all.is_empty()).then(|| all.join(", "))
     };
     let (message, explanation) = match &decision.verdict {
-        Verdict::Set(_) => ("chose values for a request that will not be stored", None),
-        Verdict::LeaveAlone => ("admitted a Service with a warning", decision.warnings.first()),
-        Verdict::Refuse(why) => ("rejected a Service", Some(why)),
+        Verdict::Patch(_) => ("chose values for a request that will not be stored", None),
+        Verdict::Admit => ("admitted a Service with a warning", decision.warnings.first()),
+        Verdict::Reject(explanation) => ("rejected a Service", Some(explanation)),
         Verdict::Superseded => ("asked for a retry of an update that another write overtook", None),
-        Verdict::Exists(_) => ("rejected a Service", None),
+        Verdict::AlreadyExists(_) => ("rejected a Service", None),
     };
     tracing::info!(
         webhook = ?stage,
@@ -63,7 +65,7 @@ fn outcome(stage: Stage, change: &Change, decision: &Decision) {
     );
 }
 
-/// The number of values from an earlier invocation that the response takes back, if there are any.
+/// When the webhook is reinvoked, it first removes the values that it chose earlier. Returns their number, or `None` if it is zero.
 fn withdrawn(change: &Change) -> Option<usize> {
     Some(change.withdrawn.values.len()).filter(|count| *count > 0)
 }

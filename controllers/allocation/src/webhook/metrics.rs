@@ -10,11 +10,14 @@ use prometheus_client::registry::Registry;
 
 use super::review::{Stage, Verdict};
 
-/// The outcome of a request.
+/// The outcome of a request. The names of the variants are the values of the label `outcome`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
 enum ResponseKind {
+    /// The webhook chose nothing, and the request broke no rule.
     LeftAlone,
+    /// The webhook set cluster IPs or node ports.
     Steered,
+    /// The webhook rejected the request.
     Refused,
 }
 
@@ -24,7 +27,7 @@ struct Labels {
     outcome: ResponseKind,
 }
 
-/// The series, registered once.
+/// The webhook's metrics. Clones share the same series.
 #[derive(Debug, Clone)]
 pub struct WebhookMetrics {
     requests: Family<Labels, Counter>,
@@ -65,9 +68,9 @@ impl WebhookMetrics {
 
     pub(super) fn count(&self, webhook: Stage, verdict: &Verdict, took: Duration) {
         let outcome = match verdict {
-            Verdict::LeaveAlone | Verdict::Exists(_) | Verdict::Superseded => ResponseKind::LeftAlone,
-            Verdict::Set(_) => ResponseKind::Steered,
-            Verdict::Refuse(_) => ResponseKind::Refused,
+            Verdict::Admit | Verdict::AlreadyExists(_) | Verdict::Superseded => ResponseKind::LeftAlone,
+            Verdict::Patch(_) => ResponseKind::Steered,
+            Verdict::Reject(_) => ResponseKind::Refused,
         };
         self.requests.get_or_create(&Labels { webhook, outcome }).inc();
         self.seconds.observe(took.as_secs_f64());

@@ -5,11 +5,12 @@
 //!                        v
 //!   review --> batch --> decide (pure) --> claim in the Lease --> response
 //!                  ^      |
-//!                  +- confirm, before a full pool rejects
+//!                  +- confirm that a pool is full, before rejecting
 //! ```
 //!
-//! It fills in cluster IPs and node ports before the API server would choose them, and rejects values that a rule forbids. The API server
-//! still makes every allocation. The module `claim` describes where the API server's allocation records cannot be relied on.
+//! The webhook fills in *values* (cluster IPs and node ports) before the API server would choose them, and rejects values that a rule
+//! forbids. The API server still makes every allocation. Until the Service is stored, a *claim* sets its values aside. The
+//! replicas share their claims through a Lease. The module `claim` describes when the API server's IPAddresses cannot be relied on.
 
 mod annotation;
 mod attempt;
@@ -59,7 +60,7 @@ const RESPONSE_LIFETIME: Seconds = 5;
 pub struct Settings {
     /// The API server's `--service-node-port-range`.
     pub node_ports: NodePortRange,
-    /// The share of the free values that this replica prefers when it cannot claim values in the Lease.
+    /// While the Lease cannot be written, each replica prefers its own share of the free values. This is the share of this replica.
     pub share: Share,
 }
 
@@ -117,7 +118,7 @@ impl Webhook {
         Ok(self.respond(&request, decision))
     }
 
-    /// A Service that cannot be checked is rejected, unless there is no rule that it could break.
+    /// Rejects a Service that cannot be decoded. It is admitted only if it is a system Service or the cluster has no rules.
     fn decide_undecodable(&self, key: &ServiceKey, error: &str) -> Decision {
         if is_system_service(key) || !self.ledger.with(|cache| cache.has_rules()) {
             return Decision::default();
@@ -131,14 +132,15 @@ impl Webhook {
             decision = message,
             "rejected a Service"
         );
-        Decision { verdict: Verdict::Refuse(message), ..Decision::default() }
+        Decision { verdict: Verdict::Reject(message), ..Decision::default() }
     }
 
     /// Whether the request can be admitted without a decision. The API server rejects an invalid namespace itself.
     fn is_trivial(&self, stage: Stage, change: &Change) -> bool {
         let namespace = change.key.namespace();
         let now = Timestamp::now().as_second();
-        !dns_label(namespace).is_empty()
+        let is_namespace_invalid = !dns_label(namespace).is_empty();
+        is_namespace_invalid
             || self.ledger.with(|cache| {
                 Input { cache, change, namespace: cache.labels(namespace), hints: &Hints::default(), now }
                     .is_trivial(stage)
@@ -148,7 +150,7 @@ impl Webhook {
     /// The earlier decision, if the API server has repeated this request. A repeated request must not claim more values.
     fn cached_decision(&self, request: &Request) -> Option<Decision> {
         let mut responses = self.responses.lock();
-        responses.forget(Timestamp::now().as_second());
+        responses.drop_expired(Timestamp::now().as_second());
         responses
             .find(&request.uid, request.fingerprint)
             .map(|verdict| Decision { verdict, ..Decision::default() })
@@ -166,8 +168,8 @@ impl Webhook {
             log::decision(*stage, change, &decision);
             let withdrawal = &change.withdrawn.patch;
             decision.verdict = match decision.verdict {
-                Verdict::LeaveAlone if !withdrawal.is_empty() => Verdict::Set(withdrawal.clone()),
-                Verdict::Set(patch) => Verdict::Set([withdrawal.clone(), patch].concat()),
+                Verdict::Admit if !withdrawal.is_empty() => Verdict::Patch(withdrawal.clone()),
+                Verdict::Patch(patch) => Verdict::Patch([withdrawal.clone(), patch].concat()),
                 verdict => verdict,
             };
         }

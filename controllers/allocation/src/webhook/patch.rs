@@ -1,4 +1,4 @@
-//! The JSON patch of a response, and how the webhook recognises its own values when it is reinvoked.
+//! The JSON patch of a response, and how a reinvoked webhook recognises the values (cluster IPs and node ports) that it chose earlier.
 //!
 //! A reinvocation has a new UID and may reach another replica, so the object itself has to record which values we chose. A status
 //! condition serves as that record: it passes through the other mutating webhooks, and the API server discards the status of a create or
@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::json;
 use service_allocators::pools::Value;
 
-/// The type of the condition, whose message lists the values. `manifests/webhook-strict` also names it.
+/// The type of the condition, whose message lists the values. `manifests/webhook-strict` also uses this name.
 const CHOSEN: &str = "service-control-plane.io/Chosen";
 
 /// One operation of a JSON patch.
@@ -51,11 +51,12 @@ pub(super) struct Withdrawn {
     pub(super) patch: Vec<Operation>,
 }
 
-/// Removes from `service` the values that an earlier invocation marked as chosen. Values that another webhook has put in their place
-/// stay.
+/// Removes from `service` the values that an earlier invocation marked as chosen. If another webhook has replaced such a value, the
+/// replacement stays.
 pub(super) fn withdraw(service: &mut Service) -> Withdrawn {
     let conditions = service.status.as_mut().and_then(|status| status.conditions.as_mut());
-    let marker = conditions.and_then(|all| Some(all.remove(all.iter().position(|one| one.type_ == CHOSEN)?)));
+    let marker = conditions
+        .and_then(|all| Some(all.remove(all.iter().position(|condition| condition.type_ == CHOSEN)?)));
     let (Some(marker), Some(spec)) = (marker, &mut service.spec) else { return Withdrawn::default() };
     let values: Vec<Value> = marker.message.split(' ').filter_map(Value::parse).collect();
     let is_ours = |text: &str| Value::parse(text).is_some_and(|value| values.contains(&value));

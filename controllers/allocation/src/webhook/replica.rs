@@ -1,4 +1,8 @@
 //! A webhook that cooperates with other replicas, and checks its cache against the API server where that matters.
+//!
+//! A *value* is a cluster IP or a node port. A *claim* sets the values of a request aside until the Service is stored. A
+//! request is *superseded* if another write changes the Service first. The API server may then *leak* its values: they stay allocated
+//! although no Service has them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::attempt::Job;
-use super::batch::{BATCH, Batcher, Queued, RETRY, call_deadline};
+use super::batch::{Batcher, MAX_BATCH_SIZE, Queued, RETRY_INTERVAL, call_deadline};
 use super::confirm::Confirmer;
 use super::decide::{Decision, Reason};
 use super::review::{Change, Malformed, Subject, Verdict};
@@ -22,7 +26,7 @@ use super::{Request, Stage, Webhook};
 use crate::ledger::{LONGEST_REQUEST, version_of};
 use crate::objects::Stored;
 
-/// The kinds whose objects forbid values.
+/// The kinds of object that define which values a Service may not use.
 const KINDS_WITH_RULES: [&str; 2] = ["nodeportranges", "servicepools"];
 
 /// Why a review gets no response. The API server then applies the `failurePolicy`.
@@ -37,7 +41,7 @@ pub enum ReviewError {
     NotReady,
     /// The webhook would reject the request, but only on the evidence of a cache whose watch is failing.
     #[error(
-        "the webhook cannot check the Service, because its cache of {0} is stale; its log names the cause"
+        "the webhook cannot check the Service, because its cache of {0} is stale; the webhook's log names the cause"
     )]
     Stale(&'static str),
 }
@@ -66,7 +70,7 @@ impl Replica {
         namespace: &str,
         lease: &str,
     ) -> (Self, impl Future<Output = ()> + use<>) {
-        let (queue, jobs) = mpsc::channel(BATCH);
+        let (queue, jobs) = mpsc::channel(MAX_BATCH_SIZE);
         let confirmer = Arc::new(Confirmer::new(client.clone(), webhook.ledger.clone()));
         let batcher = Batcher {
             ledger: webhook.ledger.clone(),
@@ -76,12 +80,12 @@ impl Replica {
             namespaces: Api::all(client.clone()),
             metrics: webhook.metrics.clone(),
             share: webhook.share,
-            isolated: false,
+            is_isolated: false,
         };
         (Self { webhook, client, confirmer, queue }, batcher.run(jobs))
     }
 
-    /// Responds to an AdmissionReview, whose response the API server awaits for `timeout`.
+    /// Responds to an AdmissionReview. `timeout` is how long the API server waits for the response.
     pub async fn review(&self, stage: Stage, body: &[u8], timeout: Duration) -> Result<Vec<u8>, ReviewError> {
         let request = Request::read(stage, body)?;
         let deadline = request.arrived + timeout * 7 / 10;
@@ -89,7 +93,7 @@ impl Replica {
             (Some(decision), _) => decision,
             (None, Subject::Change(change)) => self.decide_unless_stale(stage, change, deadline).await?,
             (None, Subject::Undecodable { key, error }) => {
-                self.caches_filled(deadline).await?;
+                self.wait_for_caches(deadline).await?;
                 self.webhook.decide_undecodable(key, error)
             }
             (None, Subject::Other) => Decision::default(),
@@ -97,15 +101,15 @@ impl Replica {
         Ok(self.webhook.respond(&request, decision))
     }
 
-    async fn caches_filled(&self, deadline: Instant) -> Result<(), ReviewError> {
+    async fn wait_for_caches(&self, deadline: Instant) -> Result<(), ReviewError> {
         while !self.webhook.ledger.with(|cache| cache.is_complete()) {
-            timeout_at(deadline, sleep(RETRY)).await.map_err(|_| ReviewError::NotReady)?;
+            timeout_at(deadline, sleep(RETRY_INTERVAL)).await.map_err(|_| ReviewError::NotReady)?;
         }
         Ok(())
     }
 
-    /// A kind whose cache is stale and could make this rejection wrong. A kind that defines no rules matters only if the rejection is for
-    /// a full pool that the API server has not confirmed.
+    /// A kind of object whose stale cache could make this rejection wrong. The kinds that define rules always matter. All kinds matter
+    /// if the rejection is for a full pool and the API server could not confirm that the pool is full.
     fn stale_kind_affecting(&self, rejection: &Decision) -> Option<&'static str> {
         let matters = |kind: &&str| rejection.is_unconfirmed || KINDS_WITH_RULES.contains(kind);
         self.webhook.ledger.with(|cache| cache.stale_kinds().find(matters))
@@ -124,7 +128,8 @@ impl Replica {
             let stale = self.webhook.ledger.with(|cache| cache.stale_kinds().next());
             if let Some(kind) = stale.filter(|_| !decision.claim.is_empty()) {
                 decision.warnings.push(format!(
-                    "the webhook's cache of {kind} is stale, so it may have chosen a value that is in use; its log names the cause"
+                    "the webhook's cache of {kind} is stale, so it may have chosen a value that is in use; the webhook's log names \
+                     the cause"
                 ));
             }
             return Ok(decision);
@@ -135,7 +140,7 @@ impl Replica {
         // After a restart of the API server, the watches resume within a moment.
         let wait_until = call_deadline(deadline);
         while let Some(kind) = self.stale_kind_affecting(&decision) {
-            if timeout_at(wait_until, sleep(RETRY)).await.is_err() {
+            if timeout_at(wait_until, sleep(RETRY_INTERVAL)).await.is_err() {
                 let error = ReviewError::Stale(kind);
                 tracing::warn!(namespace = change.key.namespace(), service = change.key.name(), "{error}");
                 return Err(error);
@@ -150,7 +155,7 @@ impl Replica {
         change: &Arc<Change>,
         deadline: Instant,
     ) -> Result<Decision, ReviewError> {
-        self.caches_filled(deadline).await?;
+        self.wait_for_caches(deadline).await?;
         let mut job = Job::new(stage, Arc::clone(change), deadline);
         if stage == Stage::Validate
             && self.could_leak_from_a_pool(change)
@@ -169,7 +174,7 @@ impl Replica {
             decision = self.decide_job(&mut job).await?;
             decision.is_unconfirmed = !is_confirmed;
         }
-        // The write that superseded the request may itself have taken the values that are missing.
+        // The values may be unavailable only because a competing write of this same Service took them.
         if decision.rejects()
             && (change.old.is_none() || decision.names_a_pool())
             && let Some(superseded) = self.decide_if_superseded(&job).await?
@@ -179,7 +184,8 @@ impl Replica {
         Ok(decision)
     }
 
-    /// Whether the request is an update that adds a pool's value. Other values may leak, as they do without the webhook.
+    /// Whether the request is an update that adds a pool's value. Leaks of values outside the pools are tolerated, because they also happen
+    /// without the webhook.
     fn could_leak_from_a_pool(&self, change: &Change) -> bool {
         let added = change.added(&change.new);
         change.old.is_some()
@@ -216,14 +222,15 @@ impl Replica {
     /// update is rejected instead.
     async fn decide_if_superseded(&self, job: &Job) -> Result<Option<Decision>, ReviewError> {
         let (key, ledger) = (&job.change.key, &self.webhook.ledger);
-        if !dns_label(key.name()).is_empty() {
+        let is_name_invalid = !dns_label(key.name()).is_empty();
+        if is_name_invalid {
             return Ok(None);
         }
         let version_before = ledger.with(|cache| cache.service_version(key));
         let Some(stored) = self.read(key, job.deadline).await else { return Ok(None) };
         match (job.change.base(), stored) {
             (None, None) => {
-                // The values of a deleted Service are released for its successor.
+                // If a deleted Service of this name is still cached, remove it, so that the new Service can get its values.
                 ledger.with(|cache| {
                     cache.service_not_found(key, &version_before, Timestamp::now().as_second())
                 });
@@ -242,24 +249,30 @@ impl Replica {
         Ok(self.submit(Job { is_superseded: true, ..job.clone() }).await?.unwrap_or_default())
     }
 
-    /// Decides the create of a Service that exists.
+    /// Decides a request to create a Service that already exists.
     ///
-    /// The API server repeats an apply or a PUT that lost a race as an update, and admission cannot distinguish such requests from a
-    /// POST. Any other request gets its 409 here: the API server would first allocate values of its own choice, which the webhook may
-    /// have given to another request.
+    /// If the Service is recent, the request may be an apply or a PUT that lost the race to create it. The API server repeats such a
+    /// request as an update, and admission cannot distinguish it from a POST, so the request is admitted if possible.
+    ///
+    /// Otherwise the webhook itself returns the 409. If it left that to the API server, the server would first choose and allocate values
+    /// itself, and the webhook may already have given those values to another request.
     async fn decide_duplicate(&self, job: &Job, existing: &Service) -> Result<Decision, ReviewError> {
         let key = &job.change.key;
         if is_system_service(key) {
             return Ok(Decision::default());
         }
-        if may_have_won_a_race(existing, Timestamp::now()) {
+        if may_be_newer_than_request(existing, Timestamp::now()) {
             let decision = self.decide_superseded(job).await?;
             if !decision.rejects() {
                 return Ok(decision);
             }
         }
         let reasons = vec![Reason { value: None, pool: None, rule: "AlreadyExists" }];
-        Ok(Decision { verdict: Verdict::Exists(key.name().to_owned()), reasons, ..Decision::default() })
+        Ok(Decision {
+            verdict: Verdict::AlreadyExists(key.name().to_owned()),
+            reasons,
+            ..Decision::default()
+        })
     }
 
     /// Reads a Service. Returns `None` if the read fails or times out, and `Some(None)` if the Service does not exist.
@@ -270,8 +283,8 @@ impl Replica {
     }
 }
 
-/// Whether a Service may have been created after a request that is still in flight began.
-fn may_have_won_a_race(existing: &Service, now: Timestamp) -> bool {
+/// Whether the Service is so recent that it may have been created while the current request was in flight.
+fn may_be_newer_than_request(existing: &Service, now: Timestamp) -> bool {
     let meta = &existing.metadata;
     let is_recent = |created: &Time| now.duration_since(created.0).unsigned_abs() < LONGEST_REQUEST;
     meta.deletion_timestamp.is_none() && meta.creation_timestamp.as_ref().is_some_and(is_recent)

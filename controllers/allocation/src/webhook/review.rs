@@ -47,7 +47,7 @@ pub enum Stage {
 pub(super) struct Change {
     /// The name is empty if it is yet to be generated.
     pub(super) key: ServiceKey,
-    /// The new Service, without the values that an earlier invocation of the webhook chose (see `withdrawn`).
+    /// The new Service, without the cluster IPs and node ports that an earlier invocation of the webhook chose (see `withdrawn`).
     pub(super) new: Service,
     pub(super) old: Option<Service>,
     pub(super) dry_run: bool,
@@ -60,13 +60,14 @@ impl Change {
         self.old.as_ref().map(|old| version_of(&old.metadata))
     }
 
-    /// Whether an update requires another resource version than the Service has. The API server rejects it before it allocates.
+    /// Whether an update specifies a resource version that is not the Service's current one. The API server rejects such an update before
+    /// allocating anything.
     pub(super) fn has_failed_precondition(&self) -> bool {
         let required = version_of(&self.new.metadata);
         !matches!(required, 0 | u64::MAX) && self.base().is_some_and(|base| base != required)
     }
 
-    /// The values of `service` that the Service did not have before the change.
+    /// The cluster IPs and node ports of `service` that are not in `self.old`.
     pub(super) fn added(&self, service: &Service) -> Vec<pools::Value> {
         let held = self.old.as_ref().map(values_of).unwrap_or_default();
         values_of(service).into_iter().filter(|value| !held.contains(value)).collect()
@@ -78,15 +79,15 @@ impl Change {
 pub(super) enum Verdict {
     /// Admit the Service unchanged.
     #[default]
-    LeaveAlone,
+    Admit,
     /// Admit it with this patch.
-    Set(Vec<Operation>),
+    Patch(Vec<Operation>),
     /// Reject it with this message.
-    Refuse(String),
-    /// A Service of this name exists: the 409 that the API server would return.
-    Exists(String),
-    /// The update is based on an outdated Service. If this was the API server's first attempt at the update, the server repeats it. After
-    /// a later attempt, client-go retries the request.
+    Reject(String),
+    /// Reject it because a Service of this name exists, with the same 409 that the API server would return.
+    AlreadyExists(String),
+    /// The update is based on an outdated Service. If this was the API server's first attempt at the update, the server repeats it.
+    /// Otherwise the client gets a 429, which client-go retries.
     Superseded,
 }
 
@@ -94,7 +95,7 @@ pub(super) enum Verdict {
 #[derive(Debug)]
 pub(super) enum Subject {
     Change(Arc<Change>),
-    /// A create or update of a Service that cannot be decoded. kube-apiserver has decoded it, so it may well store it.
+    /// A create or update whose Service the webhook cannot decode. kube-apiserver did decode the Service, and may store it.
     Undecodable {
         key: ServiceKey,
         error: String,
@@ -112,7 +113,7 @@ struct Review<'a> {
     request: Option<ReviewRequest<'a>>,
 }
 
-/// The objects stay text here, so that an undecodable object does not make the whole review unreadable.
+/// The objects are kept as raw JSON, so that an undecodable object does not make the whole review unreadable.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct ReviewRequest<'a> {
@@ -201,19 +202,18 @@ pub(super) fn read(stage: Stage, body: &[u8]) -> Result<(String, Subject), Malfo
 
 /// Encodes the response. kube's type is not used because it writes `patch` as an array of numbers instead of base64.
 pub(super) fn respond(uid: &str, verdict: &Verdict, warnings: &[String]) -> Vec<u8> {
-    let mut response =
-        json!({"uid": uid, "allowed": matches!(verdict, Verdict::LeaveAlone | Verdict::Set(_))});
+    let mut response = json!({"uid": uid, "allowed": matches!(verdict, Verdict::Admit | Verdict::Patch(_))});
     if !warnings.is_empty() {
         response["warnings"] = warnings.into();
     }
     match verdict {
-        Verdict::LeaveAlone => {}
-        Verdict::Set(operations) => {
+        Verdict::Admit => {}
+        Verdict::Patch(operations) => {
             let patch = serde_json::to_vec(operations).unwrap_or_default();
             response["patchType"] = "JSONPatch".into();
             response["patch"] = STANDARD.encode(patch).into();
         }
-        Verdict::Exists(name) => {
+        Verdict::AlreadyExists(name) => {
             response["status"] = json!({
                 "status": "Failure", "message": format!("services \"{name}\" already exists"), "reason": "AlreadyExists",
                 "details": {"name": name, "kind": "services"}, "code": 409,
@@ -225,7 +225,7 @@ pub(super) fn respond(uid: &str, verdict: &Verdict, warnings: &[String]) -> Vec<
                 "reason": "TooManyRequests", "details": {"retryAfterSeconds": 1}, "code": 429,
             });
         }
-        Verdict::Refuse(message) => {
+        Verdict::Reject(message) => {
             response["status"] =
                 json!({"status": "Failure", "message": message, "reason": "Forbidden", "code": 403});
         }

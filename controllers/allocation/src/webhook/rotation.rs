@@ -1,6 +1,7 @@
 //! Reloads the webhook's certificate from files, or generates a certificate and keeps its CA in the webhook configurations.
 //!
-//! The secure port loads the same files, and warns before they expire.
+//! This module does not warn when a certificate will soon expire. The server on the process's secure port loads the same files, and logs
+//! that warning.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,15 +20,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::tls::{self, Certificate, TlsError};
 
-/// How often the `caBundle` fields of the webhook configurations are checked, in addition to being watched.
+/// The `caBundle` fields of the webhook configurations are watched, and are also checked at this interval.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
-/// The least time between two writes of the bundle.
+/// The minimum time between two writes of the bundle.
 const MIN_WRITE_INTERVAL: Duration = Duration::from_millis(100);
-/// How long API servers get to load a new bundle.
+/// After publishing its CA, the webhook stays unready for this long, so that API servers can load the new bundle.
 const PROPAGATION_DELAY: Duration = Duration::from_millis(500);
 /// The pause before a failed request is retried.
-const RETRY: Duration = Duration::from_secs(5);
-/// The timeout of each request, so that a request to an API server that hangs is soon repeated on a new connection.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The timeout of each request. If an API server hangs, the request is soon repeated on a new connection.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The consequence of a certificate that the API server rejects.
@@ -115,15 +116,17 @@ impl Keeper {
         self.serving.subscribe()
     }
 
-    /// Runs until `shutdown`, and drops `trusted` once the API server has the CA.
-    pub async fn keep(self, client: Client, trusted: Pending, shutdown: CancellationToken) {
+    /// Runs until `shutdown`. `readiness_guard` keeps the process unready, and is dropped once the API server has the CA.
+    pub async fn keep(self, client: Client, readiness_guard: Pending, shutdown: CancellationToken) {
         let work = async {
             match self.source.clone() {
                 Source::Files { certificate, .. } => {
-                    drop(trusted);
+                    drop(readiness_guard);
                     self.follow_files(&certificate).await;
                 }
-                Source::Own { configuration, .. } => self.publish_ca(&client, &configuration, trusted).await,
+                Source::Own { configuration, .. } => {
+                    self.publish_ca(&client, &configuration, readiness_guard).await;
+                }
             }
         };
         tokio::select! {
@@ -146,26 +149,27 @@ impl Keeper {
     }
 
     /// Adds the generated CA to the webhook configurations, and adds it again whenever they lose it.
-    async fn publish_ca(&self, client: &Client, configuration: &str, trusted: Pending) {
+    async fn publish_ca(&self, client: &Client, configuration: &str, readiness_guard: Pending) {
         let bounded = bounded_by(client, REQUEST_TIMEOUT);
         let authority = self.serving.borrow().authority.clone().unwrap_or_default();
-        let mut trusted = Some(trusted);
+        let mut readiness_guard = Some(readiness_guard);
         let mut has_warned = false;
         loop {
             let wait = match tls::publish(&bounded, configuration, &authority).await {
+                // Neither webhook configuration exists.
                 Ok(0) => {
-                    drop(trusted.take());
+                    drop(readiness_guard.take());
                     if !std::mem::replace(&mut has_warned, true) {
                         tracing::warn!(
                             name = configuration,
                             "webhook configuration not found; pools are not enforced until it is created"
                         );
                     }
-                    RETRY
+                    RETRY_INTERVAL
                 }
                 Ok(_) => {
                     has_warned = false;
-                    if let Some(pending) = trusted.take() {
+                    if let Some(pending) = readiness_guard.take() {
                         sleep(PROPAGATION_DELAY).await;
                         drop(pending);
                     }
@@ -178,7 +182,7 @@ impl Keeper {
                         let error = with_causes(&request_error_of(&error));
                         tracing::warn!(error, "failed to update caBundle; retrying");
                     }
-                    sleep(RETRY).await;
+                    sleep(RETRY_INTERVAL).await;
                     Duration::ZERO
                 }
             };
@@ -226,7 +230,7 @@ mod tests {
             Arc::new(Self { stored: Mutex::new(stored), is_read_only: AtomicBool::new(false) })
         }
 
-        fn answer(&self, write: Option<Value>, mutating: bool) -> (u16, Value) {
+        fn respond(&self, write: Option<Value>, mutating: bool) -> (u16, Value) {
             if !mutating {
                 return (404, json!({"kind": "Status", "code": 404, "reason": "NotFound"}));
             }
@@ -248,17 +252,17 @@ mod tests {
                     let (parts, body) = request.into_parts();
                     let body = body.collect().await.unwrap().to_bytes();
                     let write = (parts.method == Method::PUT).then(|| serde_json::from_slice(&body).unwrap());
-                    let (code, response) = server.answer(write, parts.uri.path().contains("/mutating"));
-                    let answer =
+                    let (code, response) = server.respond(write, parts.uri.path().contains("/mutating"));
+                    let http_response =
                         Response::builder().status(code).body(Body::from(response.to_string().into_bytes()));
-                    Ok::<_, Infallible>(answer.unwrap())
+                    Ok::<_, Infallible>(http_response.unwrap())
                 }
             });
             Client::new(service, "default")
         }
 
         /// How many CAs the bundle has.
-        fn trusted(&self) -> usize {
+        fn ca_count(&self) -> usize {
             let bundle = self.stored.lock()["webhooks"][0]["clientConfig"]["caBundle"].clone();
             let bundle: k8s_openapi::ByteString = serde_json::from_value(bundle).unwrap_or_default();
             String::from_utf8(bundle.0).unwrap().matches("BEGIN CERTIFICATE").count()
@@ -266,22 +270,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn keep_is_ready_once_the_ca_is_published_and_restores_a_lost_ca() {
+    async fn the_keeper_becomes_ready_after_publishing_the_ca_and_restores_a_lost_ca() {
         let (server, readiness) = (Server::new(), Readiness::default());
         let source = Source::Own { names: vec!["localhost".into()], configuration: NAME.into() };
         let keeper = Keeper::start(source).unwrap();
         let serving = keeper.current();
-        let (trusted, shutdown) = (readiness.wait_for("webhook"), CancellationToken::new());
+        let (readiness_guard, shutdown) = (readiness.wait_for("webhook"), CancellationToken::new());
         server.is_read_only.store(true, Ordering::Relaxed);
-        let work = tokio::spawn(keeper.keep(server.client(), trusted, shutdown.clone()));
+        let work = tokio::spawn(keeper.keep(server.client(), readiness_guard, shutdown.clone()));
         sleep(CHECK_INTERVAL).await;
-        assert!(!readiness.pending().is_empty(), "the API server would reject the certificate");
+        assert!(!readiness.pending().is_empty(), "the webhook must not be ready before its CA is published");
         server.is_read_only.store(false, Ordering::Relaxed);
         sleep(CHECK_INTERVAL).await;
-        assert!(readiness.pending().is_empty() && server.trusted() == 1);
+        assert!(readiness.pending().is_empty() && server.ca_count() == 1);
         server.stored.lock()["webhooks"][0]["clientConfig"]["caBundle"] = Value::Null;
         sleep(2 * CHECK_INTERVAL).await;
-        assert!(!serving.has_changed().unwrap() && server.trusted() == 1);
+        assert!(!serving.has_changed().unwrap() && server.ca_count() == 1);
         shutdown.cancel();
         work.await.unwrap();
     }

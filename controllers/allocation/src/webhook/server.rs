@@ -25,12 +25,12 @@ use super::{Replica, ReviewError, Stage, tls::Certificate};
 /// etcd stores at most 1.5 MiB of an object. A request may contain the object twice, and JSON is larger than protobuf.
 const LARGEST_BODY: usize = 8 * 1024 * 1024;
 /// An API server opens one connection for each concurrent request.
-const CONNECTIONS: usize = 1024;
-/// How long requests are served after SIGTERM by default, while the pod's endpoint is removed from every node. It covers a kube-proxy
-/// with a `minSyncPeriod` of 10 s, and leaves time for requests in flight to finish within the default grace period of 30 s.
+const MAX_CONNECTIONS: usize = 1024;
+/// By default, the webhook keeps serving for this long after SIGTERM, so that every node can stop routing to the pod. The delay suffices
+/// for a kube-proxy with a `minSyncPeriod` of 10 s. Requests in flight can still finish within the default grace period of 30 s.
 pub const SHUTDOWN_DELAY: Duration = Duration::from_secs(15);
 
-/// How often the warning about clients that distrust the certificate is repeated.
+/// The minimum time between two warnings that a client distrusts the certificate.
 const REMINDER_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Logs that a client distrusts the certificate. An API server reports that only in its own log.
@@ -47,7 +47,7 @@ impl CertificateRejectionLog {
                 %client,
                 alert = ?alert,
                 "a client does not trust the webhook's certificate; if it is an API server, pools are not enforced: see \
-                 caBundle in its webhook configurations, and --tls-cert-file"
+                 caBundle in the webhook configurations, and --tls-cert-file"
             );
         }
     }
@@ -69,7 +69,7 @@ fn certificate_rejection_alert(error: &io::Error) -> Option<AlertDescription> {
     .then_some(*alert)
 }
 
-/// Serves until the token is cancelled, then completes the requests in flight.
+/// Serves until `shutdown` is cancelled, then completes the requests in flight.
 pub async fn serve(
     listener: TcpListener,
     replica: Replica,
@@ -84,7 +84,7 @@ pub async fn serve(
         .with_state(replica);
     let rejection_log = CertificateRejectionLog::default();
     let on_error = Arc::new(move |error: &io::Error, client| rejection_log.note(error, client));
-    let options = Options { max_connections: CONNECTIONS, draining, on_error, ..Options::default() };
+    let options = Options { max_connections: MAX_CONNECTIONS, draining, on_error, ..Options::default() };
     server::serve(listener, move || Arc::clone(&certificate.borrow().config), router, options, shutdown)
         .await;
 }
@@ -107,15 +107,15 @@ pub fn after_delay(signal: CancellationToken, delay: Duration) -> CancellationTo
 }
 
 async fn mutate(State(replica): State<Replica>, RawQuery(query): RawQuery, body: Bytes) -> Response {
-    respond(replica.review(Stage::Mutate, &body, timeout_in(query.as_deref())).await)
+    respond(replica.review(Stage::Mutate, &body, timeout_from_query(query.as_deref())).await)
 }
 
 async fn validate(State(replica): State<Replica>, RawQuery(query): RawQuery, body: Bytes) -> Response {
-    respond(replica.review(Stage::Validate, &body, timeout_in(query.as_deref())).await)
+    respond(replica.review(Stage::Validate, &body, timeout_from_query(query.as_deref())).await)
 }
 
 /// kube-apiserver passes `timeoutSeconds` (1 to 30, by default 10) as `?timeout=10s`.
-fn timeout_in(query: Option<&str>) -> Duration {
+fn timeout_from_query(query: Option<&str>) -> Duration {
     let mut pairs = query.unwrap_or_default().split('&');
     let seconds =
         pairs.find_map(|pair| pair.strip_prefix("timeout=")?.strip_suffix('s')?.parse::<u64>().ok());

@@ -1,4 +1,7 @@
 //! Admission requests as an API server sends them, and the responses.
+//!
+//! A *value* is a cluster IP or a node port. A *claim* sets the values of a request aside until the Service is stored. A
+//! value is *leaked* if it stays allocated in the API server although no Service has it.
 
 use std::time::Duration;
 
@@ -17,7 +20,7 @@ use crate::ledger::{WatchOptions, watch_cluster};
 use crate::report::metrics::WatchMetrics;
 
 /// A webhook whose cache has one range and one pool: 10.96.0.128/28 and the ports 31000 to 31009 for the
-/// namespaces of the team "gold".
+/// namespaces of the team "gold", such as `shop`. The fields in `pool` override those of the pool's spec.
 #[allow(clippy::needless_pass_by_value)] // `json!` returns an owned value
 fn webhook(share: Share, pool: Value) -> Webhook {
     let settings = Settings { node_ports: "30000-32767".parse().unwrap(), share };
@@ -60,13 +63,13 @@ fn admission_review(uid: &str, new: &Value, old: Option<&Value>) -> Value {
 }
 
 fn respond(webhook: &Webhook, stage: Stage, admission_review: &Value) -> Value {
-    let answer = webhook.answer(stage, admission_review.to_string().as_bytes()).unwrap();
-    let mut answer: Value = serde_json::from_slice(&answer).unwrap();
-    assert_eq!(answer["response"]["uid"], admission_review["request"]["uid"]);
-    if let Some(patch) = answer["response"]["patch"].as_str() {
-        answer["response"]["patch"] = serde_json::from_slice(&STANDARD.decode(patch).unwrap()).unwrap();
+    let review = webhook.answer(stage, admission_review.to_string().as_bytes()).unwrap();
+    let mut review: Value = serde_json::from_slice(&review).unwrap();
+    assert_eq!(review["response"]["uid"], admission_review["request"]["uid"]);
+    if let Some(patch) = review["response"]["patch"].as_str() {
+        review["response"]["patch"] = serde_json::from_slice(&STANDARD.decode(patch).unwrap()).unwrap();
     }
-    answer["response"].take()
+    review["response"].take()
 }
 
 /// The object after a patch that only sets fields.
@@ -124,12 +127,13 @@ fn an_exclusive_pool_applies_to_every_spelling_of_an_address(#[case] address: &s
 #[tokio::test(start_paused = true)]
 async fn a_recently_released_port_is_avoided_unless_no_other_port_is_free() {
     let new = service("shop", &json!({"type": "NodePort"}));
+    // The choice is random, so the pool of ten ports is tried 100 times. In the final run, the pool has only the released port.
     for last in [31009; 100].into_iter().chain([31000]) {
         let webhook = webhook(Share::WHOLE, json!({"nodePorts": [{"firstPort": 31000, "lastPort": last}]}));
         webhook.ledger.with(|cache| {
             cache.releases.note_release_by_service(service_allocators::pools::Value::Port(31000), 1);
         });
-        // A leaked port is still allocated.
+        // If the API server leaked the port, it is still allocated after nine minutes.
         tokio::time::advance(Duration::from_mins(9)).await;
         let after = patched(&new, &respond(&webhook, Stage::Mutate, &admission_review("1", &new, None)));
         assert_eq!(after["spec"]["ports"][0]["nodePort"] == 31000, last == 31000);
@@ -238,12 +242,19 @@ fn a_value_that_a_pool_forbids_is_rejected() {
             assert!(response["status"]["message"].as_str().unwrap().contains(text), "{response}");
         }
         let kept = respond(&webhook, Stage::Validate, &admission_review("2", &service, Some(&service)));
-        assert_eq!(kept["allowed"], json!(true), "it keeps the values that it already has");
+        assert_eq!(
+            kept["allowed"],
+            json!(true),
+            "an update may keep the values that the Service already has"
+        );
     }
     let other = service("other", &json!({}));
     let response = respond(&webhook, Stage::Mutate, &admission_review("3", &other, None));
     let after = patched(&other, &response);
-    assert!(after["spec"]["clusterIP"].is_string(), "the API server might choose a value of the pool");
+    assert!(
+        after["spec"]["clusterIP"].is_string(),
+        "the webhook must choose, or the API server might use the exclusive pool"
+    );
 }
 
 #[test]
@@ -307,20 +318,24 @@ fn a_repeated_request_gets_the_same_values_and_a_new_one_gets_others() {
 fn a_reinvocation_fills_in_new_fields_and_keeps_the_chosen_values() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden"}));
     let new = service("shop", &json!({}));
-    let mut both = patched(&new, &respond(&webhook, Stage::Mutate, &admission_review("1", &new, None)));
-    let address = both["spec"]["clusterIP"].clone();
-    both["spec"]["type"] = json!("NodePort");
-    let again = patched(&both, &respond(&webhook, Stage::Mutate, &admission_review("1", &both, None)));
+    let mut mutated_by_both =
+        patched(&new, &respond(&webhook, Stage::Mutate, &admission_review("1", &new, None)));
+    let address = mutated_by_both["spec"]["clusterIP"].clone();
+    mutated_by_both["spec"]["type"] = json!("NodePort");
+    let again = patched(
+        &mutated_by_both,
+        &respond(&webhook, Stage::Mutate, &admission_review("1", &mutated_by_both, None)),
+    );
     assert_eq!(again["spec"]["clusterIP"], address);
     let port = again["spec"]["ports"][0]["nodePort"].as_i64().unwrap();
     assert!((31000..=31009).contains(&port), "{port}");
-    let answer = respond(&webhook, Stage::Validate, &admission_review("1", &again, None));
-    assert_eq!(answer, json!({"uid": "1", "allowed": true}));
+    let response = respond(&webhook, Stage::Validate, &admission_review("1", &again, None));
+    assert_eq!(response, json!({"uid": "1", "allowed": true}));
     // If the other webhook replaces a chosen value, the new value is checked like a user's request.
-    both["spec"]["clusterIP"] = json!("10.96.1.1");
-    both["spec"]["clusterIPs"] = json!(["10.96.1.1"]);
+    mutated_by_both["spec"]["clusterIP"] = json!("10.96.1.1");
+    mutated_by_both["spec"]["clusterIPs"] = json!(["10.96.1.1"]);
     assert_eq!(
-        respond(&webhook, Stage::Validate, &admission_review("1", &both, None))["allowed"],
+        respond(&webhook, Stage::Validate, &admission_review("1", &mutated_by_both, None))["allowed"],
         json!(false)
     );
 }
@@ -375,7 +390,7 @@ fn an_update_gets_the_values_that_it_newly_needs() {
     let old = service("shop", &json!({"clusterIP": "10.96.0.130", "clusterIPs": ["10.96.0.130"]}));
     let mut new = old.clone();
     new["spec"]["type"] = json!("NodePort");
-    // A replace may leave out what the API server carries over.
+    // A PUT may omit the cluster IPs, because the API server copies them from the stored Service.
     new["spec"].as_object_mut().unwrap().remove("clusterIP");
     new["spec"].as_object_mut().unwrap().remove("clusterIPs");
     let response = respond(&webhook, Stage::Mutate, &admission_review("1", &new, Some(&old)));
@@ -394,7 +409,7 @@ fn a_service_stored_without_ip_families_gets_a_node_port_from_its_pool() {
 }
 
 #[test]
-fn a_value_that_is_stored_meanwhile_is_not_chosen() {
+fn mutate_skips_addresses_that_are_already_allocated() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden", "addresses": ["10.96.0.128/30"]}));
     webhook.ledger.with(|cache| {
         for ip in ["10.96.0.128", "10.96.0.130"] {
@@ -434,13 +449,13 @@ fn server_without_crds() -> kube::Client {
     let service = tower::service_fn(|request: http::Request<Body>| async move {
         let (path, query) =
             (request.uri().path().to_owned(), request.uri().query().unwrap_or_default().to_owned());
-        let answer = |code: u16, body: &Value| {
+        let json_response = |code: u16, body: &Value| {
             let body = http_body_util::Full::new(bytes::Bytes::from(body.to_string()));
             let body = body.map_err(|never| -> std::io::Error { match never {} }).boxed();
             http::Response::builder().status(code).body(body).unwrap()
         };
         let response = if path.contains("service-control-plane.io") {
-            answer(
+            json_response(
                 404,
                 &json!({"kind": "Status", "status": "Failure", "message": "the server could not find the requested resource", "reason": "NotFound", "code": 404}),
             )
@@ -449,7 +464,7 @@ fn server_without_crds() -> kube::Client {
                 futures::stream::pending::<Result<http_body::Frame<bytes::Bytes>, std::io::Error>>();
             http::Response::new(http_body_util::StreamBody::new(silence).boxed())
         } else {
-            answer(200, &json!({"metadata": {"resourceVersion": "1"}, "items": []}))
+            json_response(200, &json!({"metadata": {"resourceVersion": "1"}, "items": []}))
         };
         Ok::<_, std::convert::Infallible>(response)
     });
@@ -488,9 +503,10 @@ fn requests_are_admitted_unchanged_until_the_cache_is_synced() {
     );
 }
 
-/// Another replica may have seen a Service that was deleted before this replica started, and that was newer than all listed Services.
+/// The version of the newest listed object would be too low. A newer Service may have been deleted before this replica started, and
+/// another replica may have seen that Service.
 #[tokio::test]
-async fn a_new_replica_takes_its_seen_versions_from_its_lists() {
+async fn a_new_replica_starts_from_the_resource_versions_of_its_lists() {
     let server = tower::service_fn(|request: http::Request<kube::client::Body>| async move {
         if request.uri().query().is_some_and(|query| query.contains("watch=true")) {
             std::future::pending::<()>().await;
@@ -511,12 +527,13 @@ async fn a_new_replica_takes_its_seen_versions_from_its_lists() {
 fn job_with_distant_deadline(new: &Value, old: Option<&Value>) -> Job {
     let request =
         Request::read(Stage::Mutate, admission_review("1", new, old).to_string().as_bytes()).unwrap();
-    let Subject::Change(change) = request.subject else { panic!("the review contains a Service") };
+    let Subject::Change(change) = request.subject else { panic!("the review must contain a Service") };
     Job::new(Stage::Mutate, change, request.arrived + Duration::from_hours(1))
 }
 
-/// Decides a change to NodePort, after earlier updates of the Service have claimed ports this many milliseconds ago.
-fn update_after(namespace: &str, earlier: &[(u16, i64)]) -> attempt::Attempt {
+/// Decides an update that changes the Service's type to NodePort. For each earlier update of the Service, `earlier` has the port that
+/// the update claimed, and the age of that claim in milliseconds.
+fn attempt_update_after_claims(namespace: &str, earlier: &[(u16, i64)]) -> attempt::Attempt {
     let webhook = webhook(Share::WHOLE, json!({"exclusive": true}));
     let old = service(namespace, &json!({"clusterIP": "10.96.1.1"}));
     let new = service(namespace, &json!({"clusterIP": "10.96.1.1", "type": "NodePort"}));
@@ -529,24 +546,24 @@ fn update_after(namespace: &str, earlier: &[(u16, i64)]) -> attempt::Attempt {
     webhook.ledger.with(|cache| attempt::attempt(cache, &mut claims, Share::WHOLE, [&job]).remove(0))
 }
 
-/// A claim from the near future has the age zero, however slowly the test runs.
+/// This negative age dates a claim in the near future. Such a claim counts as brand new, however slowly the test runs.
 const JUST_NOW: i64 = -10_000;
 
 #[test]
-fn in_a_pool_an_update_waits_for_one_turn_and_holds_at_most_two_sets_of_values() {
-    assert!(update_after("shop", &[(31000, JUST_NOW)]).waits);
+fn an_update_in_a_pool_waits_for_a_recent_claim_and_reuses_the_newer_of_two_claims() {
+    assert!(attempt_update_after_claims("shop", &[(31000, JUST_NOW)]).must_wait);
 
-    let second = update_after("shop", &[(31000, 1300)]);
+    let second = attempt_update_after_claims("shop", &[(31000, 1300)]);
     assert_ne!(second.claim.unwrap().values, [PoolValue::Port(31000)]);
 
-    let third = update_after("shop", &[(31000, 1400), (31001, 1300)]);
+    let third = attempt_update_after_claims("shop", &[(31000, 1400), (31001, 1300)]);
     assert_eq!(third.claim.unwrap().values, [PoolValue::Port(31001)]);
 }
 
 #[test]
 fn outside_the_pools_concurrent_updates_neither_wait_nor_share_a_port() {
-    let third = update_after("other", &[(32000, JUST_NOW), (32001, JUST_NOW)]);
-    assert!(!third.waits);
+    let third = attempt_update_after_claims("other", &[(32000, JUST_NOW), (32001, JUST_NOW)]);
+    assert!(!third.must_wait);
     assert!(matches!(third.decision.chosen[..], [PoolValue::Port(..32000 | 32002..)]));
 }
 
@@ -575,13 +592,13 @@ fn a_decision_is_repeated_if_a_leak_was_disproved_but_not_if_it_expired() {
         assert!(attempt.is_contested(&job, cache, &claims, now));
         assert!(
             !attempt.is_contested(&late, cache, &claims, now),
-            "a request at its deadline gets a response"
+            "a request at its deadline is not decided again"
         );
     });
 }
 
 #[test]
-fn mutate_warns_about_the_port_that_got_a_reserved_node_port_if_there_are_several() {
+fn mutate_warns_if_a_reserved_node_port_could_go_to_several_ports() {
     let reservations = json!([{"nodePort": 31003, "namespace": "shop", "name": "web"}]);
     let ports = json!([{"name": "admin", "port": 8443}, {"name": "https", "port": 443}]);
     let webhook = webhook(Share::WHOLE, json!({"reservations": reservations}));

@@ -29,10 +29,10 @@ use service_tls::{Validity, set_unlimited_validity};
 
 /// The age at which earlier releases rotated a generated certificate. It is unused, and kept for compatibility.
 pub const REPLACED_AFTER: Duration = Duration::from_hours(12);
-/// The most CAs in a bundle. New CAs displace the oldest CAs, such as the CAs of replicas that no longer exist.
+/// A bundle has at most this many CAs. New CAs displace the oldest CAs, such as the CAs of replicas that no longer exist.
 const MAX_CAS: usize = 16;
 /// A replica moves its CA to the end of a bundle once this many CAs follow it, so that restarts of other replicas do not displace it.
-/// With more replicas than this, the replicas would keep rewriting the bundle.
+/// If there were more replicas than this number, they would keep rewriting the bundle.
 const MAX_NEWER_CAS: usize = 12;
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
@@ -67,7 +67,7 @@ pub struct Certificate {
     pub fault: Option<String>,
 }
 
-/// Generates a CA and a certificate that it signs for `names`. Both are valid at any time, and `now` only names the CA.
+/// Generates a CA and a certificate that it signs for `names`. Both are valid at any time, and `now` is used only in the CA's name.
 ///
 /// # Errors
 /// If the cryptography library fails.
@@ -89,7 +89,11 @@ pub fn generate(names: &[String], now: Timestamp) -> Result<Certificate, TlsErro
     let key = KeyPair::generate()?;
     let certificate = params.signed_by(&key, &issuer)?.der().clone();
     let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
-    Ok(Certificate { config: server(vec![certificate], key)?, authority: Some(authority), fault: None })
+    Ok(Certificate {
+        config: server_config(vec![certificate], key)?,
+        authority: Some(authority),
+        fault: None,
+    })
 }
 
 /// Loads a certificate from the contents of two PEM files, as cert-manager writes them. It is checked against `now`, and against
@@ -111,7 +115,7 @@ pub fn from_pem(
     let chain = chain.map_err(pem("the certificate"))?;
     let key = PrivateKeyDer::from_pem_slice(key).map_err(pem("the private key"))?;
     let fault = validity_fault(&chain, now).or_else(|| name_fault(chain.first()?, name));
-    Ok(Certificate { config: server(chain, key)?, authority: None, fault })
+    Ok(Certificate { config: server_config(chain, key)?, authority: None, fault })
 }
 
 /// The fault of a certificate that is not valid for `name`.
@@ -135,7 +139,7 @@ fn validity_fault(chain: &[CertificateDer<'_>], now: Timestamp) -> Option<String
     }
 }
 
-fn server(
+fn server_config(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<Arc<ServerConfig>, rustls::Error> {
@@ -149,7 +153,7 @@ fn server(
 
 /// The bundle with the CA `authority` at its end, or `None` if that CA is already among the bundle's newest CAs. A full bundle drops its
 /// oldest CAs.
-fn with_authority(bundle: &[u8], authority: &str) -> Option<Vec<u8>> {
+fn bundle_with_ca(bundle: &[u8], authority: &str) -> Option<Vec<u8>> {
     let text = String::from_utf8_lossy(bundle);
     let mut all: Vec<&str> = Vec::new();
     let mut rest = &*text;
@@ -194,7 +198,7 @@ pub async fn publish(client: &Client, name: &str, authority: &str) -> Result<usi
     Ok(found)
 }
 
-/// Returns when a webhook configuration called `name` does not trust `authority`, or is about to drop it. Never returns if the
+/// Waits until a webhook configuration called `name` does not trust `authority`, or is about to drop it. Never returns if the
 /// configurations cannot be watched, so callers also [`publish`] periodically.
 pub async fn until_untrusted(client: &Client, name: &str, authority: &str) {
     let mutating = until(client, name, |mut seen: MutatingWebhookConfiguration| {
@@ -219,8 +223,8 @@ pub async fn until_untrusted(client: &Client, name: &str, authority: &str) {
 fn add_ca_to_bundles<'a>(bundles: impl Iterator<Item = &'a mut Option<ByteString>>, authority: &str) -> bool {
     let mut changed = false;
     for bundle in bundles {
-        let known = bundle.as_ref().map_or(&[][..], |bytes| &bytes.0);
-        if let Some(new) = with_authority(known, authority) {
+        let current = bundle.as_ref().map_or(&[][..], |bytes| &bytes.0);
+        if let Some(new) = bundle_with_ca(current, authority) {
             *bundle = Some(ByteString(new));
             changed = true;
         }
@@ -235,18 +239,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn with_authority_keeps_the_cas_of_live_replicas_while_another_replica_restarts() {
+    fn bundle_with_ca_keeps_the_cas_of_live_replicas_while_another_replica_restarts() {
         let pem = |i: usize| format!("{BEGIN}\n{i}\n{END}\n");
         let live: Vec<String> = (0..MAX_NEWER_CAS - 1).map(pem).collect();
         let mut bundle = live.concat().into_bytes();
         for restart in 100..200 {
-            bundle = with_authority(&bundle, &pem(restart)).unwrap();
+            bundle = bundle_with_ca(&bundle, &pem(restart)).unwrap();
             let text = String::from_utf8(bundle.clone()).unwrap();
             assert!(live.iter().all(|authority| text.contains(authority)), "{text}");
             assert!(text.matches(BEGIN).count() <= MAX_CAS);
             let replicas = [live.as_slice(), &[pem(restart)]].concat();
             let mut writes = 0;
-            while let Some(moved) = replicas.iter().find_map(|authority| with_authority(&bundle, authority)) {
+            while let Some(moved) = replicas.iter().find_map(|authority| bundle_with_ca(&bundle, authority)) {
                 bundle = moved;
                 writes += 1;
                 assert!(writes <= replicas.len(), "the replicas keep rewriting the bundle");
@@ -268,13 +272,13 @@ mod tests {
         let pem = |i: usize| format!("{BEGIN}\n{i}\n{END}\n");
         let mut bundle = Vec::new();
         for i in 0..MAX_CAS + 3 {
-            bundle = with_authority(&bundle, &pem(i)).unwrap();
+            bundle = bundle_with_ca(&bundle, &pem(i)).unwrap();
         }
         let text = String::from_utf8(bundle.clone()).unwrap();
         assert_eq!(text.matches(BEGIN).count(), MAX_CAS);
         assert!(text.contains(&pem(MAX_CAS + 2)) && !text.contains("\n2\n"));
-        assert_eq!(with_authority(&bundle, &pem(MAX_CAS + 2)), None);
-        assert_eq!(with_authority(b"garbage", &pem(1)).unwrap(), pem(1).into_bytes());
+        assert_eq!(bundle_with_ca(&bundle, &pem(MAX_CAS + 2)), None);
+        assert_eq!(bundle_with_ca(b"garbage", &pem(1)).unwrap(), pem(1).into_bytes());
     }
 
     #[test]
@@ -304,7 +308,7 @@ mod tests {
         }
     }
 
-    /// An API server with both configurations, each with two webhooks, and how often they were written.
+    /// A fake API server that stores webhook configurations, each with two webhooks, and counts the writes.
     #[derive(Default)]
     struct Configurations {
         stored: parking_lot::Mutex<std::collections::BTreeMap<String, serde_json::Value>>,
@@ -342,10 +346,11 @@ mod tests {
                     }
                     let found = server.stored.lock().get(&path).cloned();
                     let code = if found.is_some() { 200 } else { 404 };
-                    let none = serde_json::json!({"kind": "Status", "code": 404, "reason": "NotFound"});
-                    let text = found.unwrap_or(none).to_string().into_bytes();
-                    let answer = http::Response::builder().status(code).body(kube::client::Body::from(text));
-                    Ok::<_, std::convert::Infallible>(answer.unwrap())
+                    let not_found = serde_json::json!({"kind": "Status", "code": 404, "reason": "NotFound"});
+                    let text = found.unwrap_or(not_found).to_string().into_bytes();
+                    let response =
+                        http::Response::builder().status(code).body(kube::client::Body::from(text));
+                    Ok::<_, std::convert::Infallible>(response.unwrap())
                 }
             });
             Client::new(service, "default")

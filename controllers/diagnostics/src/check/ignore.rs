@@ -1,11 +1,11 @@
-//! Rules that silence findings without an annotation.
+//! Rules that silence findings. They are an alternative to annotating each object.
 
 use std::str::FromStr;
 
 use crate::explain::code::Code;
 use crate::explain::related::Key;
 
-/// `CODE`, `CODE:NAME` or `CODE:NAMESPACE/NAME`. `*` stands for any namespace or any name.
+/// A rule of the form `CODE`, `CODE:NAME` or `CODE:NAMESPACE/NAME`. `*` stands for any namespace or any name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ignore {
     code: Code,
@@ -17,7 +17,7 @@ pub struct Ignore {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum IgnoreError {
-    /// No finding has the code.
+    /// The code is unknown.
     #[error("{0}")]
     Code(String),
     /// The part after the code is malformed.

@@ -23,17 +23,17 @@ use crate::words::{counted, listed};
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Scope {
-    /// Only this namespace. Manifests are checked in any namespace.
+    /// Only this namespace. Objects from manifests are checked regardless of their namespace.
     pub namespace: Option<String>,
     /// Only Services with matching labels.
     pub selector: Option<Selector>,
     /// Only Services that the manifests define or affect.
     pub only_changed: bool,
-    /// The namespaces whose pods and endpoints were read, if the snapshot has only the Services of the other namespaces.
+    /// If set, pods and endpoints were read only in these namespaces. For all other namespaces, the snapshot has just the Services.
     pub namespaces_read: Option<BTreeSet<String>>,
     /// Also report best-practice notes.
     pub advice: bool,
-    /// Findings to silence, in addition to the findings that annotations name.
+    /// Findings to silence, in addition to the findings that are silenced by annotations.
     pub ignore: Vec<Ignore>,
 }
 
@@ -99,7 +99,7 @@ pub struct Diagnostic {
     pub line: Option<usize>,
 }
 
-/// Checks the Services in `scope`, and the manifests and references around them.
+/// Checks the Services in `scope`, the related manifests, and the objects that refer to Services.
 #[must_use]
 pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckReport {
     let related = &snapshot.related;
@@ -107,39 +107,41 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
     let in_namespace = |key: &Key| scope.namespace.as_ref().is_none_or(|namespace| *namespace == key.0);
     let affected = if scope.only_changed { lookup.affected() } else { foldhash::HashSet::default() };
     let mut report = CheckReport::default();
-    let (mut without_pods, mut new) = (0, 0);
+    let (mut without_pods, mut new_services) = (0, 0);
     let mut knows_namespaces = true;
     let mut unseen = Unseen::default();
     let mut checked = Vec::new();
     for (key, object) in &snapshot.services {
         let labels = || object.metadata.labels.clone().unwrap_or_default();
-        let wanted = related.changed.contains(key)
+        let is_in_scope = related.changed.contains(key)
             || related.findings.contains_key(&ObjectId::service(key))
             || if scope.only_changed { affected.contains(key) } else { in_namespace(key) };
-        if !wanted || scope.selector.as_ref().is_some_and(|selector| !selector.matches(&labels())) {
+        if !is_in_scope || scope.selector.as_ref().is_some_and(|selector| !selector.matches(&labels())) {
             continue;
         }
         let Some(mut explanation) = diagnose(&lookup, key, question, false) else { continue };
         let Some(service) = snapshot.index.service(&key.0, &key.1) else { continue };
         let is_read = scope.namespaces_read.as_ref().is_none_or(|read| read.contains(&key.0));
         if !is_read {
-            let is_known = |code: Code| code.is_about_client() || code.is_about_pool();
-            explanation.findings.retain(|found| Code::named(found.reason).is_some_and(is_known));
+            let needs_no_pods = |code: Code| code.is_about_client() || code.is_about_pool();
+            explanation.findings.retain(|found| Code::from_name(found.reason).is_some_and(needs_no_pods));
         }
         report.add(snapshot, scope, &ObjectId::service(key), explanation.findings.clone());
         if related.is_context(&ObjectId::service(key)) {
             continue;
         }
-        let no_pods = explanation.findings.iter().find(|found| found.reason == Code::NoPods.name());
-        let lacks_pods =
-            service.selects_pods() && no_pods.is_none() && is_read && !snapshot.knows_pods_of(service);
+        let no_pods_finding = explanation.findings.iter().find(|found| found.reason == Code::NoPods.name());
+        let lacks_pods = service.selects_pods()
+            && no_pods_finding.is_none()
+            && is_read
+            && !snapshot.knows_pods_of(service);
         without_pods += usize::from(lacks_pods);
         report.unchecked_selectors += usize::from(
             lacks_pods
                 || related.redefined.contains(key)
-                || no_pods.is_some_and(|found| found.severity == Severity::Note),
+                || no_pods_finding.is_some_and(|found| found.severity == Severity::Note),
         );
-        new += usize::from(related.created.contains(key));
+        new_services += usize::from(related.created.contains(key));
         knows_namespaces &= snapshot.labels_for_pools(&key.0).is_some();
         checked.push(service);
         unseen.add(snapshot, &explanation);
@@ -161,22 +163,23 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
     }
     for found in lookup.dangling.iter().filter(|_| scope.selector.is_none()) {
         let id = &found.object;
-        let wanted = if scope.only_changed {
+        let is_in_scope = if scope.only_changed {
             related.is_from_file(id)
         } else {
             in_namespace(&id.key) || found.service.is_some_and(in_namespace)
         };
-        if wanted {
+        if is_in_scope {
             report.add(snapshot, scope, id, vec![found.finding.clone()]);
         }
     }
     report.add_pools_and_slices(&lookup, snapshot, scope);
     report.sort();
-    report.unknown = unknown(snapshot, without_pods, new == report.services);
+    report.unknown = input_gaps(snapshot, without_pods, new_services == report.services);
     report.unknown.retain(|gap| gap.kind != "Namespace" || !knows_namespaces);
     if report.findings.first().is_none_or(|finding| finding.severity != Severity::Problem) {
         report.unknown.extend(unseen.unknowns());
     }
+    // These Services are already counted in the report for another set of manifests.
     if related.view.is_repeat {
         (report.services, report.unchecked_selectors, report.silenced) = (0, 0, 0);
     }
@@ -221,15 +224,16 @@ impl CheckReport {
 
     /// Adds the reports for the sets of manifests in one repository.
     ///
-    /// A finding that several sets repeat is kept only once. So is a finding that several rendered files have in common, such as the
-    /// overlays of one base. `is_rendered` tells which files are rendered.
+    /// A set is a group of manifests that are checked together, such as the manifests of one environment. A finding that occurs in several
+    /// sets is kept only once. The same applies to a finding that occurs in several rendered files, such as the overlays of one base.
+    /// `is_rendered` returns whether a file is a rendered chart or kustomization.
     pub fn merge_sets(&mut self, reports: Vec<Self>, is_rendered: &dyn Fn(&str) -> bool) {
         let mut kept: Vec<(Diagnostic, BTreeSet<String>)> = Vec::new();
         let mut positions = foldhash::HashMap::default();
         for mut report in reports {
             for mut finding in std::mem::take(&mut report.findings) {
                 let rendered = finding.file.clone().filter(|file| is_rendered(file));
-                // Lines of the rendered text would not help the reader.
+                // A line number in the rendered text would not help the user.
                 finding.line = finding.line.filter(|_| rendered.is_none());
                 let file = finding.file.clone().filter(|_| rendered.is_none());
                 let object = (finding.kind.clone(), finding.namespace.clone(), finding.name.clone());
@@ -253,7 +257,7 @@ impl CheckReport {
         self.sort();
     }
 
-    /// Records that some environments have LoadBalancer Services but none of the input's pools.
+    /// Records that the input has LoadBalancerPools, but that some environments with LoadBalancer Services have no pool.
     pub fn add_unknown_pools(&mut self) {
         self.unknown.push(Unknown {
             kind: "LoadBalancerPool",
@@ -267,8 +271,8 @@ impl CheckReport {
         self.unread.push(Unread { file, line, message });
     }
 
-    /// Adds the findings for ranges and pools, and for health checks that are defined in files. The findings for other health checks are
-    /// reported on their Service.
+    /// Adds the findings for ranges, for pools, and for the health checks of EndpointSlices that come from files. For any other
+    /// EndpointSlice, the health check findings are reported on its Service.
     fn add_pools_and_slices(&mut self, lookup: &Lookup<'_>, snapshot: &Snapshot, scope: &Scope) {
         let is_cluster_wide = scope.namespace.is_none() && !scope.only_changed;
         for (id, findings) in lookup.balancers.of_pools().filter(|_| scope.selector.is_none()) {
@@ -281,7 +285,8 @@ impl CheckReport {
                 self.add(snapshot, scope, &id, vec![finding]);
             }
         }
-        // Manifests may fill a pool exactly, and a Service that does not fit is reported as rejected.
+        // Full ranges and pools are not reported for an input that has only manifests. Filling a pool exactly is not a fault, and a Service
+        // that does not fit is already reported as rejected.
         let has_stored_services = snapshot.services.values().any(|service| service.metadata.uid.is_some());
         if is_cluster_wide && scope.selector.is_none() && has_stored_services {
             for usage in &lookup.capacity().usage {
@@ -302,7 +307,7 @@ impl CheckReport {
     }
 
     fn sort(&mut self) {
-        self.findings.sort_by_cached_key(|finding| (finding.severity, Code::named(finding.code)));
+        self.findings.sort_by_cached_key(|finding| (finding.severity, Code::from_name(finding.code)));
     }
 
     pub(crate) fn add(&mut self, snapshot: &Snapshot, scope: &Scope, id: &ObjectId, findings: Vec<Finding>) {
@@ -318,19 +323,19 @@ impl CheckReport {
             if finding.reason == Code::NetworkPolicyRestricts.name() && !scope.advice {
                 continue;
             }
-            if is_ignored(snapshot.ignored_by(id), finding.reason)
+            if is_ignored(snapshot.ignored_codes(id), finding.reason)
                 || scope.ignore.iter().any(|rule| rule.matches(finding.reason, &id.key))
             {
                 self.silenced += 1;
                 continue;
             }
-            let mut of_manifest = snapshot.related.findings.get(id).into_iter().flatten();
+            let mut manifest_findings = snapshot.related.findings.get(id).into_iter().flatten();
             let exact_line =
-                of_manifest.find(|(candidate, _)| *candidate == finding).and_then(|(_, line)| *line);
-            let field = Code::named(finding.reason).and_then(Code::field);
+                manifest_findings.find(|(candidate, _)| *candidate == finding).and_then(|(_, line)| *line);
+            let field = Code::from_name(finding.reason).and_then(Code::field);
             let line = location.map(|location| {
-                let of_field = location.fields.iter().find(|(name, _)| Some(*name) == field);
-                exact_line.or(of_field.map(|(_, line)| *line)).unwrap_or(location.line)
+                let field_line = location.fields.iter().find(|(name, _)| Some(*name) == field);
+                exact_line.or(field_line.map(|(_, line)| *line)).unwrap_or(location.line)
             });
             self.findings.push(Diagnostic {
                 severity: finding.severity,
@@ -347,15 +352,16 @@ impl CheckReport {
     }
 }
 
-fn unknown(snapshot: &Snapshot, without_pods: usize, only_manifests: bool) -> Vec<Unknown> {
+/// Lists the gaps in the input. `without_pods` is the number of checked Services whose pods are unknown.
+fn input_gaps(snapshot: &Snapshot, without_pods: usize, only_manifests: bool) -> Vec<Unknown> {
     let mut unknown = Vec::new();
     if without_pods > 0 {
-        let denied = snapshot.missing().find(|(kind, _)| *kind == Kind::Pod && snapshot.of_server);
+        let denied = snapshot.missing().find(|(kind, _)| *kind == Kind::Pod && snapshot.is_from_server);
         let absent =
             format!("the input has no pods or workload manifests for {}", counted(without_pods, "Service"));
         unknown.push(Unknown::of_kind(Kind::Pod, denied.map_or(absent.as_str(), |(_, why)| why)));
     }
-    if only_manifests && !snapshot.of_server {
+    if only_manifests && !snapshot.is_from_server {
         unknown.push(Unknown {
             kind: "Cluster",
             why: "the Services come from manifests".to_owned(),
@@ -367,13 +373,14 @@ fn unknown(snapshot: &Snapshot, without_pods: usize, only_manifests: bool) -> Ve
         let why = "pods are simulated from workload templates".to_owned();
         unknown.push(Unknown { kind: "Readiness", why, means: "they are assumed to be ready" });
     }
-    // Most clusters do not have the CRDs, and most dumps have no Events: their absence is worth a line only if access was denied.
-    let matters = |kind: Kind, why: &str| match kind {
-        Kind::Pod => without_pods == 0 && snapshot.of_server,
+    // Most clusters do not have this project's CRDs, and most dumps have no Events. Such optional kinds are therefore reported as missing
+    // only if an API server serves them but they could not be read.
+    let is_worth_reporting = |kind: Kind, why: &str| match kind {
+        Kind::Pod => without_pods == 0 && snapshot.is_from_server,
         Kind::Node | Kind::EndpointSlice | Kind::Endpoints | Kind::ServiceCidr => true,
-        _ => snapshot.of_server && why != Snapshot::NOT_SERVED,
+        _ => snapshot.is_from_server && why != Snapshot::NOT_SERVED,
     };
-    let missing = snapshot.missing().filter(|(kind, why)| matters(*kind, why));
+    let missing = snapshot.missing().filter(|(kind, why)| is_worth_reporting(*kind, why));
     unknown.extend(missing.map(|(kind, why)| Unknown::of_kind(kind, why)));
     unknown.extend(snapshot.other_unknowns());
     unknown

@@ -1,7 +1,8 @@
-//! How many addresses and node ports the ranges and ServicePools have left, and whether that is enough for a pending Service.
+//! Counts the free addresses and node ports in each range and ServicePool, and checks whether they are enough for a Service that is waiting
+//! for an allocation.
 //!
-//! Objects that the input lacks can only make the counts of allocated values too low. A range that is reported as full is therefore full,
-//! while a range that seems to have free values may be full too.
+//! In this module, a "value" is a cluster IP or a node port. If the input lacks some objects, the counts of allocated values can be too
+//! low, but never too high. A range that is reported as full is therefore really full, but a range that seems to have room may be full too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +51,7 @@ pub struct Usage {
     pub free: u64,
     /// The usage as text. If no value is free, it includes the consequence for new Services.
     pub message: String,
-    /// Whether new Services can get their values elsewhere once none is free here.
+    /// Whether new Services can get their values elsewhere when this range or pool is full.
     #[serde(skip)]
     has_alternative: bool,
     #[serde(skip)]
@@ -70,7 +71,7 @@ impl Usage {
     }
 }
 
-/// The usage of every range and ServicePool among `objects` from which values can be allocated.
+/// Returns the usage of the ranges and ServicePools in `objects`, except for those that have no allocatable values.
 #[must_use]
 pub fn usage_of(objects: &Objects, server_ports: NodePortRange, now: i64) -> Vec<Usage> {
     let ports = PortLedger::effective(server_ports, &objects.port_ranges, PortSharing::WithinService);
@@ -95,7 +96,7 @@ pub(super) fn empty_ranges(cidrs: &[ServiceCIDR], ports: PortLedger) -> Allocati
     allocations
 }
 
-/// Why an allocator cannot give a Service one of its values.
+/// The reason why a cluster IP or node port cannot be allocated to a Service.
 pub(super) struct Shortage {
     pub message: String,
     pub fix: Fix,
@@ -179,7 +180,7 @@ impl Capacity {
                 Some(Value::Port(port)) => {
                     node_ports.insert(node_ports.partition_point(|taken| *taken < port), port);
                 }
-                // The chooser gives a cause only if a pool withholds values.
+                // `Chooser::failure` returns a cause only if a ServicePool prevents the allocation.
                 None => {
                     return Some(match chooser.failure() {
                         Some(cause) => {
@@ -212,9 +213,9 @@ struct Range<'a> {
     name: &'a str,
     span: String,
     values: ValueKind,
-    /// False if its values are allocated only on request.
+    /// False if its values are allocated only to Services that request them explicitly.
     is_automatic: bool,
-    /// The numbers of allocated and free values in each band.
+    /// `(allocated, free)` for each of the range's two bands: the band for explicit requests and the band for automatic allocation.
     bands: [(u64, u64); 2],
 }
 
@@ -272,9 +273,9 @@ impl Range<'_> {
             format!("{title} has {free} of {size} {noun} free.")
         } else {
             let effect = if has_alternative {
-                format!("New Services get theirs from {}", listed(with_free_values.map(Self::title)))
+                format!("New Services get {noun} from {}", listed(with_free_values.map(Self::title)))
             } else {
-                "No other range has any to allocate, so new Services get none".to_owned()
+                "No other range has room for automatic allocation, so new Services get none".to_owned()
             };
             format!("{title} is full: {size} of {size} {noun} are allocated. {effect}.")
         };
@@ -292,7 +293,7 @@ impl Range<'_> {
     }
 }
 
-/// The usage of each kind of value that a pool has inside the ranges.
+/// Returns a pool's usage of IPv4 addresses, IPv6 addresses and node ports. Only values that lie inside a range are counted.
 fn pool_usage(object: &ServicePool, pools: &Pools, allocations: &Allocations, now: i64) -> Vec<Usage> {
     let name = object.metadata.name.clone().unwrap_or_default();
     let has_alternative = object.spec.fallback == Fallback::Allowed;

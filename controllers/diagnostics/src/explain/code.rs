@@ -1,6 +1,6 @@
 //! The catalogue of findings: stable codes and their fixes. `docs/findings.md` describes each code.
 
-/// An annotation that lists, separated by commas, the codes to silence for an object.
+/// An annotation that silences findings about an object. Its value is a comma-separated list of codes.
 pub const IGNORE_ANNOTATION: &str = "service-control-plane.io/ignore";
 
 macro_rules! codes {
@@ -39,7 +39,7 @@ codes! {
     NoEndpoints: "Add spec.selector, or create an EndpointSlice whose label kubernetes.io/service-name is the Service's name.",
     ProbePortMissing: "Declare a port with that name in the container, or give the probe a port number.",
     ProbePortNotDeclared: "Use the port that the application listens on in the probe, containerPort and targetPort.",
-    WaitsForItself: "Wait only for other Services in an init container, or move the step to a Job.",
+    WaitsForItself: "Make the init container wait only for other Services, or move the step to a Job.",
     AllEndpointsUnhealthy: "Repair the backends, or correct the health check. The controller's pod must be able to reach them.",
     NoReadyEndpoint: "Make the pods or backends ready. For a pod, start with `kubectl describe pod` and `kubectl logs`.",
     NamedPortMissing: "Set targetPort to the name or number of a container port with the same protocol, or name the container port.",
@@ -55,26 +55,26 @@ codes! {
     DuplicatePortName: "Give each port in the pod a unique name.",
     IngressPortMissing: "Set the backend to a port of the Service (port or name, not targetPort).",
     ServiceMissing: "Create the Service in the same namespace, or correct the reference.",
-    BackendProtocolMismatch: "Use another port, or set the annotation nginx.ingress.kubernetes.io/backend-protocol to match it.",
+    BackendProtocolMismatch: "Use another port, or set the annotation nginx.ingress.kubernetes.io/backend-protocol to the protocol that the port serves.",
     ClientOutsideCluster: "Give the browser an external address or a relative path, for example through an Ingress.",
-    ClientHostMismatch: "Use the Service's name, and NAME.NAMESPACE from another namespace.",
+    ClientHostMismatch: "Use the Service's name. From another namespace, use NAME.NAMESPACE.",
     ClientPortMismatch: "Connect to the Service's port, or to the target port if the Service is headless.",
     ClientWithoutClusterDNS: "Set the client's dnsPolicy to ClusterFirst, or to ClusterFirstWithHostNet with hostNetwork.",
     EgressBlocked: "Add egress rules for the target port, and for port 53 (UDP and TCP) of cluster DNS.",
     NetworkPolicyBlocks: "Add an ingress rule that allows the target port. NetworkPolicies match pod ports, not Service ports.",
-    ExternalNameIsIP: "Use a DNS name, or a Service without a selector and an EndpointSlice with the address.",
+    ExternalNameIsIP: "Use a DNS name. Alternatively, use a Service without a selector, and put the address in an EndpointSlice.",
     ExternalNameIncomplete: "Use the full name, such as NAME.NAMESPACE.svc.cluster.local.",
-    ExternalNamePortMapping: "Connect to the target port, or use a Service without a selector and an EndpointSlice.",
+    ExternalNamePortMapping: "Connect to the target port, or use a selectorless Service with an EndpointSlice.",
     EndpointsOverwritten: "Remove spec.selector to manage the endpoints yourself.",
     EndpointIsClusterIP: "List the backends' own addresses, or use an ExternalName Service.",
     NodeAgentNotReady: "Inspect the pod with `kubectl describe pod` and `kubectl logs`.",
-    NotAccepting: "Check the application's log and load. A readiness probe would take a pod that hangs out of the Service.",
+    NotAccepting: "Check the application's log and load. A readiness probe would remove an unresponsive pod from the Service.",
     TrafficDropped: "Allow the client to reach the target port in the NetworkPolicy or firewall.",
-    CrossNodeTrafficFails: "Check the network plugin's pods, the routes to the pod CIDRs, and that the firewall between the nodes admits pod traffic or the overlay's port.",
+    CrossNodeTrafficFails: "Check the network plugin's pods and the routes to the pod CIDRs. The firewall between the nodes must admit pod traffic or the overlay's port.",
     ProxyMissingOrStale: "Check the log of kube-proxy, or of its replacement, on that node, and restart it.",
     HairpinFails: "Enable hairpinMode in the kubelet or the network plugin, or let the pod connect to localhost.",
-    DNSFails: "Check the pods, endpoints and log of cluster DNS, and that clients may reach it on port 53.",
-    NodePortBlocked: "Open the node port in the nodes' firewall or security group. If this machine is not meant to reach it, pass --in-cluster-only.",
+    DNSFails: "Check the pods, endpoints and log of cluster DNS. Clients must be able to reach it on port 53.",
+    NodePortBlocked: "Open the node port in the nodes' firewall or security group. If this machine is not meant to reach the node port, pass --in-cluster-only.",
     ExternalAddressUnreachable: "Check the load balancer's health checks and firewall, and the route to its address.",
     ConnectionFails: "Run the probe again. If it persists, look for an overloaded backend, packet loss or a local firewall.",
     MonitorSelectsNothing: "Match the Service's metadata.labels (not its selector), and list its namespace in namespaceSelector.",
@@ -83,19 +83,19 @@ codes! {
     NodePortOfAnother: "Choose another nodePort, or delete the NodePort object if it is stale.",
     OutOfRange: "Add a ServiceCIDR that contains the address, or recreate the Service.",
     ClusterIPNotCanonical: "Write the address in canonical form. The field is immutable, so an existing Service must be recreated.",
-    ReservationViolated: "Change the ServicePool or the value. To change a cluster IP, recreate the Service.",
-    ExclusivePoolViolated: "Change the ServicePool or the value. To change a cluster IP, recreate the Service.",
-    OutsidePool: "Change the ServicePool or the value. To change a cluster IP, recreate the Service.",
+    ReservationViolated: "Change the ServicePool, or the Service's cluster IP or node port. To change a cluster IP, recreate the Service.",
+    ExclusivePoolViolated: "Change the ServicePool, or the Service's cluster IP or node port. To change a cluster IP, recreate the Service.",
+    OutsidePool: "Change the ServicePool, or the Service's cluster IP or node port. To change a cluster IP, recreate the Service.",
     PortExcluded: "Change the node port or the NodePortRange.",
-    ReservationUnused: "Correct, extend or remove the reservation. An existing Service gets the value only if you set its nodePort or recreate it.",
+    ReservationUnused: "Correct, extend or remove the reservation. An existing Service gets the reserved address or port only if you set its nodePort or recreate it.",
     RangeFull: "Add a range, enlarge the pool, or delete unused Services.",
-    RangeOverlaps: "Move the Services to a ServiceCIDR that overlaps no other network. `ranges --if-cidr` shows which of them must be recreated.",
+    RangeOverlaps: "Move the Services to a ServiceCIDR that overlaps no other network. `ranges --if-cidr` shows which Services must be recreated.",
     PoolFallback: "Enlarge the ServicePool if it is full, or set fallback: Forbidden.",
     PoolInvalid: "Correct the field. Addresses are a list of CIDRs, or of ranges written as first-last.",
-    PoolNotReady: "Correct the ServicePool, or add a ServiceCIDR or NodePortRange that contains its values.",
+    PoolNotReady: "Correct the ServicePool, or add a ServiceCIDR or NodePortRange that contains the pool's addresses or ports.",
     PoolOverlaps: "Remove the common addresses from the pool.",
     AddressNotAssigned: "Correct the Service's request or the pool. `ranges` lists the pools and their free addresses.",
-    AddressNotAnnounced: "Remove the cause that is named. An address must be unused on its network, and a node that its pool or L2Advertisement selects must run the announcer there.",
+    AddressNotAnnounced: "Remove the cause that the message names. No other host may use the address. The pool or its L2Advertisement must select a node that is on the address's network and runs the announcer.",
     AddressDisputed: "Correct the Service's request or the pool. The Service keeps its address meanwhile.",
     LoadBalancerPending: "Check the load balancer controller. If the cluster has none, enable load-balancer-controller and create a LoadBalancerPool, or use type NodePort.",
     HeadlessPortMapping: "Connect to the target port, or remove `clusterIP: None`.",
@@ -103,7 +103,7 @@ codes! {
     EndpointUnhealthy: "Repair the backend, or remove it from the EndpointSlice.",
     InvalidHealthCheck: "Write a probe such as {\"tcpSocket\": {\"port\": 5432}}, with a port of the EndpointSlice.",
     HealthCheckIneffective: "Delete the old Endpoints object, or remove the addresses from the EndpointSlice that has no health check.",
-    EndpointNotProbed: "Check only addresses outside the cluster and inside the controller's --health-check-cidrs, within the namespace's limit.",
+    EndpointNotProbed: "Use health checks only for addresses that are outside the cluster and inside the controller's --health-check-cidrs. Stay within the namespace's limit.",
     InvalidScheduler: "Use random, round-robin or source-hash.",
     NodeNotReady: "Inspect the Node with `kubectl describe node`, and repair it. If it is lost, delete the Node so that its pods are replaced.",
     PodsNotReady: "Inspect the pods with `kubectl describe pod`.",
@@ -126,7 +126,7 @@ codes! {
     RemovedApiVersion: "Use the current apiVersion (apps/v1, batch/v1 or networking.k8s.io/v1), and update the fields that it changed.",
     IgnoreMisspelled: "Correct the code in the annotation, or remove it.",
     NetworkPolicyRestricts: "If a client cannot connect, check that an ingress rule allows it.",
-    NetworkPolicySelectsNothing: "Correct the selector, or remove it if it is unused.",
+    NetworkPolicySelectsNothing: "Correct the selector, or remove the NetworkPolicy if it is unused.",
     SourceRangesRestrict: "If a client cannot connect, add its address to loadBalancerSourceRanges.",
     ExternalIPsDeprecated: "Use type LoadBalancer with a LoadBalancerPool, type NodePort, or a Gateway.",
     EndpointsWithoutService: "Give the Endpoints the name and namespace of their Service, or delete them.",
@@ -149,11 +149,11 @@ codes! {
 }
 
 impl Code {
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|code| code.name() == name)
     }
 
-    /// The code that a user typed, in upper or lower case. The error is a message with the closest code.
+    /// Parses a code that a user typed, ignoring case. The error message suggests a similar code if there is one.
     pub(crate) fn parse(name: &str) -> Result<Self, String> {
         let distance = |code: &Self| strsim::osa_distance(&code.name().to_lowercase(), &name.to_lowercase());
         match Self::ALL.iter().map(|code| (distance(code), *code)).min() {
@@ -192,7 +192,7 @@ impl Code {
         )
     }
 
-    /// The field of a Service that the finding points to, if it is always the same.
+    /// Returns the Service field that a finding with this code is about, or `None` if the code is not tied to one field.
     pub(crate) const fn field(self) -> Option<&'static str> {
         match self {
             Self::NoPods | Self::MixedBackends | Self::WrongWorkload | Self::EndpointsOverwritten => {

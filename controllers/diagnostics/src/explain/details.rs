@@ -1,4 +1,4 @@
-//! The details of objects that only explanations use, and how they are read.
+//! Extracts details from pods, slices and Events. Explanations need these details, but the controllers do not cache them.
 
 use std::fmt;
 
@@ -17,11 +17,11 @@ pub(super) struct PodDetail {
     /// The pod's `status.reason`, such as `NodeLost` or `Evicted`.
     pub reason: String,
     /// Conditions that are not True.
-    pub not_true: Vec<PodCondition>,
-    /// Readiness gates without a condition that is True.
-    pub gates: Vec<String>,
+    pub unmet_conditions: Vec<PodCondition>,
+    /// Readiness gates whose condition is missing or not True.
+    pub unmet_gates: Vec<String>,
     /// Whether the pod has a Ready condition, with any status.
-    pub has_ready: bool,
+    pub has_ready_condition: bool,
     /// Whether the condition ContainersReady is True.
     pub has_ready_containers: bool,
     /// The state of the container that keeps the pod from being ready.
@@ -33,7 +33,7 @@ pub(super) struct FailingContainer {
     pub state: String,
     /// The kubelet's own text, which can quote the container's command.
     pub message: Option<String>,
-    /// Whether it is running, but has not passed its readiness or startup probe.
+    /// Whether the container is running, but has not passed its readiness or startup probe.
     pub fails_probe: bool,
 }
 
@@ -56,52 +56,57 @@ impl From<PodDetailWire> for PodDetail {
     fn from(wire: PodDetailWire) -> Self {
         let conditions = wire.status.conditions.unwrap_or_default();
         let is_true = |name: &str| conditions.iter().any(|c| c.type_ == name && c.status == "True");
-        let gates = wire.spec.readiness_gates.into_iter().map(|gate| gate.condition_type);
+        let unmet_gates = wire.spec.readiness_gates.into_iter().map(|gate| gate.condition_type);
         Self {
             container: failing_container(&wire.status.init_container_statuses.unwrap_or_default(), true)
                 .or_else(|| failing_container(&wire.status.container_statuses.unwrap_or_default(), false)),
-            gates: gates.filter(|gate| !is_true(gate)).collect(),
-            has_ready: conditions.iter().any(|c| c.type_ == "Ready"),
+            unmet_gates: unmet_gates.filter(|gate| !is_true(gate)).collect(),
+            has_ready_condition: conditions.iter().any(|c| c.type_ == "Ready"),
             has_ready_containers: is_true("ContainersReady"),
             phase: wire.status.phase.unwrap_or_default(),
             reason: wire.status.reason.unwrap_or_default(),
-            not_true: conditions.into_iter().filter(|condition| condition.status != "True").collect(),
+            unmet_conditions: conditions.into_iter().filter(|condition| condition.status != "True").collect(),
         }
     }
 }
 
-fn failing_container(statuses: &[ContainerStatus], init: bool) -> Option<FailingContainer> {
+fn failing_container(statuses: &[ContainerStatus], is_init: bool) -> Option<FailingContainer> {
     let unready = statuses.iter().filter(|status| !status.ready);
     let states = unready.filter_map(|status| Some((status, status.state.as_ref()?)));
-    let failing =
-        states.filter(|(_, state)| !init || state.terminated.as_ref().is_none_or(|end| end.exit_code != 0));
+    let failing = states.filter(|(_, state)| {
+        !is_init || state.terminated.as_ref().is_none_or(|terminated| terminated.exit_code != 0)
+    });
     // Init containers run in order. Among the other containers, a container that is not running is more informative than a container that
     // fails a probe.
-    let (status, state) = failing.min_by_key(|(_, state)| !init && state.running.is_some())?;
-    let container = format!("{}container {}", if init { "init " } else { "" }, status.name);
-    let exit = |end: &ContainerStateTerminated| {
-        format!("{}, exit code {}", end.reason.as_deref().unwrap_or("Terminated"), end.exit_code)
+    let (status, state) = failing.min_by_key(|(_, state)| !is_init && state.running.is_some())?;
+    let container = format!("{}container {}", if is_init { "init " } else { "" }, status.name);
+    let describe_exit = |terminated: &ContainerStateTerminated| {
+        format!(
+            "{}, exit code {}",
+            terminated.reason.as_deref().unwrap_or("Terminated"),
+            terminated.exit_code
+        )
     };
     if let Some(waiting) = &state.waiting {
         let last = status.last_state.as_ref().and_then(|last| last.terminated.as_ref());
         let state = format!("{} in {container}", waiting.reason.as_deref().unwrap_or("Waiting"));
         return Some(match last {
-            Some(end) => format!("{state} ({})", exit(end)).into(),
+            Some(terminated) => format!("{state} ({})", describe_exit(terminated)).into(),
             None => FailingContainer { state, message: waiting.message.clone(), fails_probe: false },
         });
     }
-    if let Some(end) = &state.terminated {
-        return Some(format!("{container} terminated ({})", exit(end)).into());
+    if let Some(terminated) = &state.terminated {
+        return Some(format!("{container} terminated ({})", describe_exit(terminated)).into());
     }
-    let why = if init {
+    let progress = if is_init {
         "has not finished"
     } else {
         "is running but has not passed its readiness or startup probe"
     };
     state.running.as_ref().map(|_| FailingContainer {
-        state: format!("{container} {why}"),
+        state: format!("{container} {progress}"),
         message: None,
-        fails_probe: !init,
+        fails_probe: !is_init,
     })
 }
 

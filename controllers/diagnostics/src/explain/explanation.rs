@@ -1,4 +1,5 @@
-//! The explanations that have findings, as they are printed in JSON and YAML. Their parts are in [`report`](super::report).
+//! The explanations of a Service, a pod and an EndpointSlice, as they are printed in JSON and YAML. Most of the types of their fields are
+//! defined in [`report`](super::report).
 
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -23,19 +23,19 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// Replaces the usual fix of the code.
+    /// Replaces the default fix, which comes from the finding's `Code`.
     pub(crate) fn with_fix(self, fix: Fix) -> Self {
         Self { fix: Some(fix.text()), ..self }
     }
 
     /// The sort key: worst first, then causes before effects.
     pub(crate) fn rank(&self) -> (Severity, Option<Code>) {
-        (self.severity, Code::named(self.reason))
+        (self.severity, Code::from_name(self.reason))
     }
 }
 
 impl Code {
-    /// A finding with the usual fix of this code.
+    /// Creates a finding with this code and its default fix.
     pub(crate) fn finding(self, severity: Severity, message: impl Into<String>) -> Finding {
         let fix = Some(self.fix()).filter(|fix| !fix.is_empty());
         Finding { severity, reason: self.name(), message: message.into(), fix }
@@ -45,7 +45,7 @@ impl Code {
         self.finding(Severity::Problem, message)
     }
 
-    /// A problem if the objects prove it, and otherwise a warning.
+    /// Creates a problem if the fault is `proven`, and otherwise a warning.
     pub(crate) fn problem_if(self, proven: bool, message: impl Into<String>) -> Finding {
         if proven { self.problem(message) } else { self.warning(message) }
     }

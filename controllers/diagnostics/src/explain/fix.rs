@@ -1,4 +1,4 @@
-//! Alternative fixes. Each finding code has a default fix, and these replace it for the causes to which it does not apply.
+//! Alternative fixes. Each finding code has a default fix. A finding gets one of the alternatives if the default does not suit its cause.
 
 use service_allocators::pools::Kind as ValueKind;
 
@@ -11,14 +11,14 @@ pub(crate) enum Fix {
     ScaleUp,
     InspectWorkload,
     InspectNode,
-    PortOnSomePods,
+    NamePortInOtherPods,
     ReservePorts,
-    SameNamespace,
+    UseSameNamespace,
     CheckOnCluster,
     AnnotateSlice,
     ConvertEndpoints,
-    HealthControllerPod,
-    Alternatives,
+    RepairHealthControllerPod,
+    KeepIfAlternatives,
     RoutePort,
     SpreadReplicas,
     OneEnvironment,
@@ -26,13 +26,13 @@ pub(crate) enum Fix {
     AddNodePorts,
     EnlargePool,
     RepairSlices,
-    AbandonedSlices,
+    DeleteAbandonedSlices,
     UnlabelEndpoints,
     UnlabelSlice,
 }
 
 impl Fix {
-    /// The fix for ranges that have too few values of this kind.
+    /// The fix for ranges that have run out of IP addresses or node ports.
     pub(super) fn add_range(kind: ValueKind) -> Self {
         if kind == ValueKind::Port { Self::AddNodePorts } else { Self::AddServiceCidr }
     }
@@ -47,13 +47,13 @@ impl Fix {
                 "See the workload's conditions and Events in `kubectl describe`. The selector is correct."
             }
             Self::InspectNode => Code::NodeNotReady.fix(),
-            Self::PortOnSomePods => {
-                "Keep targetPort, which other selected pods have. Name the port in the remaining pods, or narrow spec.selector if they are not meant to serve it."
+            Self::NamePortInOtherPods => {
+                "Keep targetPort, because some selected pods have that port. Name the port in the other pods. If those pods are not meant to be backends, narrow spec.selector instead."
             }
             Self::ReservePorts => {
                 "Keep node ports outside the nodes' ephemeral range, or list them in net.ipv4.ip_local_reserved_ports on every node."
             }
-            Self::SameNamespace => {
+            Self::UseSameNamespace => {
                 "Put the Service and its pods in the same namespace, or correct spec.selector."
             }
             Self::CheckOnCluster => "Run `check` on the cluster once the pods exist.",
@@ -63,11 +63,11 @@ impl Fix {
             Self::ConvertEndpoints => {
                 "Write an EndpointSlice with the same addresses and the annotation, and then delete the Endpoints object."
             }
-            Self::HealthControllerPod => {
+            Self::RepairHealthControllerPod => {
                 "Give the pods of endpoint-health-controller an address of the endpoints' IP family, and enough memory and open files."
             }
-            Self::Alternatives => {
-                "None is needed if the files are for different environments. Otherwise keep one definition."
+            Self::KeepIfAlternatives => {
+                "No fix is needed if the files are for different environments. Otherwise keep one definition."
             }
             Self::RoutePort => "Set the Route's spec.port.targetPort to the name of a Service port.",
             Self::SpreadReplicas => "Run replicas on at least two nodes, and add a PodDisruptionBudget.",
@@ -79,12 +79,12 @@ impl Fix {
                 "Widen the node port range (--service-node-port-range, or a NodePortRange), or delete unused NodePort and LoadBalancer Services."
             }
             Self::EnlargePool => {
-                "Enlarge or correct the ServicePool, or free some of its values. `ranges` shows the usage of every pool."
+                "Enlarge or correct the ServicePool, or free some of its addresses or ports. `ranges` shows the usage of every pool."
             }
             Self::RepairSlices => {
-                "Run a current endpointslice-controller of this project, which removes the label, or delete the slices so that their controller recreates them."
+                "Run a current version of this project's endpointslice-controller, which removes the label. Alternatively, delete the slices so that their controller recreates them."
             }
-            Self::AbandonedSlices => {
+            Self::DeleteAbandonedSlices => {
                 "No controller updates these slices, because the Service has no selector. Delete them, or remove the label if their endpoints are still correct."
             }
             Self::UnlabelEndpoints => {

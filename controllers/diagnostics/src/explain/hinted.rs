@@ -1,6 +1,6 @@
-//! Reports whether the endpoints of a Service have topology hints, with the numbers behind that decision.
+//! Reports whether the endpoints of a Service have topology hints, with the per-zone numbers that explain why.
 //!
-//! The slice plan makes the decision. This module only counts the endpoints and describes the result.
+//! The EndpointSlice controller's planning code decides which hints to set. This module only counts the endpoints and describes the result.
 
 use std::collections::BTreeMap;
 
@@ -75,6 +75,8 @@ fn describe_family(
     }
 }
 
+/// Returns whether proxies can use the hints, a reason code, and a message. `ready` is the number of ready endpoints, and `hinted` is the
+/// number of ready endpoints with hints.
 fn outcome(
     hinting: Hinting,
     family: AddressType,

@@ -1,7 +1,7 @@
 //! Describes the `Endpoints` object of a Service, whether it is generated from pods or written manually and mirrored to slices.
 //!
-//! The controllers' plans compute the desired content. This module only compares it with the published object and the slices, and describes
-//! the differences.
+//! The controllers' planning code computes the desired content. This module only compares that content with the existing object and the
+//! slices, and describes the differences.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -37,7 +37,7 @@ pub(super) fn desired(snapshot: &Snapshot, service: &Service) -> Option<Desired>
 }
 
 /// Returns the names of the pods in the desired `Endpoints` object.
-pub(super) fn listed(desired: &Desired) -> HashSet<Text> {
+pub(super) fn listed_pods(desired: &Desired) -> HashSet<Text> {
     let all = desired.subsets.iter().flat_map(|subset| subset.ready.iter().chain(&subset.not_ready));
     all.filter_map(|address| match &address.target {
         Some(crate::cache::Target::Pod { name, .. }) => Some(name.clone()),
@@ -55,7 +55,7 @@ pub(super) fn describe(
 ) -> EndpointsFacts {
     let cached = snapshot.index.endpoints(&service.namespace, &service.name);
     let subsets = snapshot.subsets.get(&(service.namespace.to_string(), service.name.to_string()));
-    let count = |of: fn(&Subset) -> usize| subsets.into_iter().flatten().map(of).sum();
+    let count = |count_in: fn(&Subset) -> usize| subsets.into_iter().flatten().map(count_in).sum();
     let mut summary = EndpointsFacts {
         exists: cached.is_some(),
         ready: count(|subset| subset.ready.len()),
@@ -91,8 +91,9 @@ fn describe_generated(
     summary.over_capacity = desired.truncated;
     // Before Kubernetes 1.33 the object has no managed-by label. The label makes no difference to the object's readers, so it is not
     // compared.
-    let after = endpoints_plan::after(cached, desired, None);
-    let is_current = after.is_none_or(|after| cached.is_some_and(|cached| cached.digest == after.digest));
+    let after_write = endpoints_plan::after(cached, desired, None);
+    let is_current =
+        after_write.is_none_or(|written| cached.is_some_and(|cached| cached.digest == written.digest));
     let is_truncated = desired.truncated && summary.ready + summary.not_ready == CAPACITY;
     let mut differences =
         if is_current || is_truncated { Vec::new() } else { differences(published, &desired.subsets) };
@@ -150,9 +151,9 @@ fn by_address(subsets: &[Subset]) -> BTreeMap<String, [BTreeSet<String>; 3]> {
 fn differences(published: &[Subset], desired: &[Subset]) -> Vec<String> {
     let (published, desired) = (by_address(published), by_address(desired));
     let mut found = Vec::new();
-    for (verb, these, others) in [("lacks", &desired, &published), ("should not list", &published, &desired)]
+    for (verb, source, others) in [("lacks", &desired, &published), ("should not list", &published, &desired)]
     {
-        let addresses = words::listed(these.keys().filter(|ip| !others.contains_key(*ip)));
+        let addresses = words::listed(source.keys().filter(|ip| !others.contains_key(*ip)));
         found.extend((!addresses.is_empty()).then(|| format!("{verb} {addresses}")));
     }
     let describe =
@@ -187,29 +188,30 @@ fn describe_manual(
         return;
     }
     if !mirroring_plan::is_mirrored(object) {
-        let why =
+        let cause =
             if object.is_lock() { "it is a leader election lock" } else { "it has the skip-mirror label" };
-        (summary.state, summary.message) = ("NotMirrored", format!("not mirrored: {why}"));
+        (summary.state, summary.message) = ("NotMirrored", format!("not mirrored: {cause}"));
         return;
     }
     let subsets = object.subsets.as_deref().map(Vec::as_slice).unwrap_or_default();
-    let space = snapshot.index.namespace(&service.namespace);
-    let mirrors = space.map_or(&[][..], |space| space.slices_of(SliceManager::Mirrors, &service.name));
+    let in_namespace = snapshot.index.namespace(&service.namespace);
+    let mirrors = in_namespace
+        .map_or(&[][..], |in_namespace| in_namespace.slices_of(SliceManager::Mirrors, &service.name));
     let plan = mirroring_plan::plan(&service.name, object, subsets, mirrors, MAX_MIRRORED);
     let outdated =
         pairs(mirrors, &plan.writes).iter().filter(|pair| pair.state() != SliceState::Right).count();
     summary.over_capacity = plan.skipped > 0;
     summary.state = "Mirrored";
-    // An API server stores only valid addresses, so an invalid address in a stored object is a placeholder for a redacted address.
+    // An API server stores only valid addresses. So if an object from a cluster has an invalid address, the real address was redacted.
     let key = (service.namespace.to_string(), service.name.to_string());
-    let redacted = plan.invalid > 0 && !snapshot.related.manual_endpoints.contains(&key);
+    let is_redacted = plan.invalid > 0 && !snapshot.related.manual_endpoints.contains(&key);
     let slices_known = snapshot.knows(Kind::EndpointSlice);
     summary.message = if slices_known {
         format!("managed manually and mirrored to {}", counted(mirrors.len(), "slice"))
     } else {
         "managed manually; its EndpointSlices are unknown".to_owned()
     };
-    if outdated > 0 && slices_known && !redacted {
+    if outdated > 0 && slices_known && !is_redacted {
         let _ = write!(summary.message, "; {outdated} to be written");
     }
     if plan.skipped > 0 {
@@ -223,12 +225,12 @@ fn describe_manual(
         let _ = write!(
             summary.message,
             "; {}",
-            counted(plan.invalid, if redacted { "redacted address" } else { "invalid address" })
+            counted(plan.invalid, if is_redacted { "redacted address" } else { "invalid address" })
         );
     }
 }
 
-/// Records the addresses that are only in the slices, and those that are only in the `Endpoints` object.
+/// Records the addresses that are only in the slices, and the addresses that are only in the `Endpoints` object.
 fn compare_with_slices(
     summary: &mut EndpointsFacts,
     service: &Service,

@@ -1,11 +1,15 @@
-//! Explains why pods are or are not endpoints, and where addresses and ports come from. These are pure functions from a snapshot of objects
-//! to serializable explanations.
+//! Explains why pods are or are not endpoints, and where addresses and ports come from. The functions in this module are pure: each
+//! turns a snapshot of objects into a serializable explanation.
 //!
 //! ```text
 //!   objects -> snapshot -> planned (the controllers' own plans) -> pods, near, hinted, legacy, policies, origin -> report
 //! ```
 //!
-//! `report` and `reason` define the schema of explanations, and `snapshot` keeps the parts of objects that explanations need. The decisions
+//! The diagram shows how data flows through the modules. Each module after `planned` builds one section of the report: the selected pods
+//! (`pods`), nearly selected pods (`near`), topology hints (`hinted`), the Endpoints object (`legacy`), traffic policies (`policies`), and
+//! the ranges that addresses and ports come from (`origin`).
+//!
+//! `report` and `reason` define the schema of explanations, and `snapshot` holds the object fields that explanations need. The decisions
 //! come from the controllers' own code: `crate::verdict` determines whether a pod is an endpoint, and the plans determine the writes.
 
 pub mod capacity;
@@ -70,14 +74,20 @@ impl Default for Question {
     }
 }
 
-/// For a subject that was not found, returns the names of existing objects that resemble its name, the closest first.
+/// Suggests names if the object to explain (`subject`) was not found. Returns the similar names of existing objects, the closest first.
 #[must_use]
 pub fn near_names(snapshot: &Snapshot, subject: &Subject) -> Vec<String> {
     match subject {
         Subject::Service { namespace, name } => near_services(snapshot, namespace, name),
         Subject::Pod { namespace, name } => {
-            let space = snapshot.index.namespace(namespace);
-            near::near_names(name, space.into_iter().flat_map(|space| space.pods.names()).map(|name| &**name))
+            let in_namespace = snapshot.index.namespace(namespace);
+            near::near_names(
+                name,
+                in_namespace
+                    .into_iter()
+                    .flat_map(|in_namespace| in_namespace.pods.names())
+                    .map(|name| &**name),
+            )
         }
         Subject::Slice { namespace, name } => near::near_names(name, snapshot.slice_names(namespace)),
         Subject::Cidr(name) => {
@@ -87,7 +97,7 @@ pub fn near_names(snapshot: &Snapshot, subject: &Subject) -> Vec<String> {
     }
 }
 
-/// The names of Services that resemble `name`, the closest first. A Service in another namespace is written as `namespace/name`.
+/// The Service names that resemble `name`, the closest first. A Service in another namespace is written as `namespace/name`.
 #[must_use]
 fn near_services(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<String> {
     let all = || snapshot.services.keys();

@@ -11,7 +11,7 @@ use super::report::{LabelDifference, Many, NearMiss};
 use crate::index::Index;
 use crate::text::{Labels, Text};
 
-/// The maximum number of pods named in a near miss.
+/// The maximum number of pods named in a near miss, which is a group of nearly selected pods.
 const MAX_NAMED: usize = 5;
 /// The maximum number of near misses for one Service.
 const MAX_NEAR_MISSES: usize = 20;
@@ -25,10 +25,10 @@ pub(super) fn near_misses(index: &Index, service_namespace: &str, name: &str) ->
     let Some(selector) = service.and_then(|service| service.selector.as_ref()) else { return Vec::new() };
     let has_pods = index.pods_of(service_namespace, name) > 0;
     let mut groups: BTreeMap<(&str, Option<Difference>), Many<String>> = BTreeMap::new();
-    for (namespace, space) in
+    for (namespace, in_namespace) in
         index.namespaces.iter().filter(|(namespace, _)| !has_pods || ***namespace == *service_namespace)
     {
-        for (labels, pods) in space.pods.by_labels() {
+        for (labels, pods) in in_namespace.pods.by_labels() {
             let is_same_namespace = **namespace == *service_namespace;
             let difference = if is_same_namespace { single_difference(selector, labels) } else { None };
             if difference.is_some() || (!is_same_namespace && labels.contain_all(selector)) {
@@ -57,7 +57,8 @@ pub(super) fn near_misses(index: &Index, service_namespace: &str, name: &str) ->
 /// A label that differs: its key, the value in the selector, and the label that the pod has instead.
 pub(super) type Difference = (Text, Text, Option<(Text, Text)>);
 
-/// Returns the only label of the selector that `labels` does not match. Returns `None` if the selector matches or several labels differ.
+/// Returns the difference if `labels` matches all but one of the selector's labels. Returns `None` if the selector matches or several
+/// labels differ.
 pub(super) fn single_difference(selector: &Labels, labels: &Labels) -> Option<Difference> {
     let mut differing = selector.iter().filter(|(key, value)| labels.get(key) != Some(value));
     let (Some((key, wanted)), None) = (differing.next(), differing.next()) else { return None };
@@ -82,15 +83,17 @@ pub(super) fn describe((key, wanted, actual): Difference) -> (String, LabelDiffe
 
 /// Finds a label that has the wanted value under another key. A key that is similar to `key` is preferred.
 fn with_other_key(labels: &Labels, key: &str, wanted: &Text) -> Option<(Text, Text)> {
-    let last = |key: &str| key.rsplit_once('/').map_or(key.to_owned(), |(_, name)| name.to_owned());
-    let is_similar =
-        |other: &str| last(other) == last(key) || damerau_levenshtein(other, key) <= MAX_EDIT_DISTANCE;
+    let without_prefix = |key: &str| key.rsplit_once('/').map_or(key.to_owned(), |(_, name)| name.to_owned());
+    let is_similar = |other: &str| {
+        without_prefix(other) == without_prefix(key) || damerau_levenshtein(other, key) <= MAX_EDIT_DISTANCE
+    };
     labels.iter().filter(|(_, value)| value == wanted).min_by_key(|(other, _)| !is_similar(other)).cloned()
 }
 
 /// Whether a differing label looks like a mistake.
 ///
-/// This test is needed for a selector with a single label, because every unselected pod of the namespace differs from it by one label.
+/// This test is needed for a selector with a single label, because every unselected pod of the namespace differs from such a selector by
+/// exactly one label.
 fn is_likely_mistake(key: &str, wanted: &str, actual: Option<&(Text, Text)>) -> bool {
     actual.is_some_and(|(other, value)| {
         **other != *key

@@ -49,8 +49,8 @@ struct NodeInfo {
 }
 
 impl Node {
-    /// The Node's condition Ready, if its status is False or Unknown. As in the controllers' log, a Node without that condition does not
-    /// count as failed.
+    /// The Node's condition Ready, if its status is False or Unknown. A Node without this condition does not count as failed. The
+    /// controllers' logs follow the same rule.
     fn failed_condition(&self) -> Option<&NodeCondition> {
         self.status
             .conditions
@@ -81,7 +81,7 @@ impl Node {
             && !self.spec.taints.iter().flatten().any(blocks_scheduling)
     }
 
-    /// Whether the Node is a simulated node of a lab cluster.
+    /// Whether the Node is a simulated node that the `lab` command created.
     pub(crate) fn is_simulated(&self) -> bool {
         self.status.node_info.os_image == "simulated"
     }

@@ -1,11 +1,11 @@
-//! Custom resources from which an operator may create pods and Services that are not in the input.
+//! Tracks custom resources from which an operator may create pods and Services. Such pods and Services may be absent from the input.
 
 use std::collections::BTreeMap;
 
 use foldhash::HashMap;
 use serde_json::Value;
 
-/// Fields of `spec` that suggest that an operator creates pods for the resource.
+/// If a resource's `spec` has one of these fields, an operator probably creates pods for the resource.
 const POD_FIELDS: [&str; 11] = [
     "chart",
     "chartRef",
@@ -19,10 +19,10 @@ const POD_FIELDS: [&str; 11] = [
     "template",
     "version",
 ];
-/// Fields that suggest the same if they are one level deeper, in the part of `spec` that describes a component.
+/// If a resource's `spec.<component>` has one of these fields, an operator probably creates pods for the resource.
 const COMPONENT_FIELDS: [&str; 3] = ["image", "replicas", "resources"];
 /// Kinds whose names end in these words create no pods, even if they have the fields above.
-const WITHOUT_PODS: [&str; 2] = ["Secret", "Topic"];
+const KIND_SUFFIXES_WITHOUT_PODS: [&str; 2] = ["Secret", "Topic"];
 /// Fields of `spec` that name a chart or a repository to install.
 const INSTALLER_FIELDS: [&str; 4] = ["chart", "chartRef", "source", "sources"];
 
@@ -50,7 +50,7 @@ impl Operators {
         let has_pods = (POD_FIELDS.iter().any(|field| spec.get(field).is_some())
             || components
                 .any(|component| COMPONENT_FIELDS.iter().any(|field| component.get(field).is_some())))
-            && !WITHOUT_PODS.iter().any(|ending| kind.ends_with(ending));
+            && !KIND_SUFFIXES_WITHOUT_PODS.iter().any(|ending| kind.ends_with(ending));
         // A Flux or Argo CD resource may install into a namespace other than its own.
         let target = spec["targetNamespace"].as_str().or(spec["destination"]["namespace"].as_str());
         let namespace = target.map_or(namespace, ToOwned::to_owned);
@@ -96,14 +96,15 @@ impl Operators {
 }
 
 impl Resource {
-    /// Counts how many of the resource's name, kind and API group appear in `labels`, from 0 to 3.
+    /// Returns a score from 0 to 3. The resource's name, kind and API group each add one point if they appear in `labels`.
     fn match_score(&self, labels: &[(&str, &str)]) -> usize {
-        let any = |test: &dyn Fn(&str, &str) -> bool| labels.iter().any(|(key, value)| test(key, value));
+        let any_label =
+            |test: &dyn Fn(&str, &str) -> bool| labels.iter().any(|(key, value)| test(key, value));
         let is_kind = |word: &str| word.eq_ignore_ascii_case(&self.kind);
-        let by_name =
-            self.has_pods && any(&|_, value| has_words(value, &self.name) || has_words(&self.name, value));
-        let by_kind = any(&|key, value| is_kind(value) || (key != "app" && is_kind(key)));
-        let by_group = any(&|key, _| {
+        let by_name = self.has_pods
+            && any_label(&|_, value| has_words(value, &self.name) || has_words(&self.name, value));
+        let by_kind = any_label(&|key, value| is_kind(value) || (key != "app" && is_kind(key)));
+        let by_group = any_label(&|key, _| {
             key.split_once('/').is_some_and(|(domain, _)| base_domain(domain).eq(base_domain(&self.group)))
         });
         usize::from(by_name) + usize::from(by_kind) + usize::from(by_group)
@@ -115,7 +116,7 @@ fn base_domain(domain: &str) -> impl Iterator<Item = &str> {
     domain.rsplit('.').take(2)
 }
 
-/// Whether `part` is a run of whole words in the hyphenated `name`.
+/// Whether `part` consists of consecutive whole words of the hyphenated `name`.
 fn has_words(name: &str, part: &str) -> bool {
     format!("-{name}-").contains(&format!("-{part}-"))
 }

@@ -1,4 +1,7 @@
 //! Where an address or a node port comes from: its range, band and pool, and the object that records its allocation.
+//!
+//! In this module, a "value" is a cluster IP or a node port. A range has two bands: the upper band is used for automatic allocation, and
+//! the lower band is kept for explicit requests until the upper band is full.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -32,7 +35,7 @@ pub(super) struct Origins<'a> {
 enum Location {
     /// The band and range, and the title of that range, such as `ServiceCIDR kubernetes`.
     InRange(Placement, String),
-    /// The reason why the value is not known to be allocatable from any range.
+    /// The value is in no usable range, or the ranges are unknown. The text gives the details.
     Outside(String),
 }
 
@@ -49,7 +52,8 @@ impl<'a> Origins<'a> {
 
     /// Whether the ranges are known well enough to report a value that is outside all of them.
     pub(super) fn knows_ranges(&self) -> bool {
-        self.snapshot.knows_all_cidrs() && (self.snapshot.of_server || !self.snapshot.assumes_port_range())
+        self.snapshot.knows_all_cidrs()
+            && (self.snapshot.is_from_server || !self.snapshot.assumes_port_range())
     }
 
     /// The ServiceCIDR that contains an address. If several contain it, the CIDR that `placement` names is preferred, and then the smallest
@@ -93,8 +97,9 @@ impl<'a> Origins<'a> {
     ) -> Option<(&'a str, NodePortRange, Role)> {
         let server_range = self.server_range.map(|range| ("", range, Role::Dynamic));
         let named = self.snapshot.port_ranges.iter().filter_map(|object| {
-            let end = |number: i32| u16::try_from(number).ok();
-            let range = NodePortRange::new(end(object.spec.first_port)?, end(object.spec.last_port)?)?;
+            let to_port = |number: i32| u16::try_from(number).ok();
+            let range =
+                NodePortRange::new(to_port(object.spec.first_port)?, to_port(object.spec.last_port)?)?;
             Some((object.metadata.name.as_deref().unwrap_or_default(), range, object.spec.role))
         });
         let matches_placement = |range: NodePortRange| {
@@ -106,8 +111,8 @@ impl<'a> Origins<'a> {
         containing.min_by_key(|(_, range, role)| (*role != Role::Excluded, !matches_placement(*range)))
     }
 
-    /// Whether the API server's node port range was widened beyond the default to cover the ports in use. Its real ends and bands are then
-    /// unknown.
+    /// Whether the API server's node port range is a guess that was widened beyond the default, because ports outside the default are in
+    /// use. The real limits and bands of the range are then unknown.
     pub(super) fn is_port_range_widened(&self) -> bool {
         self.snapshot.assumes_port_range() && self.server_range != Some(NodePortRange::default())
     }
@@ -175,22 +180,22 @@ impl<'a> Origins<'a> {
         let pool = self.pools.pool_of(value).map(ToOwned::to_owned);
         let in_pool = self.in_pool(value, owner);
         let part_of = pool.as_ref().map(|pool| format!(", part of ServicePool {pool}")).unwrap_or_default();
-        let (place, band) = match (&in_pool, location) {
+        let (position_text, band) = match (&in_pool, location) {
             (Some(in_pool), Location::InRange(_, title)) => {
                 (format!("in {in_pool}, within {title}"), Some(band_name(in_pool)))
             }
-            (Some(in_pool), Location::Outside(why)) => (format!("in {in_pool}; {why}"), None),
+            (Some(in_pool), Location::Outside(details)) => (format!("in {in_pool}; {details}"), None),
             (None, Location::InRange(in_range, title)) => {
                 (format!("in {in_range} ({title}){part_of}"), Some(band_name(in_range)))
             }
-            (None, Location::Outside(why)) => (format!("{why}{part_of}"), None),
+            (None, Location::Outside(details)) => (format!("{details}{part_of}"), None),
         };
         // If no Service has the value, its reservation is reported as the main result instead of being appended here.
         let reservation = owner
             .and(self.reservations.get(&value))
             .map(|reservation| format!("; {}", describe_reservation(reservation)));
         let message =
-            place + &reservation.unwrap_or_default() + &self.describe_record(ledger.as_ref(), value);
+            position_text + &reservation.unwrap_or_default() + &self.describe_record(ledger.as_ref(), value);
         Origin { band, pool, ledger, message, ..Origin::default() }
     }
 
@@ -237,7 +242,7 @@ impl<'a> Origins<'a> {
         })
     }
 
-    /// The end of a message, which names the object that records the allocation of a value.
+    /// Returns a suffix for the origin's message. The suffix names the IPAddress or NodePort object that records the value's allocation.
     fn describe_record(&self, ledger: Option<&LedgerFacts>, value: Value) -> String {
         match ledger {
             Some(record) if record.agrees => {
@@ -248,7 +253,7 @@ impl<'a> Origins<'a> {
                 format!("; {} {} names {} as its holder", record.kind, record.name, record.holder)
             }
             None if self.snapshot.related.example_values.contains(&value) => {
-                "; an example, the real value is chosen on creation".to_owned()
+                "; this is an example, and the real value is chosen on creation".to_owned()
             }
             None => String::new(),
         }

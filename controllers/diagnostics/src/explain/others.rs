@@ -28,11 +28,11 @@ pub fn of_pod(
     name: &str,
     question: &Question,
 ) -> Option<PodExplanation> {
-    let space = snapshot.index.namespace(namespace)?;
-    let (pod, labels) = space.pods.get(name)?;
-    let mut services: Vec<&Arc<Service>> = space.services.values().collect();
+    let in_namespace = snapshot.index.namespace(namespace)?;
+    let (pod, labels) = in_namespace.pods.get(name)?;
+    let mut services: Vec<&Arc<Service>> = in_namespace.services.values().collect();
     services.sort_by(|a, b| a.name.cmp(&b.name));
-    let selecting = services.iter().filter(|service| space.pods.pod_of(&service.name, name).is_some());
+    let selecting = services.iter().filter(|service| in_namespace.pods.pod_of(&service.name, name).is_some());
     let in_services: Vec<PodInService> = selecting
         .filter_map(|service| {
             let (planned, desired) = (plan(snapshot, service, question), legacy::desired(snapshot, service));
@@ -96,7 +96,7 @@ fn pod_findings(snapshot: &Snapshot, namespace: &str, pod: &Pod, services: &[Pod
             PodState::Ready if has_failed_node => Code::NodeNotReady.warning(message),
             PodState::Ready if verdict.missing_ports.is_empty() => continue,
             PodState::Ready if has_every_port(snapshot, namespace, service) => {
-                Code::NamedPortMissing.warning(message).with_fix(Fix::PortOnSomePods)
+                Code::NamedPortMissing.warning(message).with_fix(Fix::NamePortInOtherPods)
             }
             PodState::Ready => Code::NamedPortMissing.warning(message),
         };
@@ -122,14 +122,14 @@ pub fn of_slice(
     name: &str,
     question: &Question,
 ) -> Option<SliceExplanation> {
-    let space = snapshot.index.namespace(namespace);
+    let in_namespace = snapshot.index.namespace(namespace);
     let managed = snapshot.index.home_of(namespace, name).and_then(|(manager, service)| {
-        let slices = space?.slices_of(manager, &service);
+        let slices = in_namespace?.slices_of(manager, &service);
         Some((manager, slices.iter().find(|slice| &*slice.name == name)?))
     });
-    let (summary, service, endpoints, mut findings) = match (managed, space) {
-        (Some((manager, slice)), Some(space)) => {
-            explain_managed_slice(snapshot, space, manager, slice, question)
+    let (summary, service, endpoints, mut findings) = match (managed, in_namespace) {
+        (Some((manager, slice)), Some(in_namespace)) => {
+            explain_managed_slice(snapshot, in_namespace, manager, slice, question)
         }
         _ => explain_foreign_slice(snapshot, namespace, name)?,
     };
@@ -149,11 +149,12 @@ pub fn of_slice(
     })
 }
 
+/// The slice's summary, the name of its Service, its endpoints and its findings.
 type SliceExplanationParts = (SliceFacts, String, Vec<SliceEndpoint>, Vec<Finding>);
 
 fn explain_managed_slice(
     snapshot: &Snapshot,
-    space: &Namespace,
+    in_namespace: &Namespace,
     manager: SliceManager,
     slice: &Arc<Slice>,
     question: &Question,
@@ -161,7 +162,7 @@ fn explain_managed_slice(
     let name = slice.service().map(ToString::to_string).unwrap_or_default();
     let mut summary = SliceFacts { state: SliceState::Right, ..describe_slice(slice) };
     let mut findings = Vec::from_iter(nodes::of_slice(snapshot, slice));
-    let service = space.services.get(name.as_str());
+    let service = in_namespace.services.get(name.as_str());
     let Some(service) = service else {
         if snapshot.knows(Kind::Service) {
             let message = format!(
@@ -190,7 +191,7 @@ fn explain_managed_slice(
     }
     let placements = planned.placements();
     let endpoints = slice.endpoints.iter().map(|published| {
-        let pod = published.pod().and_then(|pod| space.pods.pod_of(&service.name, pod));
+        let pod = published.pod().and_then(|pod| in_namespace.pods.pod_of(&service.name, pod));
         endpoint(published, pod.map(|pod| pods::verdict(snapshot, &placements, service, pod)))
     });
     (summary, name, endpoints.collect(), findings)
@@ -198,9 +199,10 @@ fn explain_managed_slice(
 
 fn explain_foreign_slice(snapshot: &Snapshot, namespace: &str, name: &str) -> Option<SliceExplanationParts> {
     let slice = snapshot.foreign.get(&(namespace.to_owned(), name.to_owned()))?;
-    let by = slice.summary.managed_by.as_ref().map_or("manually".to_owned(), |by| format!("by {by}"));
+    let manager =
+        slice.summary.managed_by.as_ref().map_or("manually".to_owned(), |name| format!("by {name}"));
     let mut findings = Vec::from_iter(nodes::of_foreign_slice(snapshot, slice));
-    findings.push(Code::Foreign.note(format!("The slice is managed {by}.")));
+    findings.push(Code::Foreign.note(format!("The slice is managed {manager}.")));
     if slice.service.is_empty() {
         findings.push(
             Code::NoService.note("The slice has no kubernetes.io/service-name label, so it is unused."),

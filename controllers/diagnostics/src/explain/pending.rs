@@ -1,7 +1,7 @@
 //! The cluster IPs and node ports that a stored Service is still waiting for.
 //!
-//! A Service is pending from its creation until `service-allocation-controller` has filled in these fields. An API server that
-//! allocates by itself never stores such a Service.
+//! A Service is pending from its creation until `service-allocation-controller` has filled in these fields. If the API server
+//! does the allocation itself, a Service is never pending.
 
 use std::fmt;
 

@@ -1,6 +1,7 @@
 //! The current slices of a Service, paired with the slices that the controllers would write.
 //!
-//! The slice plan computes the writes. This module looks up a pod's endpoint in both states, and describes what each write changes.
+//! The EndpointSlice controller's planning code computes the writes. This module looks up a pod's endpoint before and after those writes,
+//! and describes what each write changes.
 
 use std::sync::Arc;
 
@@ -32,8 +33,8 @@ impl Pair {
         }
     }
 
-    /// Whether the write would only add what Kubernetes 1.21 and earlier left out. Those versions set only the condition `ready`, and omit
-    /// terminating pods.
+    /// Whether the write would only add terminating pods and the conditions `serving` and `terminating`. Kubernetes 1.21 and earlier omit
+    /// all of these.
     fn only_adds_conditions(&self) -> bool {
         let (Some(old), Some(new)) = (&self.old, &self.new) else { return false };
         if old.endpoints.is_empty()
@@ -61,10 +62,10 @@ impl Pair {
             (Some(old), None) => return Some(format!("delete with {}", endpoints(old.endpoints.len()))),
             _ => return None,
         };
-        let known: HashMap<_, &Endpoint> = old.endpoints.iter().map(|e| (&e.addresses, e)).collect();
+        let old_by_address: HashMap<_, &Endpoint> = old.endpoints.iter().map(|e| (&e.addresses, e)).collect();
         let (mut added, mut changed, mut hints, mut kept) = (0, 0, 0, 0);
         for endpoint in new.endpoints.iter() {
-            match known.get(&endpoint.addresses) {
+            match old_by_address.get(&endpoint.addresses) {
                 None => added += 1,
                 Some(before) if !before.equals_ignoring_hints(endpoint) => {
                     (changed, kept) = (changed + 1, kept + 1);
@@ -78,7 +79,8 @@ impl Pair {
         let counts =
             [(added, "added"), (removed, "removed"), (changed, "changed"), (hints, "with new hints")];
         let counts = counts.into_iter().filter(|(count, _)| *count > 0);
-        let mut parts: Vec<_> = counts.map(|(count, what)| format!("{} {what}", endpoints(count))).collect();
+        let mut parts: Vec<_> =
+            counts.map(|(count, change)| format!("{} {change}", endpoints(count))).collect();
         parts.extend((old.labels != new.labels).then(|| "labels changed".to_owned()));
         parts.extend((old.ports != new.ports).then(|| "ports changed".to_owned()));
         Some(if parts.is_empty() { "metadata changed".to_owned() } else { parts.join(", ") })
@@ -123,8 +125,9 @@ impl Planned {
     ///
     /// If the pods are unknown, the existing slices are assumed to be up to date.
     pub(crate) fn of_pods(index: &Index, service: &Service, max_per_slice: usize, pods_known: bool) -> Self {
-        let space = index.namespace(&service.namespace);
-        let slices = space.map_or(&[][..], |space| space.slices_of(SliceManager::Slices, &service.name));
+        let in_namespace = index.namespace(&service.namespace);
+        let slices = in_namespace
+            .map_or(&[][..], |in_namespace| in_namespace.slices_of(SliceManager::Slices, &service.name));
         let plan = if !pods_known {
             SlicePlan::default()
         } else if service.selects_pods() {
@@ -137,18 +140,22 @@ impl Planned {
                 max_per_slice,
                 trigger: None,
             };
-            let pods = space.into_iter().flat_map(|space| space.pods.pods_of(&service.name));
+            let pods =
+                in_namespace.into_iter().flat_map(|in_namespace| in_namespace.pods.pods_of(&service.name));
             let pods: Vec<&Pod> = pods.map(|pod| &**pod).collect();
             plan::plan(&inputs, &Scope::All(pods)).unwrap_or_default()
         } else {
-            let mirror = space.map_or(&[][..], |space| space.slices_of(SliceManager::Mirrors, &service.name));
+            let mirror = in_namespace
+                .map_or(&[][..], |in_namespace| in_namespace.slices_of(SliceManager::Mirrors, &service.name));
             plan::without_selector(service, slices, mirror)
         };
         Self { pairs: pairs(slices, &plan.writes), plan }
     }
 
-    /// Treats slices as up to date if they differ from the plan only because an old Kubernetes version wrote them, or because they are
-    /// excerpts: copies that were trimmed by hand and have no UID.
+    /// Treats slices as up to date if their differences from the plan have one of these harmless causes:
+    ///
+    /// - An old Kubernetes version wrote the slices.
+    /// - The slices are excerpts: copies that were trimmed by hand and have no UID.
     pub(super) fn accepting_old_slices(mut self) -> Self {
         let old = || self.pairs.iter().filter_map(|pair| pair.old.as_ref());
         let is_excerpt = old().next().is_some() && old().all(|slice| slice.uid == Uid::Absent);
@@ -215,7 +222,7 @@ fn endpoints_by_pod(slice: &Slice) -> impl Iterator<Item = ((AddressType, &str),
 
 type ByPod<'a> = HashMap<(AddressType, &'a str), (&'a Slice, &'a Endpoint)>;
 
-/// The endpoint of each pod in each family, and its slice.
+/// Maps an IP family and a pod name to the pod's slice and endpoint, both before and after the planned writes.
 #[derive(Debug, Default)]
 pub(crate) struct Placements<'a> {
     pub current: ByPod<'a>,
@@ -223,22 +230,22 @@ pub(crate) struct Placements<'a> {
 }
 
 impl Placements<'_> {
-    /// Fills in the pod's slice, conditions and hints in `verdict`. Also fills in the pending change if `known` is true, which means that
-    /// the input has the slices.
-    pub(crate) fn fill(&self, verdict: &mut FamilyVerdict, family: AddressType, pod: &str, known: bool) {
+    /// Fills in the pod's slice, conditions and hints in `verdict`. If `has_slices` is true, meaning that the input includes
+    /// EndpointSlices, also fills in the pending change.
+    pub(crate) fn fill(&self, verdict: &mut FamilyVerdict, family: AddressType, pod: &str, has_slices: bool) {
         let (current, desired) = (self.current.get(&(family, pod)), self.desired.get(&(family, pod)));
         if let Some((slice, endpoint)) = current {
             verdict.slice = Some(slice.name.to_string());
             verdict.conditions = Some(conditions_of(endpoint));
             verdict.hints = hints_of(endpoint);
         }
-        let pending = match (current.map(|n| n.1), desired.map(|n| n.1)) {
+        let pending = match (current.map(|(_, endpoint)| *endpoint), desired.map(|(_, endpoint)| *endpoint)) {
             (None, Some(_)) => Some("not in a slice yet".to_owned()),
             (Some(_), None) => Some("not removed from its slice yet".to_owned()),
             (Some(current), Some(desired)) => difference(current, desired),
             (None, None) => None,
         };
-        verdict.pending = pending.filter(|_| known);
+        verdict.pending = pending.filter(|_| has_slices);
     }
 }
 
@@ -250,10 +257,10 @@ pub(crate) fn difference(current: &Endpoint, desired: &Endpoint) -> Option<Strin
         ("serving", current.serving, desired.serving),
         ("terminating", current.terminating, desired.terminating),
     ];
-    let word = |value: Option<bool>| value.map_or("not set".to_owned(), |value| value.to_string());
+    let describe = |value: Option<bool>| value.map_or("not set".to_owned(), |value| value.to_string());
     for (name, current, desired) in conditions.into_iter().filter(|(_, current, desired)| current != desired)
     {
-        parts.push(format!("{name}: {} -> {}", word(current), word(desired)));
+        parts.push(format!("{name}: {} -> {}", describe(current), describe(desired)));
     }
     if current.hints != desired.hints {
         parts.push("hints change".to_owned());

@@ -1,4 +1,6 @@
-//! Why each selected pod is or is not an endpoint. The verdict comes from `crate::verdict`, which the controllers use too.
+//! Why each selected pod is or is not an endpoint. A "verdict" is a pod's state as an endpoint, with the reason.
+//!
+//! The decision comes from `crate::verdict`, which the controllers use too.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -25,12 +27,12 @@ pub(super) fn verdicts(
     pods: &[&Pod],
     desired: Option<&Desired>,
 ) -> Vec<PodVerdict> {
-    let listed = desired.map(legacy::listed);
+    let listed = desired.map(legacy::listed_pods);
     let omission =
         |pod: &Pod| not_in_endpoints(&snapshot.index, service, pod, listed.as_ref()?.contains(&pod.name));
-    let of_pod =
+    let pod_verdict =
         |pod| PodVerdict { not_in_endpoints: omission(pod), ..verdict(snapshot, placements, service, pod) };
-    pods.iter().copied().map(of_pod).collect()
+    pods.iter().copied().map(pod_verdict).collect()
 }
 
 /// The state of a pod as an endpoint of a Service that selects it, with the reason.
@@ -61,11 +63,11 @@ pub(super) fn verdict(
 /// Whether clients can reach a pod through a Service.
 #[derive(Clone, Copy)]
 enum Reachability {
-    /// A slice that clients use lists the pod as ready.
+    /// The pod is listed as ready in a slice that clients use.
     Published,
-    /// No such slice lists the pod as ready, or the Service is still waiting for its cluster IP.
+    /// The pod is not listed as ready in any slice that clients use, or the Service is still waiting for its cluster IP.
     Unpublished,
-    /// Every slice that lists the pod is labeled headless, although the Service has a cluster IP.
+    /// Proxies ignore all of the pod's slices, because they are labeled headless although the Service has a cluster IP.
     Ignored,
 }
 
@@ -118,10 +120,10 @@ pub(super) fn brief_verdict(
                 verdict::in_slices(service, unredacted.as_ref().unwrap_or(pod), node.is_some(), *family);
             let (state, reason) = match result {
                 Ok(conditions) => endpoint_state(conditions, pod, detail, !missing.is_empty()),
-                Err(why) => (PodState::LeftOut, why.into()),
+                Err(explanation) => (PodState::LeftOut, explanation.into()),
             };
             let name = family.name().to_owned();
-            let mut of_family = FamilyVerdict {
+            let mut family_verdict = FamilyVerdict {
                 family: name,
                 state,
                 reason,
@@ -130,8 +132,8 @@ pub(super) fn brief_verdict(
                 hints: None,
                 pending: None,
             };
-            placements.fill(&mut of_family, *family, &pod.name, snapshot.knows(Kind::EndpointSlice));
-            of_family
+            placements.fill(&mut family_verdict, *family, &pod.name, snapshot.knows(Kind::EndpointSlice));
+            family_verdict
         })
         .collect();
     let best = families.iter().min_by_key(|verdict| verdict.state);
@@ -154,7 +156,7 @@ pub(super) fn brief_verdict(
     }
 }
 
-/// Counts verdicts.
+/// Counts the pods by state and by reason.
 pub(super) fn count(pods: &[PodVerdict]) -> PodCounts {
     let mut counts = PodCounts { selected: pods.len(), ..PodCounts::default() };
     for pod in pods {
@@ -187,10 +189,11 @@ fn endpoint_state(
 
 /// The reason why a pod is not ready. A readiness gate is given as the reason only if the containers are ready.
 fn not_ready_reason(detail: Option<&PodDetail>) -> Reason {
-    let gated = detail.is_some_and(|detail| {
-        !detail.gates.is_empty() && !detail.not_true.iter().any(|c| c.type_ == "ContainersReady")
+    let is_blocked_by_gate = detail.is_some_and(|detail| {
+        !detail.unmet_gates.is_empty()
+            && !detail.unmet_conditions.iter().any(|c| c.type_ == "ContainersReady")
     });
-    if gated { Reason::ReadinessGate } else { Reason::ConditionNotTrue }
+    if is_blocked_by_gate { Reason::ReadinessGate } else { Reason::ConditionNotTrue }
 }
 
 /// The named target ports that a pod lacks, as `name/protocol`.
@@ -218,31 +221,33 @@ fn message(
     let cause = || match (node_failure, detail.and_then(|detail| detail.container.as_ref())) {
         (Some(failure), Some(container)) => format!("its {failure}; last reported: {container}"),
         (Some(failure), None) => format!("its {failure}"),
-        (None, _) => condition(detail),
+        (None, _) => describe_unmet_condition(detail),
     };
     match reason {
         Reason::Published => {
-            let why = if pod.terminating { "terminating".to_owned() } else { cause() };
-            format!("{why}, but the Service sets publishNotReadyAddresses")
+            let explanation = if pod.terminating { "terminating".to_owned() } else { cause() };
+            format!("{explanation}, but the Service sets publishNotReadyAddresses")
         }
         Reason::ConditionNotTrue => cause(),
         Reason::ReadinessGate if node_failure.is_some() => cause(),
         Reason::ReadinessGate => {
-            let gates = detail.map(|detail| detail.gates.join(", ")).unwrap_or_default();
-            format!("readiness gate {gates} is not True")
+            let unmet_gates = detail.map(|detail| detail.unmet_gates.join(", ")).unwrap_or_default();
+            format!("readiness gate {unmet_gates} is not True")
         }
         Reason::Terminating if pod.ready => {
             "terminating; receives traffic only if no endpoint is ready".to_owned()
         }
         Reason::Terminating => "terminating".to_owned(),
         Reason::TerminalPhase => match detail.map(|detail| (&detail.phase, &detail.reason)) {
-            Some((phase, why)) if why.is_empty() => format!("phase is {phase}"),
-            Some((phase, why)) => format!("phase is {phase} ({why})"),
+            Some((phase, explanation)) if explanation.is_empty() => format!("phase is {phase}"),
+            Some((phase, explanation)) => format!("phase is {phase} ({explanation})"),
             None => "phase is Succeeded or Failed".to_owned(),
         },
         Reason::NoAddress
             if node_failure.is_some()
-                || detail.is_some_and(|detail| detail.container.is_some() || !detail.not_true.is_empty()) =>
+                || detail.is_some_and(|detail| {
+                    detail.container.is_some() || !detail.unmet_conditions.is_empty()
+                }) =>
         {
             format!("no IP address yet; {}", cause())
         }
@@ -252,8 +257,8 @@ fn message(
         },
         Reason::NoAddressOfFamily => {
             let wanted: Vec<&str> = service.slice_families().iter().map(|family| family.name()).collect();
-            let has: Vec<String> = pod.ips.iter().map(ToString::to_string).collect();
-            format!("has {} but no {} address", has.join(" and "), wanted.join(" or "))
+            let pod_ips: Vec<String> = pod.ips.iter().map(ToString::to_string).collect();
+            format!("has {} but no {} address", pod_ips.join(" and "), wanted.join(" or "))
         }
         Reason::NoNode => "not scheduled yet".to_owned(),
         Reason::NodeUnknown => format!("its node {node} does not exist"),
@@ -278,37 +283,40 @@ fn with_node_failure(message: String, pod: &Pod, node_failure: Option<&str>) -> 
 }
 
 /// Describes the condition that keeps a pod from being ready.
-fn condition(detail: Option<&PodDetail>) -> String {
+fn describe_unmet_condition(detail: Option<&PodDetail>) -> String {
     let Some(detail) = detail else { return "condition Ready is not True".to_owned() };
-    let named = |name: &str| detail.not_true.iter().find(|condition| condition.type_ == name);
+    let unmet_condition =
+        |name: &str| detail.unmet_conditions.iter().find(|condition| condition.type_ == name);
     if let Some(container) = &detail.container {
         return container.to_string();
     }
     // The conditions that Ready depends on are more specific than Ready itself.
     let Some(condition) =
-        ["PodScheduled", "Initialized", "ContainersReady", "Ready"].into_iter().find_map(named)
+        ["PodScheduled", "Initialized", "ContainersReady", "Ready"].into_iter().find_map(unmet_condition)
     else {
-        return if detail.has_ready { "condition Ready is not True" } else { "no Ready condition" }
+        return if detail.has_ready_condition { "condition Ready is not True" } else { "no Ready condition" }
             .to_owned();
     };
     let parts = [condition.reason.as_deref(), condition.message.as_deref()].into_iter().flatten();
-    let why = parts.filter(|text| !text.is_empty()).collect::<Vec<_>>().join(": ");
+    let explanation = parts.filter(|text| !text.is_empty()).collect::<Vec<_>>().join(": ");
     match condition.type_.as_str() {
-        "PodScheduled" if why.is_empty() => "not scheduled".to_owned(),
-        "PodScheduled" => format!("not scheduled ({why})"),
+        "PodScheduled" if explanation.is_empty() => "not scheduled".to_owned(),
+        "PodScheduled" => format!("not scheduled ({explanation})"),
         // The kubelet gives a reason when it marks a pod as not ready. The node lifecycle controller gives no reason, and changes no other
         // condition.
-        "Ready" if why.is_empty() && detail.has_ready_containers && detail.gates.is_empty() => format!(
-            "condition Ready is {} although its containers are ready, so its node probably is or was not ready",
-            condition.status
-        ),
-        name if why.is_empty() => format!("condition {name} is {}", condition.status),
-        name => format!("condition {name} is {} ({why})", condition.status),
+        "Ready" if explanation.is_empty() && detail.has_ready_containers && detail.unmet_gates.is_empty() => {
+            format!(
+                "condition Ready is {} although its containers are ready, so its node probably is or was not ready",
+                condition.status
+            )
+        }
+        name if explanation.is_empty() => format!("condition {name} is {}", condition.status),
+        name => format!("condition {name} is {} ({explanation})", condition.status),
     }
 }
 
-/// Why the `Endpoints` object of a Service omits a pod that the Service's slices list. `listed` is true if the pod is in the `Endpoints`
-/// object that the controller would write.
+/// Returns the reason why a pod is in a Service's slices but not in its `Endpoints` object. `listed` is true if the pod is in the
+/// `Endpoints` object that the controller would write.
 fn not_in_endpoints(index: &Index, service: &Service, pod: &Pod, listed: bool) -> Option<Reason> {
     let node_exists = pod.node.as_ref().is_some_and(|name| index.nodes.contains_key(name));
     let family: AddressType = verdict::endpoints_family(service);
@@ -319,6 +327,6 @@ fn not_in_endpoints(index: &Index, service: &Service, pod: &Pod, listed: bool) -
     Some(match verdict::in_endpoints(service, pod, node_exists, has_ports) {
         Ok(_) => Reason::OverCapacity,
         Err(LeftOut::NoAddressOfFamily) => return None,
-        Err(why) => why.into(),
+        Err(explanation) => explanation.into(),
     })
 }

@@ -16,7 +16,7 @@ use crate::text::Text;
 /// The maximum number of nodes that are listed by name.
 const MAX_NAMED: usize = 5;
 
-/// Returns each traffic policy of a Service that is `Local`, with the nodes that drop traffic because of it.
+/// Returns each `Local` traffic policy of a Service, with the nodes that drop traffic because of it.
 pub(super) fn describe(
     snapshot: &Snapshot,
     service: &Service,
@@ -64,8 +64,7 @@ pub(super) fn describe(
         .collect()
 }
 
-/// Returns the nodes that have an endpoint which their own proxy uses: a ready endpoint, or else a terminating endpoint that is still
-/// serving.
+/// Returns the nodes that have a usable local endpoint. An endpoint is usable if it is ready, or if it is terminating but still serving.
 ///
 /// If `use_stored_slices` is true, the stored slices are examined. Otherwise the planned slices are examined.
 fn nodes_with_usable_endpoints(planned: &Planned, use_stored_slices: bool) -> BTreeSet<&Text> {

@@ -1,4 +1,4 @@
-//! Load balancer pools and their advertisements, read into the controller's own model.
+//! Reads load balancer pools and MetalLB advertisements into the types that the load balancer controller uses, and reports their usage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -24,14 +24,15 @@ pub const KINDS: [[&str; 4]; 4] = [
     [metallb::GROUP, metallb::VERSION, "BGPAdvertisement", "bgpadvertisements"],
 ];
 
-/// The label of the announcer's pods in the manifests and the chart.
+/// The label that this project's manifests and chart put on the announcer's pods. The announcer is the node agent that responds to ARP and
+/// NDP requests for load balancer addresses.
 pub const ANNOUNCER_LABEL: &str = "app=service-announcer";
 
 /// The objects that determine load balancer addresses, by name. MetalLB's objects are accepted from any namespace, because the controller's
 /// `--metallb-namespace` is unknown.
 #[derive(Debug, Default)]
 pub struct PoolObjects {
-    native: BTreeMap<String, LoadBalancerPool>,
+    load_balancer_pools: BTreeMap<String, LoadBalancerPool>,
     metallb: BTreeMap<String, IPAddressPool>,
     advertisements: BTreeMap<String, L2Advertisement>,
     pub(crate) nodes: BTreeMap<String, Node>,
@@ -67,7 +68,7 @@ impl PoolObjects {
     /// Whether a kind is one of [`KINDS`].
     #[must_use]
     pub fn reads(group: &str, kind: &str) -> bool {
-        KINDS.iter().any(|known| (known[0], known[2]) == (group, kind))
+        KINDS.iter().any(|entry| (entry[0], entry[2]) == (group, kind))
     }
 
     /// Adds or replaces an object of one of [`KINDS`].
@@ -76,7 +77,7 @@ impl PoolObjects {
     /// If a field is missing or has the wrong type.
     pub fn add(&mut self, kind: &str, json: &[u8]) -> Result<(), Error> {
         let added = match kind {
-            "LoadBalancerPool" => insert(&mut self.native, json),
+            "LoadBalancerPool" => insert(&mut self.load_balancer_pools, json),
             "IPAddressPool" => insert(&mut self.metallb, json),
             "L2Advertisement" => insert(&mut self.advertisements, json),
             _ => {
@@ -97,10 +98,10 @@ impl PoolObjects {
     /// Whether there is no pool.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.native.is_empty() && self.metallb.is_empty()
+        self.load_balancer_pools.is_empty() && self.metallb.is_empty()
     }
 
-    /// Builds an allocator for the pools, in which the addresses in the status of `services` are already assigned.
+    /// Builds an allocator for the pools. The addresses in the status of `services` are marked as assigned.
     pub(crate) fn allocator<'a>(
         &self,
         cidrs: &[ServiceCIDR],
@@ -111,17 +112,18 @@ impl PoolObjects {
         if self.is_empty() {
             return allocator;
         }
-        let pools = Pool::all(self.native.values(), self.metallb.values(), self.advertisements.values());
+        let pools =
+            Pool::all(self.load_balancer_pools.values(), self.metallb.values(), self.advertisements.values());
         allocator.set_pools(pools, self.exclusions(cidrs), now);
         for service in services {
             let assigned: Vec<_> =
-                ingress(service).iter().filter_map(|one| one.ip.as_ref()?.parse().ok()).collect();
+                ingress(service).iter().filter_map(|entry| entry.ip.as_ref()?.parse().ok()).collect();
             allocator.set_service(service, &assigned, now);
         }
         allocator
     }
 
-    /// The addresses of nodes and ServiceCIDRs, which no pool assigns.
+    /// Returns the addresses that pools must never assign: the nodes' addresses and the ServiceCIDRs.
     pub(crate) fn exclusions(&self, cidrs: &[ServiceCIDR]) -> Vec<Exclusion> {
         let mut exclusions = Vec::new();
         for (name, node) in &self.nodes {
@@ -171,9 +173,9 @@ impl PoolObjects {
         let reports = allocator.pools().map(|pool| {
             let usage = allocator.usage(pool.kind, &pool.name, now).unwrap_or_default();
             let reserved = self.unused_reservations(pool, &allocator, now);
-            let cooling = usage.cooling_down.iter().filter_map(|one| one.value.parse::<IpAddr>().ok());
+            let cooling = usage.cooling_down.iter().filter_map(|entry| entry.value.parse::<IpAddr>().ok());
             let cooling_down = cooling
-                .filter(|one| !reserved.contains(one) && allocator.holders(*one).next().is_none())
+                .filter(|address| !reserved.contains(address) && allocator.holders(*address).next().is_none())
                 .count();
             PoolReport {
                 kind: format!("{:?}", pool.kind),
@@ -190,11 +192,12 @@ impl PoolObjects {
     }
 
     fn unused_reservations(&self, pool: &Pool, allocator: &LoadBalancers, now: i64) -> BTreeSet<IpAddr> {
-        let object = self.native.get(&pool.name).filter(|_| pool.kind == PoolKind::LoadBalancerPool);
+        let object =
+            self.load_balancer_pools.get(&pool.name).filter(|_| pool.kind == PoolKind::LoadBalancerPool);
         let reservations = object.into_iter().flat_map(|pool| &pool.spec.reservations);
         reservations
-            .filter(|one| one.until.as_ref().is_none_or(|until| until.0.as_second() > now))
-            .filter_map(|one| one.address.parse().ok())
+            .filter(|reservation| reservation.until.as_ref().is_none_or(|until| until.0.as_second() > now))
+            .filter_map(|reservation| reservation.address.parse().ok())
             .filter(|address| pool.contains(*address) && allocator.holders(*address).next().is_none())
             .collect()
     }

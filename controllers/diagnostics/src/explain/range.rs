@@ -1,4 +1,4 @@
-//! Explains a NodePortRange or a ServicePool: how many of its values are free.
+//! Explains a NodePortRange or a ServicePool: how many of its values (cluster IPs or node ports) are free.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -40,7 +40,7 @@ pub struct RangeExplanation {
     pub unknown: Vec<Unknown>,
 }
 
-/// The names of NodePortRanges or ServicePools that resemble `name`, the closest first.
+/// The NodePortRange or ServicePool names that resemble `name`, the closest first.
 #[must_use]
 pub fn similar_names(snapshot: &Snapshot, kind: Kind, name: &str) -> Vec<String> {
     super::near::near_names(name, names(snapshot, kind).iter().map(String::as_str))

@@ -69,8 +69,8 @@ impl fmt::Display for Reason {
 }
 
 impl From<LeftOut> for Reason {
-    fn from(why: LeftOut) -> Self {
-        match why {
+    fn from(cause: LeftOut) -> Self {
+        match cause {
             LeftOut::TerminalPhase => Self::TerminalPhase,
             LeftOut::NoAddress => Self::NoAddress,
             LeftOut::NoNode => Self::NoNode,

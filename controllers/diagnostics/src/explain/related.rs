@@ -1,4 +1,5 @@
-//! Evidence that the controllers do not read: workloads, Ingresses, NetworkPolicies, and where objects came from.
+//! Information that the findings need but the controllers do not read, such as workloads, Ingresses, NetworkPolicies, and the file that
+//! each object came from.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -44,7 +45,7 @@ impl ObjectId {
     }
 }
 
-/// The location of an object in the input, and the codes that its ignore annotation lists.
+/// The location of an object in the input, and the finding codes listed in its ignore annotation.
 #[derive(Debug, Default)]
 pub(crate) struct Source {
     /// The path of the file. Empty for an object from an API server.
@@ -53,7 +54,7 @@ pub(crate) struct Source {
     /// The lines of the fields that findings point to.
     pub fields: Vec<(&'static str, usize)>,
     pub ignored: String,
-    /// Whether the manifest has no namespace, and the namespace that was assigned to it is a guess.
+    /// Whether the object's namespace is a guess, because its manifest specifies none.
     pub assumes_namespace: bool,
 }
 
@@ -66,12 +67,13 @@ pub(crate) struct Template {
     pub replicas: Option<usize>,
     /// The message of a `ReplicaFailure` condition.
     pub failure: Option<String>,
+    /// Whether the workload comes from a cluster or a dump, rather than from a manifest.
     pub stored: bool,
     /// Whether an update stops all pods first.
     pub recreates: bool,
 }
 
-/// The backend of a route or a webhook, or a StatefulSet's `serviceName`.
+/// A reference to a Service: the backend of a route or a webhook, or a StatefulSet's `serviceName`.
 #[derive(Debug)]
 pub(crate) struct Reference {
     pub service: Key,
@@ -93,7 +95,7 @@ pub(crate) struct Monitor {
     pub target_ports: Vec<String>,
 }
 
-/// An ingress or egress rule. An empty list allows everything.
+/// An ingress or egress rule. An empty list of ports or peers allows all ports or all peers.
 #[derive(Debug)]
 pub(crate) struct Rule {
     pub ports: Vec<NetworkPolicyPort>,
@@ -128,9 +130,9 @@ pub(crate) struct Policy {
 pub(crate) struct Related {
     /// All container ports of each pod that has an unnamed port, by namespace and pod name.
     pub ports: HashMap<(Text, Text), Arc<[NamedPort]>>,
-    /// The profile of each pod, by namespace and pod name.
+    /// The listeners, probes and client settings that were inferred from each pod's spec, by namespace and pod name.
     pub profiles: HashMap<(Text, Text), Arc<Profile>>,
-    /// The namespace and name of one pod for each profile.
+    /// The namespace and name of one pod for each distinct entry of `profiles`. The replicas of a workload share an entry.
     pub first_replicas: Vec<(Text, Text)>,
     /// The restart counts of ready pods that restart often, by namespace and name.
     pub restarts: HashMap<(Text, Text), usize>,
@@ -142,14 +144,15 @@ pub(crate) struct Related {
     pub manual_endpoints: BTreeSet<Key>,
     /// The Endpoints and EndpointSlice manifests, by namespace. Each entry has the manifest's `Kind name` and the name of its Service.
     pub manual_backends: HashMap<String, Vec<(String, String)>>,
-    /// Pods that are predicted from a manifest, with the kind and name of that manifest.
+    /// The pods that do not exist yet but are predicted from a manifest. The value is the kind and name of that manifest.
     pub predicted_pods: HashMap<(Text, Text), Text>,
     /// Whether the input has a workload or Pod manifest. A workload with no replicas counts too.
     pub has_templates: bool,
+    /// Whether the Nodes are made up for the predicted pods, rather than read from the input.
     pub predicted_nodes: bool,
     /// Example cluster IPs and node ports, used in place of the values that the API server would choose at random.
     pub example_values: HashSet<Value>,
-    /// Services that a manifest defines or whose pods it changes.
+    /// Services that are defined by a manifest, or whose pods are changed by a manifest.
     pub changed: BTreeSet<Key>,
     /// Services that exist only as manifests.
     pub created: BTreeSet<Key>,
@@ -173,13 +176,13 @@ pub(crate) struct Related {
     pub pool_errors: BTreeMap<ObjectId, Finding>,
     /// Whether a manifest defines a load balancer pool or an advertisement.
     pub has_pool_manifests: bool,
-    /// Workloads whose replicas another resource sets, such as an Argo Rollout or a KEDA ScaledObject.
+    /// Workloads that are scaled by another resource, such as an Argo Rollout or a KEDA ScaledObject.
     pub scaled_by_others: HashSet<ObjectId>,
     /// Namespaces that enable sidecar injection for their pods.
     pub injected_namespaces: HashSet<String>,
     /// The kind and name of a policy that is specific to a network plugin, by namespace. The empty namespace stands for all namespaces.
     pub other_policies: HashMap<String, String>,
-    /// The namespaces and selectors of the cluster's NetworkPolicies that manifests replace.
+    /// The namespaces and selectors of the existing NetworkPolicies that are replaced by manifests.
     pub replaced_policies: Vec<(String, Selector)>,
     /// Workload manifests that run `kubectl label`, by namespace and as `Kind name`.
     pub self_labeling: HashSet<(String, String)>,
@@ -188,23 +191,24 @@ pub(crate) struct Related {
     /// Related kinds that could not be listed, and why.
     pub unreadable: Vec<(&'static str, String)>,
     /// Whether a manifest defines a ServicePool or a NodePortRange.
-    pub has_policy_manifests: bool,
-    /// Whether the cluster is known to have no pod of the announcer.
+    pub has_allocation_policy_manifests: bool,
+    /// Whether the cluster is known to have no pod of the announcer, the node agent that announces load balancer addresses.
     pub lacks_announcers: bool,
-    /// A path of the input that was not read.
+    /// One of the input paths that were not read.
     pub unread: Option<String>,
-    /// For each folder that has manifests which could not be parsed, the path of one such manifest.
-    pub damaged: HashMap<PathBuf, String>,
+    /// For each folder with unparsable manifests, the path of one such manifest.
+    pub unparsable_by_folder: HashMap<PathBuf, String>,
     pub view: View,
 }
 
-/// The role of a snapshot in the check of a repository, if the repository is split into several snapshots.
+/// A repository of manifests may be checked as several snapshots. A `View` describes how one snapshot relates to the others.
 #[derive(Debug, Default)]
 pub(crate) struct View {
     /// The files whose objects are checked in another snapshot, and are here only as the targets of references.
     pub context: HashSet<String>,
-    /// The targets of references that have another definition which is equally near to the referring object.
-    pub tied: HashSet<ObjectId>,
+    /// The objects that are ambiguous targets of a reference. Each has several definitions that are equally near to the referring object
+    /// in the folder tree.
+    pub ambiguous: HashSet<ObjectId>,
     /// Whether another snapshot checks the same objects. The objects are then counted only in that other snapshot.
     pub is_repeat: bool,
 }
@@ -220,7 +224,7 @@ impl Related {
     }
 
     /// Whether two objects are in the same folder or kustomization.
-    pub(crate) fn are_alongside(&self, one: &ObjectId, other: &ObjectId) -> bool {
+    pub(crate) fn are_in_same_folder(&self, one: &ObjectId, other: &ObjectId) -> bool {
         self.directory_of(one) == self.directory_of(other)
     }
 
@@ -233,9 +237,9 @@ impl Related {
     }
 
     /// Returns a workload's `Kind name`, followed by its file if the kind and name alone are ambiguous.
-    pub(crate) fn qualified(&self, namespace: &str, workload: &str) -> String {
+    pub(crate) fn unambiguous_name(&self, namespace: &str, workload: &str) -> String {
         let id = ObjectId::described(namespace, workload);
-        let source = self.sources.get(&id).filter(|_| self.view.tied.contains(&id));
+        let source = self.sources.get(&id).filter(|_| self.view.ambiguous.contains(&id));
         source.map_or_else(|| workload.to_owned(), |source| format!("{workload} ({})", source.file))
     }
 
@@ -254,8 +258,8 @@ impl Related {
 
     /// Records where an object is defined.
     ///
-    /// All findings of the object are shown with the file of this definition. So each finding from an earlier definition in another file
-    /// gets the location of that earlier definition appended to its message.
+    /// All findings of the object are shown with this file. If a finding comes from an earlier definition in another file, the earlier
+    /// location is appended to its message.
     pub(crate) fn set_source(&mut self, object: &ObjectId, source: Source) {
         let file = Arc::clone(&source.file);
         let earlier = self.sources.insert(object.clone(), source);

@@ -18,7 +18,7 @@ use super::{Question, findings, hinted, legacy, near, pods, policies};
 use crate::cache::{Hinting, Service, Slice, SliceManager};
 use crate::keys;
 
-/// When several Services are explained, near misses are searched for at most this many of them, because each search scans all pods.
+/// `of_services` looks for nearly selected pods for at most this many Services, because each search scans all pods.
 const MAX_SEARCHES: usize = 50;
 /// The maximum number of changes, and of Events, that are shown.
 const MAX_SHOWN: usize = 20;
@@ -37,7 +37,7 @@ pub fn of_service(
     Some(explanation)
 }
 
-/// Explains every Service of the snapshot's subject whose labels match `selector`.
+/// Explains every Service in the snapshot whose labels match `selector`.
 #[must_use]
 pub fn of_services(snapshot: &Snapshot, selector: &Selector, question: &Question) -> Vec<ServiceExplanation> {
     let lookup = Lookup::new(snapshot, question.now, false);
@@ -65,9 +65,9 @@ fn explain_service(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Optio
     let service = snapshot.index.service(namespace, name)?;
     let mut explanation = diagnose(lookup, key, question, true)?;
     explanation.findings.extend(findings::of_backend_manifests(snapshot, service));
-    explanation.findings.extend(lookup.meant_for(key));
+    explanation.findings.extend(lookup.findings_meant_for(key));
     explanation.findings.sort_by_cached_key(super::finding::Finding::rank);
-    let ignored = snapshot.ignored_by(&ObjectId::service(key));
+    let ignored = snapshot.ignored_codes(&ObjectId::service(key));
     explanation.findings.retain(|finding| !is_ignored(ignored, finding.reason));
     explanation.changes = changes(snapshot, namespace, name);
     explanation.events = events(snapshot, namespace, name);
@@ -100,14 +100,14 @@ fn explain_service(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Optio
     Some(explanation)
 }
 
-/// Returns the findings for a Service, including silenced findings, and the parts of the explanation that they are based on.
+/// Returns a partial explanation of a Service. It has all findings, including silenced findings, and the facts that they are based on.
 ///
-/// If `placements` is false, the pod verdicts do not say which slice or Endpoints object lists the pod.
+/// If `with_placements` is false, the pod verdicts do not say which slice or Endpoints object lists the pod.
 pub(crate) fn diagnose(
     lookup: &Lookup<'_>,
     key: &Key,
     question: &Question,
-    placements: bool,
+    with_placements: bool,
 ) -> Option<ServiceExplanation> {
     let (snapshot, origins) = (lookup.snapshot, &lookup.origins);
     let service = snapshot.index.service(&key.0, &key.1)?;
@@ -116,7 +116,7 @@ pub(crate) fn diagnose(
     let slices_known = snapshot.knows(Kind::EndpointSlice);
     let desired = legacy::desired(snapshot, service);
     let selected = legacy::pods_by_name(snapshot, service);
-    let pods = if placements {
+    let pods = if with_placements {
         pods::verdicts(snapshot, &planned.placements(), service, &selected, desired.as_ref())
     } else {
         let no_placements = Placements::default();
@@ -131,14 +131,14 @@ pub(crate) fn diagnose(
         counts: pods::count(&pods),
         near_misses: Vec::new(),
         slices: slices(snapshot, service, &planned, question.max_endpoints_per_slice),
-        hints: if placements || service.hinting() != Hinting::Off {
+        hints: if with_placements || service.hinting() != Hinting::Off {
             hinted::describe(service, &planned, &snapshot.index.topology)
         } else {
             Vec::new()
         },
-        endpoints: snapshot
-            .knows(Kind::Endpoints)
-            .then(|| legacy::describe(snapshot, service, desired.as_ref(), placements.then_some(&planned))),
+        endpoints: snapshot.knows(Kind::Endpoints).then(|| {
+            legacy::describe(snapshot, service, desired.as_ref(), with_placements.then_some(&planned))
+        }),
         traffic_policies: policies::describe(
             snapshot,
             service,
@@ -198,12 +198,12 @@ fn slices(snapshot: &Snapshot, service: &Service, planned: &Planned, capacity: u
             Some(SliceFacts { state, change, capacity: Some(capacity), ..describe_slice(slice) })
         })
         .collect();
-    if let Some(space) = snapshot.index.namespace(&service.namespace) {
-        let mirrors = space.slices_of(SliceManager::Mirrors, &service.name).iter();
+    if let Some(in_namespace) = snapshot.index.namespace(&service.namespace) {
+        let mirrors = in_namespace.slices_of(SliceManager::Mirrors, &service.name).iter();
         summary.extend(mirrors.map(|slice| SliceFacts { state: SliceState::Right, ..describe_slice(slice) }));
     }
     let key = (service.namespace.to_string(), service.name.to_string());
-    for name in snapshot.foreign_of.get(&key).into_iter().flatten() {
+    for name in snapshot.foreign_by_service.get(&key).into_iter().flatten() {
         let slice =
             snapshot.foreign.get(&(key.0.clone(), name.clone())).filter(|slice| slice.service == key.1);
         summary.extend(slice.map(|slice| slice.summary.clone()));
@@ -249,8 +249,8 @@ fn histories<'a>(
     name: &str,
 ) -> impl Iterator<Item = (&'a String, &'a HistoryWire)> {
     let subject = (namespace.to_owned(), name.to_owned());
-    let from = snapshot.histories.range((subject.clone(), String::new())..);
-    from.take_while(move |((key, _), _)| *key == subject).map(|((_, object), history)| (object, history))
+    let remaining = snapshot.histories.range((subject.clone(), String::new())..);
+    remaining.take_while(move |((key, _), _)| *key == subject).map(|((_, object), history)| (object, history))
 }
 
 /// The Events of an object, the latest first.
@@ -267,7 +267,7 @@ pub(super) fn unknown(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<U
     let missing = snapshot.missing();
     let mut unknown: Vec<Unknown> = missing.map(|(kind, why)| Unknown::of_kind(kind, why)).collect();
     let mut recorded = histories(snapshot, namespace, name).peekable();
-    if !snapshot.of_server
+    if !snapshot.is_from_server
         && recorded.peek().is_some()
         && recorded.all(|(_, history)| history.managed_fields.is_empty())
     {

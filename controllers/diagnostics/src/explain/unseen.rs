@@ -1,4 +1,5 @@
-//! The likely causes of a failure that no Kubernetes object can show. They are suggested for Services with no proven fault.
+//! Some causes of failure, such as a firewall, are not visible in any Kubernetes object. This module suggests such causes for Services with
+//! no proven fault.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use super::snapshot::Snapshot;
 use crate::target_ports;
 use crate::words::listed;
 
-/// Collects the causes that apply to the types of the Services that were added.
+/// Collects the possible causes for each Service that is passed to `add`. The causes depend mainly on the Service's type.
 #[derive(Debug, Default)]
 pub(crate) struct Unseen {
     causes: BTreeSet<Cause>,
@@ -56,8 +57,8 @@ impl Cause {
         match self {
             Self::ExternalIp => [
                 "External IP",
-                "packets must arrive at a node with the address in spec.externalIPs as their destination, and Kubernetes does not route them there",
-                "NAT rewrites the destination, as for most cloud VMs' public IPs, so list the translated address instead",
+                "Kubernetes does not route spec.externalIPs, so your network must deliver packets for that address to a node",
+                "if NAT rewrites the destination, as it does for most cloud VMs' public IPs, list the translated address instead",
             ],
             Self::Client => [
                 "Client",
@@ -67,7 +68,7 @@ impl Cause {
             Self::LoadBalancer => [
                 "Load balancer",
                 "the address stays pending without a controller (bare metal, kind, minikube without `minikube tunnel`)",
-                "also check its health checks and firewall",
+                "also check the load balancer's health checks and firewall",
             ],
             Self::NodePort => [
                 "Node access",
@@ -76,7 +77,7 @@ impl Cause {
             ],
             Self::Headless => [
                 "Pod DNS",
-                "a pod has no record until it is ready, unless publishNotReadyAddresses is set",
+                "a pod has no DNS record until it is ready, unless publishNotReadyAddresses is set",
                 "failed lookups are also cached",
             ],
             Self::Listener => [
@@ -86,13 +87,13 @@ impl Cause {
             ],
             Self::External => [
                 "External backend",
-                "it may be unreachable from pods, or reject the Service's name as a Host header or in TLS",
-                "try its own address from a pod",
+                "the backend may be unreachable from pods, or may reject the Service's name as a Host header or in TLS",
+                "try the backend's own address from a pod",
             ],
             Self::Network => [
                 "Network",
                 "from another pod, try the pod's IP, then the cluster IP, then the name",
-                "the first to fail points to the network plugin or a firewall, to kube-proxy, or to cluster DNS; if only the Service's own pods fail, hairpin traffic is blocked",
+                "suspect the network plugin or a firewall if the pod's IP fails, kube-proxy if only the cluster IP and name fail, and cluster DNS if only the name fails; if only the Service's own pods fail, hairpin traffic is blocked",
             ],
         }
     }
@@ -103,7 +104,7 @@ impl Unknown {
         Self { kind: kind.name(), why: why.to_owned(), means: kind.without() }
     }
 
-    /// Whether this is a cause that no object can show, rather than a gap in the input.
+    /// Whether this entry suggests something for the user to test next, such as a firewall. Other entries describe gaps in the input.
     #[must_use]
     pub fn is_next_step(&self) -> bool {
         Cause::ALL.iter().any(|cause| cause.text()[0] == self.kind)
@@ -171,19 +172,20 @@ impl Unseen {
         self.causes.extend([access, Cause::Client, Cause::Network]);
     }
 
-    /// Describes how clients can connect to the Services. If there are several Services, the text `generic` is used instead of a sentence
-    /// with the Service's name.
+    /// Describes how clients can connect to the Services. For a single Service, the text includes its name. For several
+    /// Services, it starts with `generic` instead.
     fn describe_access(&self, generic: &str) -> String {
-        let only = self.destination.as_ref();
-        let host = only.map_or(generic.to_owned(), |Destination { name, namespace, .. }| {
+        let destination = self.destination.as_ref();
+        let host = destination.map_or(generic.to_owned(), |Destination { name, namespace, .. }| {
             format!("pods connect to {name} ({name}.{namespace} from other namespaces)")
         });
-        let port = match only {
+        let port = match destination {
             _ if !self.has_cluster_ip => "the backend's own port".to_owned(),
-            Some(only) => format!("port {}", only.ports),
+            Some(destination) => format!("port {}", destination.ports),
             None => "the Service port".to_owned(),
         };
-        let node_ports = only.and_then(|only| only.node_ports.as_deref()).unwrap_or("NODE-PORT");
+        let node_ports =
+            destination.and_then(|destination| destination.node_ports.as_deref()).unwrap_or("NODE-PORT");
         let outside = self.causes.iter().filter_map(|cause| match cause {
             Cause::ExternalIp => Some("the external IP".to_owned()),
             Cause::LoadBalancer => Some("the load balancer".to_owned()),
@@ -206,7 +208,7 @@ impl Unseen {
                 }
                 (Cause::Network, false) => (
                     "from another pod, try the backend's IP, then the name".to_owned(),
-                    "the first to fail points to the network plugin or a firewall, or to cluster DNS",
+                    "suspect the network plugin or a firewall if the IP fails, and cluster DNS if only the name fails",
                 ),
                 _ => (why.to_owned(), means),
             };

@@ -1,4 +1,6 @@
-//! Explains an address, a node port or a ServiceCIDR: its holder, and how to free it.
+//! Explains an address, a node port or a ServiceCIDR: what uses it, and how to free it.
+//!
+//! A "verdict" in this module is a tuple of the allocation state, a message that describes the state, and advice for the user.
 
 use std::net::IpAddr;
 
@@ -28,14 +30,14 @@ use crate::words::{counted, listed};
 /// The maximum number of Services that are listed as using a range.
 const MAX_NAMED: usize = 10;
 
-/// Advice for a leaked node port, which appears in no object.
+/// Advice for a node port that kube-apiserver still counts as allocated, although no object uses it.
 ///
 /// kube-apiserver frees such a port on the third run of its repair loop. The loop pauses for three minutes between runs, so freeing the
 /// port can take slightly more than nine minutes.
 const LEAKED_PORT_ADVICE: &str = "If a request fails with \"already allocated\", retry later: kube-apiserver keeps the port of a failed \
     update for up to ten minutes.";
 
-/// If the cluster depends on `service`, names the component behind that Service.
+/// If the cluster depends on `service`, returns the name of the component behind that Service.
 fn essential_backend(service: &str) -> Option<&'static str> {
     match service {
         "default/kubernetes" => Some("the API server"),
@@ -49,20 +51,20 @@ fn essential_backend(service: &str) -> Option<&'static str> {
 pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
     let origins = Origins::new(snapshot);
     let mut origin = origins.of_address(ip, owner(snapshot, Value::Address(ip)));
-    let services_with = |role: fn(&Service, IpAddr) -> bool| {
-        let all = snapshot.services.iter().filter(move |(_, service)| role(service, ip));
+    let services_with = |uses_address: fn(&Service, IpAddr) -> bool| {
+        let all = snapshot.services.iter().filter(move |(_, service)| uses_address(service, ip));
         all.map(|((namespace, name), _)| format!("{namespace}/{name}")).collect::<Vec<_>>()
     };
     let holders = services_with(|service, address| claims::has(service, Value::Address(address)));
     let pods = snapshot.pods_with(ip);
-    let (holding, message, frees) =
+    let (state, message, how_to_free) =
         allocation_state(snapshot, &origin, &holders, "IPAddress", "cluster IP", &|service| {
             format!("To free it, delete Service {service} or change its type to ExternalName.")
         });
     let usable = origin.band.is_some();
     let mut unknown = unknown(snapshot, "", &ip.to_string());
-    let is_unused = holding == Holding::Free && pods.is_empty() && snapshot.knows(Kind::Service);
-    let mut verdict = match holding {
+    let is_unused = state == Holding::Free && pods.is_empty() && snapshot.knows(Kind::Service);
+    let mut verdict = match state {
         Holding::Free if !pods.is_empty() => (
             Holding::Pod,
             format!("the address of pod {}; {}", pods.join(", "), origin.message),
@@ -92,10 +94,8 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
             let advice = "Choose another address. `ranges` lists the ServiceCIDRs.";
             (Holding::Unavailable, format!("cannot be allocated: {}", origin.message), advice.to_owned())
         }
-        Holding::Free => {
-            (holding, message, "This address is free. Request it with spec.clusterIP.".to_owned())
-        }
-        _ => (holding, message, frees),
+        Holding::Free => (state, message, "This address is free. Request it with spec.clusterIP.".to_owned()),
+        _ => (state, message, how_to_free),
     };
     if is_unused
         && let Some((message, pool_verdict)) = load_balancer_pool_verdict(snapshot, ip)
@@ -104,9 +104,9 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
         (origin, verdict) = (Origin { message, ..Origin::default() }, pool_verdict);
         unknown.retain(|gap| gap.kind != Kind::ServiceCidr.name());
     }
-    let (holding, message, frees) = verdict;
-    let with_role = |what: &str, services: Vec<String>| {
-        services.into_iter().map(|service| format!("{service} ({what})")).collect::<Vec<_>>()
+    let (state, message, how_to_free) = verdict;
+    let with_role = |role: &str, services: Vec<String>| {
+        services.into_iter().map(|service| format!("{service} ({role})")).collect::<Vec<_>>()
     };
     let mut services = with_role("cluster IP", holders);
     services.extend(with_role("external IP", services_with(has_external_ip)));
@@ -115,12 +115,12 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
         api_version: API_VERSION,
         kind: "AddressExplanation",
         address: ip.to_string(),
-        holding,
+        holding: state,
         message,
         origin,
         services,
         pods,
-        frees,
+        frees: how_to_free,
         changes: changes(snapshot, "", &ip.to_string()),
         unknown,
     }
@@ -131,7 +131,7 @@ fn owner(snapshot: &Snapshot, value: Value) -> Option<&Service> {
     snapshot.services.values().find(|service| claims::has(service, value))
 }
 
-/// Describes another use of an address: by a node, or by a Service as an external address.
+/// Returns a description if `ip` is the address of a node, or an external address of a Service.
 fn other_use(snapshot: &Snapshot, ip: IpAddr) -> Option<String> {
     if let Some((name, _)) = snapshot.related.pools.nodes.iter().find(|(_, node)| node.has_address(ip)) {
         return Some(format!("an address of Node {name}"));
@@ -165,12 +165,12 @@ fn pool_restriction(
         snapshot.pools.iter().find(|pool| origin.pool.is_some() && pool.metadata.name == origin.pool)?;
     let mut cooling = pool.status.iter().flat_map(|status| &status.cooling_down);
     if let Some(released) = cooling.find(|released| Value::parse(&released.value) == Some(value))
-        && let left @ 1.. =
+        && let seconds_left @ 1.. =
             released.since.saturating_add(pool.spec.cool_down_seconds).saturating_sub(snapshot.now)
         // Like the allocator, ignore a release time that is far in the future. It was recorded before the clock was set back.
         && released.since <= snapshot.now.saturating_add(pool.spec.cool_down_seconds)
     {
-        return unavailable(format!("cooling down for another {left} s"), &released.service);
+        return unavailable(format!("cooling down for another {seconds_left} s"), &released.service);
     }
     let name = origin.pool.as_deref().filter(|_| pool.spec.exclusive)?;
     Some((
@@ -180,7 +180,7 @@ fn pool_restriction(
     ))
 }
 
-/// For an address of a load balancer pool, returns its origin, and its allocation state, message and advice.
+/// Returns the origin and the verdict for an address from a load balancer pool.
 fn load_balancer_pool_verdict(
     snapshot: &Snapshot,
     ip: IpAddr,
@@ -216,9 +216,10 @@ fn load_balancer_pool_verdict(
     ))
 }
 
-/// The verdict for an address or port that nothing is known to use, if the input lacks the objects of `kind`. See [`Holding::is_certain`].
+/// The verdict for an address or port that seems unused, when the input lacks the objects of `kind` that would confirm its state. See
+/// [`Holding::is_certain`].
 fn inconclusive(snapshot: &Snapshot, kind: Kind) -> (Holding, String, String) {
-    let cause = if snapshot.of_server { "could not list" } else { "the input has no" };
+    let cause = if snapshot.is_from_server { "could not list" } else { "the input has no" };
     let caveat =
         if kind == Kind::Service { "" } else { "; no Service uses this address, but it may be out of range" };
     (Holding::Free, format!("{cause} {}s{caveat}", kind.name()), String::new())
@@ -232,7 +233,10 @@ fn has_load_balancer_ip(service: &Service, ip: IpAddr) -> bool {
     ingress(service).iter().filter_map(|ingress| ingress.ip.as_deref()).any(|text| text.parse() == Ok(ip))
 }
 
-/// The allocation state, message and advice for an address or port. The caller decides whether a free value can be allocated.
+/// Returns the verdict for an address or port. For an unused address or port, the caller must still decide whether it can be allocated.
+///
+/// `holders` are the Services that use it. `object` is the kind that records its allocation (`IPAddress` or `NodePort`), and `value` is the
+/// noun for messages (`cluster IP` or `node port`).
 fn allocation_state(
     snapshot: &Snapshot,
     origin: &Origin,
@@ -261,27 +265,27 @@ fn allocation_state(
             ),
             format!("To free it, delete {object} {}, or let the audit repair it.", record.name),
         ),
-        ([one], Some(record)) if record.holder == format!("services/{one}") => {
-            (Holding::Held, format!("a {value} of Service {one}; {}", origin.message), advice_for(one))
+        ([holder], Some(record)) if record.holder == format!("services/{holder}") => {
+            (Holding::Held, format!("a {value} of Service {holder}; {}", origin.message), advice_for(holder))
         }
-        ([one], Some(record)) => (
+        ([holder], Some(record)) => (
             Holding::Contested,
             format!(
-                "Service {one} uses it, but {object} {} names {} as its holder",
+                "Service {holder} uses it, but {object} {} names {} as its holder",
                 record.name, record.holder
             ),
-            advice_for(one),
+            advice_for(holder),
         ),
-        ([one], None) => (
+        ([holder], None) => (
             Holding::Unrecorded,
-            format!("a {value} of Service {one}, with no known {object} object; {}", origin.message),
-            advice_for(one),
+            format!("a {value} of Service {holder}, with no known {object} object; {}", origin.message),
+            advice_for(holder),
         ),
         (several, _) => (
             Holding::Contested,
             format!("used by several Services: {}", several.join(", ")),
             format!(
-                "Keep it for {} and give the others another {value}.",
+                "Keep it for {} and give the other Services another {value}.",
                 several
                     .iter()
                     .find(|service| essential_backend(service).is_some())
@@ -303,27 +307,27 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
     let holders: Vec<(String, &Service)> =
         users.map(|((namespace, name), service)| (format!("{namespace}/{name}"), service)).collect();
     let names: Vec<String> = holders.iter().map(|(name, _)| name.clone()).collect();
-    let (holding, message, frees) =
+    let (state, message, how_to_free) =
         allocation_state(snapshot, &origin, &names, "NodePort", "node port", &|service| {
             format!("To free it, change or remove the nodePort of Service {service}, or delete the Service.")
         });
-    let (holding, message, frees) = match (holding, role) {
+    let (state, message, how_to_free) = match (state, role) {
         (Holding::Free, _) if !snapshot.knows(Kind::Service) => inconclusive(snapshot, Kind::Service),
         (Holding::Free, Some(role))
             if role != Role::Excluded
-                && let Some((holding, message, advice)) =
+                && let Some((state, message, advice)) =
                     pool_restriction(snapshot, &origins, &origin, Value::Port(port)) =>
         {
-            (holding, message, format!("{advice} {LEAKED_PORT_ADVICE}"))
+            (state, message, format!("{advice} {LEAKED_PORT_ADVICE}"))
         }
         (Holding::Free, None | Some(Role::Dynamic)) if range_unknown => {
-            let why = "the API does not publish it".to_owned();
+            let why = "the API does not publish the range".to_owned();
             unknown.push(Unknown {
                 kind: PORT_RANGE,
                 why,
                 means: "see kube-apiserver's --service-node-port-range",
             });
-            (holding, message, String::new())
+            (state, message, String::new())
         }
         (Holding::Free, None | Some(Role::Excluded)) => (
             Holding::Unavailable,
@@ -331,11 +335,11 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
             "To use it, change the node port ranges.".to_owned(),
         ),
         (Holding::Free, Some(_)) => (
-            holding,
+            state,
             message,
             format!("This port is free. Request it with spec.ports[].nodePort. {LEAKED_PORT_ADVICE}"),
         ),
-        _ => (holding, message, frees),
+        _ => (state, message, how_to_free),
     };
     let ephemeral = NodePortRange::LINUX_EPHEMERAL;
     let clashes = ephemeral.contains(port).then(|| {
@@ -347,7 +351,7 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
         api_version: API_VERSION,
         kind: "NodePortExplanation",
         port,
-        holding,
+        holding: state,
         message,
         origin,
         services: holders
@@ -355,7 +359,7 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
             .flat_map(|(name, service)| describe_port_uses(name, service, port))
             .collect(),
         clashes: clashes.into_iter().collect(),
-        frees,
+        frees: how_to_free,
         changes: changes(snapshot, "", &port.to_string()),
         unknown,
     }
@@ -402,8 +406,9 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
     let usage_known = snapshot.knows(Kind::Service) || snapshot.knows(Kind::IpAddress);
     let ready = plan::usable(&this_range.prefixes);
     #[allow(clippy::cast_precision_loss)] // seconds since 1970
-    let hold = plan::hold(this_range, &ranges, &snapshot.index.addresses, GRACE, question.now as f64);
-    let (message, frees) = match (this_range.deleted, &hold) {
+    let deletion_blocker =
+        plan::hold(this_range, &ranges, &snapshot.index.addresses, GRACE, question.now as f64);
+    let (message, how_to_free) = match (this_range.deleted, &deletion_blocker) {
         _ if !usage_known => {
             ("Usage is unknown: the input has no Services or IPAddresses.".to_owned(), String::new())
         }
@@ -419,8 +424,8 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
         (Some(_), Hold::Addresses { count, .. }) => {
             (format!("Terminating. Addresses still in use: {count}."), deletion_advice(&blockers))
         }
-        (Some(_), Hold::Notice(left)) => (
-            format!("Terminating. The grace period ends in {} s.", left.as_secs()),
+        (Some(_), Hold::Notice(remaining)) => (
+            format!("Terminating. The grace period ends in {} s.", remaining.as_secs()),
             "It will be removed automatically.".to_owned(),
         ),
         (Some(_), Hold::Free) => {
@@ -451,7 +456,7 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
             })
             .collect(),
         blockers,
-        frees,
+        frees: how_to_free,
         changes: changes(snapshot, "", name),
         events: events(snapshot, "", name),
         unknown: unknown(snapshot, "", name),

@@ -72,7 +72,7 @@ pub(super) struct SeriesWire {
     pub last_observed_time: Option<String>,
 }
 
-/// Removes null fields, which templates often render and the API server treats as unset.
+/// Removes null fields. Templates often produce such fields, and the API server treats them as unset.
 /// Also turns `80.0` into `80`, as kubectl does.
 pub(crate) fn drop_nulls(value: &mut Value) {
     match value {

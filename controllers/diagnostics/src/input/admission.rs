@@ -6,7 +6,9 @@ use k8s_openapi::api::core::v1::Service;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use service_allocators::pools::{Chooser, Pools, Value};
-use service_allocators::{ClusterFamilies, Family, LiveLedger, NodePortRange, PlanOptions, RangeState};
+use service_allocators::{
+    AllocationTracker, ClusterFamilies, Family, NodePortRange, PlanOptions, RangeState,
+};
 use service_api::errors::aggregate;
 use service_api::service::{self, spec_of};
 
@@ -20,41 +22,41 @@ use crate::words::listed;
 
 /// The ranges that are assumed for a cluster whose ServiceCIDRs are unknown. The IPv4 range is kubeadm's default.
 pub(crate) const ASSUMED_CIDRS: [&str; 2] = ["10.96.0.0/12", "fd00:10:96::/112"];
-/// The maximum number of attempts to allocate a Service's addresses and ports. The random choice is repeated if it hits an address or port
-/// that another manifest requests.
+/// The maximum number of attempts to allocate a Service's addresses and ports. Allocation is repeated if another manifest requests an
+/// address or port that was chosen at random.
 const MAX_ALLOCATION_ATTEMPTS: usize = 32;
 
-pub(crate) fn rejection(kind: &str, why: &str) -> Finding {
-    if has_placeholder(why) {
+pub(crate) fn rejection(kind: &str, reason: &str) -> Finding {
+    if has_placeholder(reason) {
         return Code::Rejected
-            .note(format!("The {kind} has a placeholder that must be replaced first: {why}"));
+            .note(format!("The {kind} has a placeholder that must be replaced first: {reason}"));
     }
-    Code::Rejected.problem(format!("The {kind} would be rejected: {why}"))
+    Code::Rejected.problem(format!("The {kind} would be rejected: {reason}"))
 }
 
 /// Why a change is rejected.
 pub(crate) struct Rejection {
-    pub why: String,
+    pub reason: String,
     /// Whether the change is rejected because it modifies an immutable field.
     pub is_immutable: bool,
 }
 
 impl From<String> for Rejection {
-    fn from(why: String) -> Self {
-        Self { why, is_immutable: false }
+    fn from(reason: String) -> Self {
+        Self { reason, is_immutable: false }
     }
 }
 
 impl Rejection {
-    /// If the rejection is about an immutable field, sets the finding's fix to recreating the object.
-    pub(crate) fn explain(&self, finding: Finding) -> Finding {
+    /// If the rejection is about an immutable field, changes the finding's fix to `Fix::Recreate`.
+    pub(crate) fn add_fix_to(&self, finding: Finding) -> Finding {
         if self.is_immutable { finding.with_fix(Fix::Recreate) } else { finding }
     }
 }
 
 /// The allocation state of a cluster while manifests are applied to it.
 pub(crate) struct Admission {
-    live: LiveLedger,
+    tracker: AllocationTracker,
     families: Option<ClusterFamilies>,
     holders: HashMap<Value, Key>,
     requested: HashSet<Value>,
@@ -70,32 +72,32 @@ impl Admission {
         manifests: impl IntoIterator<Item = &'a Service>,
         now: i64,
     ) -> Self {
-        let mut live = LiveLedger::new(ClusterFamilies::single(Family::V4), snapshot.port_ledger());
+        let mut tracker = AllocationTracker::new(ClusterFamilies::single(Family::V4), snapshot.port_ledger());
         for cidr in &snapshot.cidrs {
             // An invalid ServiceCIDR provides no addresses.
-            let _ = live.set_cidr(cidr);
+            let _ = tracker.set_cidr(cidr);
         }
         if !snapshot.knows_all_cidrs() {
             let assumed: Vec<IpNet> = ASSUMED_CIDRS.iter().filter_map(|cidr| cidr.parse().ok()).collect();
-            let _ = live.ledger.addresses.set_range("kubernetes", &assumed, RangeState::Ready);
+            let _ = tracker.ledger.addresses.set_range("kubernetes", &assumed, RangeState::Ready);
         }
         // Build all pools at once. Calling `set_pool` for each pool would rebuild all pools every time.
-        live.pools = Pools::new(&snapshot.pools);
-        live.pools.adopt(&Pools::default(), &live.ledger);
+        tracker.pools = Pools::new(&snapshot.pools);
+        tracker.pools.adopt(&Pools::default(), &tracker.ledger);
         for pool in snapshot.pools.iter().filter(|pool| pool.status.is_some()) {
-            live.pools.restore(pool, &live.ledger);
+            tracker.pools.restore(pool, &tracker.ledger);
         }
         for address in snapshot.addresses.keys() {
-            live.set_address(&address.to_string(), now);
+            tracker.set_address(&address.to_string(), now);
         }
         let mut holders = HashMap::default();
         for (key, service) in snapshot.accepted_services() {
-            record_allocations(&mut live, None, service, now);
+            record_allocations(&mut tracker, None, service, now);
             holders.extend(claims::values(service).into_iter().map(|value| (value, key.clone())));
         }
         let requested = manifests.into_iter().flat_map(claims::values).collect();
         Self {
-            live,
+            tracker,
             families: snapshot.families(),
             holders,
             requested,
@@ -112,12 +114,12 @@ impl Admission {
         new: Service,
     ) -> Result<Service, Rejection> {
         let (old, planned) = self.plan(snapshot, key, new)?;
-        record_allocations(&mut self.live, old.as_ref(), &planned, self.now);
+        record_allocations(&mut self.tracker, old.as_ref(), &planned, self.now);
         self.holders.extend(claims::values(&planned).into_iter().map(|value| (value, key.clone())));
         Ok(planned)
     }
 
-    /// Why the Service would be rejected even if its node ports outside `range` were valid.
+    /// Returns the reason why the Service would be rejected, ignoring any node ports that it requests outside `range`.
     pub(crate) fn rejection_in_any_range(
         &mut self,
         snapshot: &Snapshot,
@@ -157,15 +159,15 @@ impl Admission {
         self.assume_ranges(&new, old.as_ref());
         // An update is validated by the same rules as a creation, plus rules about immutable fields. So any additional error is about an
         // immutable field.
-        let rejected = |why: String, new: &Service| Rejection {
-            why,
+        let rejected = |reason: String, new: &Service| Rejection {
+            reason,
             is_immutable: old.as_ref().is_some_and(|old| {
                 service::validate_update(new, old).len() > service::validate_create(new).len()
             }),
         };
         let mut planned = self
             .allocate(snapshot, key, old.as_ref(), &new)
-            .map_err(|why| rejected(self.with_holders(why, key, &new), &new))?;
+            .map_err(|reason| rejected(self.with_holders(reason, key, &new), &new))?;
         let errors = match &old {
             Some(old) => service::validate_update(&planned, old),
             None => service::validate_create(&planned),
@@ -177,16 +179,19 @@ impl Admission {
         Ok((old, planned))
     }
 
-    /// For a cluster with unknown ServiceCIDRs, assumes that it has the IP families and addresses that the Service requests.
+    /// If the cluster's ServiceCIDRs are unknown, assumes that the cluster has the IP families and addresses that the Service requests.
     fn assume_ranges(&mut self, new: &Service, old: Option<&Service>) {
-        let ledger = &mut self.live.ledger;
+        let ledger = &mut self.tracker.ledger;
         if let Some(families) = self.families {
             ledger.families = families;
             return;
         }
-        let dual = needs_ipv6(new) || old.is_some_and(needs_ipv6);
-        ledger.families =
-            if dual { ClusterFamilies::dual(Family::V4) } else { ClusterFamilies::single(Family::V4) };
+        let is_dual_stack = needs_ipv6(new) || old.is_some_and(needs_ipv6);
+        ledger.families = if is_dual_stack {
+            ClusterFamilies::dual(Family::V4)
+        } else {
+            ClusterFamilies::single(Family::V4)
+        };
         for value in claims::values(new) {
             if let Value::Address(ip) = value
                 && !ledger.addresses.is_usable(ip)
@@ -206,9 +211,10 @@ impl Admission {
         new: &Service,
     ) -> Result<Service, String> {
         let (no_pools, labels) = (Pools::default(), snapshot.labels_for_pools(&key.0));
-        let pools = if labels.is_some() { &self.live.pools } else { &no_pools };
+        let pools = if labels.is_some() { &self.tracker.pools } else { &no_pools };
         let labels = labels.unwrap_or_default();
-        let (ledger, requested, mut planned) = (&self.live.ledger, claims::values(new), Service::default());
+        let (ledger, requested, mut planned) =
+            (&self.tracker.ledger, claims::values(new), Service::default());
         for _ in 0..MAX_ALLOCATION_ATTEMPTS {
             planned.clone_from(new);
             let mut source = Chooser::new(pools, new, &labels, self.now, &mut self.random).replacing(old);
@@ -225,13 +231,13 @@ impl Admission {
         Ok(planned)
     }
 
-    /// Appends to `why` the Services that hold the conflicting addresses or ports. The API server's message does not name those Services.
-    fn with_holders(&self, why: String, key: &Key, new: &Service) -> String {
+    /// Appends to `reason` the Services that use the conflicting addresses or ports. The API server's message does not name those Services.
+    fn with_holders(&self, reason: String, key: &Key, new: &Service) -> String {
         let taken = listed(claims::values(new).iter().filter_map(|value| {
             let (namespace, name) = self.holders.get(value).filter(|holder| *holder != key)?;
             Some(format!("Service {namespace}/{name} uses {value}"))
         }));
-        if taken.is_empty() { why } else { format!("{why} ({taken})") }
+        if taken.is_empty() { reason } else { format!("{reason} ({taken})") }
     }
 }
 
@@ -243,14 +249,14 @@ pub(super) fn needs_ipv6(object: &Service) -> bool {
 }
 
 /// Records the node ports and cluster IPs of a stored Service.
-fn record_allocations(live: &mut LiveLedger, old: Option<&Service>, new: &Service, now: i64) {
-    live.set_service(old, Some(new), now);
+fn record_allocations(tracker: &mut AllocationTracker, old: Option<&Service>, new: &Service, now: i64) {
+    tracker.set_service(old, Some(new), now);
     for address in old.into_iter().flat_map(|old| service::cluster_ips(spec_of(old))) {
-        live.remove_address(address, || None, now);
+        tracker.remove_address(address, || None, now);
     }
     for value in claims::values(new) {
         if let Value::Address(address) = value {
-            live.set_address(&address.to_string(), now);
+            tracker.set_address(&address.to_string(), now);
         }
     }
 }

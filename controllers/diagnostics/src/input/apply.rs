@@ -8,9 +8,9 @@ use serde::Deserialize as _;
 use service_allocators::{NodePortRange, pools};
 
 use super::admission::{ASSUMED_CIDRS, Admission, Rejection, needs_ipv6, rejection};
-use super::workload::{MAX_PODS, Workload, node, place};
+use super::workload::{MAX_PODS, Workload, node, start_on_node};
 use crate::cache::{Pod, label};
-use crate::explain::absence::{Absent, weigh};
+use crate::explain::absence::{Absent, adjust_severity};
 use crate::explain::code::Code;
 use crate::explain::nodes::Node;
 use crate::explain::related::{Key, ObjectId, selects};
@@ -23,8 +23,8 @@ use crate::{keys, target_ports};
 /// One node is simulated in each of these zones if the input has no nodes.
 const ZONES: [&str; 3] = ["zone-a", "zone-b", "zone-c"];
 
-/// This limit and the next bound the data that a small file can generate through its replicas. Once either limit is reached, each remaining
-/// workload gets only one pod.
+/// A small file can request a huge number of replicas. `MAX_ENDPOINTS` and `MAX_LABELS_AND_PORTS` limit the size of the simulated data.
+/// Once either limit is reached, each remaining workload gets only one pod.
 const MAX_ENDPOINTS: usize = 200_000;
 const MAX_LABELS_AND_PORTS: usize = 2_000_000;
 
@@ -33,18 +33,18 @@ pub(crate) struct Manifests {
     /// The Services in the order of the input. That order decides which Service wins a conflict.
     pub services: Vec<(Key, Service)>,
     /// The file, the line and the position in `services` of each Service's last definition.
-    pub places: BTreeMap<Key, (Text, usize, usize)>,
+    pub service_locations: BTreeMap<Key, (Text, usize, usize)>,
     pub workloads: BTreeMap<ObjectId, Workload>,
-    /// For each object other than a Service, the file, the line and a hash of its last definition. The key has the object and whether it
-    /// has a UID.
-    pub other_places: BTreeMap<(ObjectId, bool), (Text, usize, u64)>,
+    /// The file, line and hash of each object's last definition. Services are in `service_locations` instead. The boolean in the key is
+    /// true if the definition has a UID.
+    pub other_locations: BTreeMap<(ObjectId, bool), (Text, usize, u64)>,
     /// Objects that are stored as they are, in JSON.
     pub objects: Vec<(Kind, Vec<u8>)>,
     /// Whether the batch is one of the edits of `simulate`. A later edit may undo its effects.
     pub is_edit: bool,
 }
 
-/// The effects of applying a batch, which `simulate` reports.
+/// The effects of applying a batch. `simulate` reports them.
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
     pub allocated: Vec<(Key, pools::Value)>,
@@ -97,7 +97,7 @@ impl Manifests {
 /// wrote and that someone trimmed, for example for a bug report.
 fn is_excerpt(snapshot: &Snapshot, object: &EndpointsWire) -> bool {
     let MetaWire { namespace, name, .. } = &object.metadata;
-    if snapshot.of_server || snapshot.index.endpoints(namespace, name).is_some() {
+    if snapshot.is_from_server || snapshot.index.endpoints(namespace, name).is_some() {
         return false;
     }
     let addresses = || {
@@ -107,11 +107,11 @@ fn is_excerpt(snapshot: &Snapshot, object: &EndpointsWire) -> bool {
     else {
         return false;
     };
-    let of_pods: BTreeSet<String> =
+    let pod_ips: BTreeSet<String> =
         snapshot.selected_pods(service).flat_map(|pod| &pod.ips).map(ToString::to_string).collect();
     !snapshot.knows(Kind::Pod)
         || addresses().next().is_none()
-        || addresses().any(|address| address.target_ref.is_some() || of_pods.contains(&address.ip))
+        || addresses().any(|address| address.target_ref.is_some() || pod_ips.contains(&address.ip))
 }
 
 fn store(snapshot: &mut Snapshot, kind: Kind, json: &[u8]) -> Result<(), serde_json::Error> {
@@ -196,14 +196,14 @@ fn admit_services(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i
                     }
                 }
                 if is_guess {
-                    rejected.why += " (assumed; set --service-node-port-range if the cluster differs)";
+                    rejected.reason += " (assumed; set --service-node-port-range if the cluster differs)";
                 }
                 applied
                     .notes
-                    .push(format!("Service {}/{} would be rejected: {}", key.0, key.1, rejected.why));
-                let mut finding = rejected.explain(rejection("Service", &rejected.why));
+                    .push(format!("Service {}/{} would be rejected: {}", key.0, key.1, rejected.reason));
+                let mut finding = rejected.add_fix_to(rejection("Service", &rejected.reason));
                 if is_guess {
-                    finding = weigh(snapshot, &id, Absent::PortRange, finding);
+                    finding = adjust_severity(snapshot, &id, Absent::PortRange, finding);
                 }
                 snapshot.related.report(id, finding);
                 if before.is_some() {
@@ -249,7 +249,7 @@ fn selector_error(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Op
     }
     let stored = snapshot.related.templates.get(id)?.selector.as_ref()?;
     (stored != selector)
-        .then(|| Rejection { why: "spec.selector: field is immutable".to_owned(), is_immutable: true })
+        .then(|| Rejection { reason: "spec.selector: field is immutable".to_owned(), is_immutable: true })
 }
 
 /// The pods that a workload already has. A pod counts if it has the workload's labels and a name that the workload would generate.
@@ -260,10 +260,10 @@ fn existing_pods<'a>(
 ) -> Vec<(&'a Arc<Pod>, &'a Labels)> {
     /// A workload name that is longer than this is truncated in the names of its pods.
     const LONG_NAME: usize = 47;
-    let Some(space) = snapshot.index.namespace(&id.key.0) else { return Vec::new() };
+    let Some(in_namespace) = snapshot.index.namespace(&id.key.0) else { return Vec::new() };
     let name = id.key.1.as_str();
     if id.kind == "Pod" {
-        return space.pods.get(name).into_iter().collect();
+        return in_namespace.pods.get(name).into_iter().collect();
     }
     let suffixes = if matches!(id.kind.as_str(), "StatefulSet" | "DaemonSet" | "ReplicaSet") { 1 } else { 2 };
     let has_generated_name = |pod: &str| match name.get(..LONG_NAME) {
@@ -276,13 +276,14 @@ fn existing_pods<'a>(
         Some(selector) => selects(selector, labels),
         None => labels.contain_all(&workload.labels),
     };
-    let sets = space.pods.by_labels().filter(|(labels, _)| matches(labels));
+    let sets = in_namespace.pods.by_labels().filter(|(labels, _)| matches(labels));
     let pods = sets.flat_map(|(labels, pods)| pods.map(move |pod| (pod, labels)));
     pods.filter(|(pod, _)| !pod.finished && has_generated_name(&pod.name)).collect()
 }
 
-/// Returns the names of the pods to delete, and the number of pods to start (`None` for one pod per node). Returns `None` if the workload's
-/// pods stay as they are.
+/// Returns the names of the pods to delete, and the number of pods to start (`None` for one pod per node).
+///
+/// The whole result is `None` if the workload's pods stay as they are.
 fn rollout(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Option<(Vec<Text>, Option<usize>)> {
     let pods = existing_pods(snapshot, id, workload);
     let is_scaled_externally = workload.replicas == Some(0) && snapshot.related.scaled_by_others.contains(id);
@@ -308,7 +309,7 @@ fn simulate_pods(snapshot: &mut Snapshot, workloads: &BTreeMap<ObjectId, Workloa
     let mut rollouts = Vec::new();
     for (id, workload) in workloads {
         if let Some(rejected) = selector_error(snapshot, id, workload) {
-            snapshot.related.report(id.clone(), rejected.explain(rejection(&id.kind, &rejected.why)));
+            snapshot.related.report(id.clone(), rejected.add_fix_to(rejection(&id.kind, &rejected.reason)));
             if snapshot.related.templates.contains_key(id) {
                 continue;
             }
@@ -321,6 +322,7 @@ fn simulate_pods(snapshot: &mut Snapshot, workloads: &BTreeMap<ObjectId, Workloa
         return;
     }
     let (all_nodes, schedulable) = (ensure_nodes(snapshot, notes), schedulable_nodes(snapshot));
+    // One entry for each IP family of the pods: false for IPv4 and true for IPv6.
     let families: &[bool] = if snapshot.services.values().any(needs_ipv6)
         || snapshot.families().is_some_and(service_allocators::ClusterFamilies::is_dual)
     {
@@ -345,7 +347,7 @@ fn simulate_pods(snapshot: &mut Snapshot, workloads: &BTreeMap<ObjectId, Workloa
         let nodes = if id.kind == "DaemonSet" || schedulable.is_empty() { &all_nodes } else { &schedulable };
         let wanted = replicas.unwrap_or(nodes.len());
         for replica in 0..wanted {
-            // DaemonSets and stored workloads were not counted against `MAX_PODS` when they were read.
+            // `MAX_PODS` is checked again here, because DaemonSets and stored workloads were not counted when the input was read.
             if replica > 0
                 && (number >= MAX_PODS || endpoints >= MAX_ENDPOINTS || fields >= MAX_LABELS_AND_PORTS)
             {
@@ -356,11 +358,15 @@ fn simulate_pods(snapshot: &mut Snapshot, workloads: &BTreeMap<ObjectId, Workloa
             let ordinal = workload.first_ordinal + replica;
             let mut name =
                 if id.kind == "Pod" { id.key.1.clone() } else { format!("{}-{ordinal}", id.key.1) };
-            if snapshot.index.namespace(&namespace).is_some_and(|space| space.pods.get(&name).is_some()) {
+            if snapshot
+                .index
+                .namespace(&namespace)
+                .is_some_and(|in_namespace| in_namespace.pods.get(&name).is_some())
+            {
                 name = format!("{name}-sim{number}");
             }
             let mut pod = workload.pod(id, &name, ordinal);
-            place(&mut pod, &name, &nodes[number % nodes.len()], number, families);
+            start_on_node(&mut pod, &name, &nodes[number % nodes.len()], number, families);
             if let Ok(wire) = PodWire::deserialize(&pod) {
                 endpoints += snapshot.predict_pod(&wire, &description);
             }

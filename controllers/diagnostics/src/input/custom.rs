@@ -1,4 +1,5 @@
-//! Finds the mistakes for which an API server rejects a manifest of this project's CRDs, or of the MetalLB kinds that this project reads.
+//! Finds the mistakes that would make an API server reject a custom resource. This covers the project's own CRDs and the MetalLB kinds that
+//! the project reads.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -54,8 +55,8 @@ pub(super) fn findings(kind: &str, object: &Value) -> Vec<(Finding, String)> {
         let paths = mistakes.unknown.into_iter().take(strict::MAX_UNKNOWN_FIELDS);
         return paths.map(|path| (strict::unknown_field(&path), path)).collect();
     }
-    let invalid = validate(kind, object).map(|why| (why, "spec".to_owned())).or(mistakes.out_of_bounds);
-    invalid.map(|(why, path)| (rejection(kind, &why), path)).into_iter().collect()
+    let invalid = validate(kind, object).map(|reason| (reason, "spec".to_owned())).or(mistakes.out_of_bounds);
+    invalid.map(|(reason, path)| (rejection(kind, &reason), path)).into_iter().collect()
 }
 
 fn validate(kind: &str, object: &Value) -> Option<String> {
@@ -77,8 +78,8 @@ struct Mistakes {
 
 impl Mistakes {
     fn compare(&mut self, path: &str, value: &Value, schema: &Value) {
-        if let Some(why) = exceeded_bound(value, schema) {
-            self.out_of_bounds.get_or_insert_with(|| (format!("{path}: {why}"), path.to_owned()));
+        if let Some(reason) = exceeded_bound(value, schema) {
+            self.out_of_bounds.get_or_insert_with(|| (format!("{path}: {reason}"), path.to_owned()));
         }
         if let Some(properties) = schema["properties"].as_object() {
             for (name, field) in value.as_object().into_iter().flatten() {

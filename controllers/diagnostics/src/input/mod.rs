@@ -51,7 +51,7 @@ pub struct Object<'a> {
 }
 
 impl<'a> Object<'a> {
-    /// An object of a kind in an API group, which is empty for the core group.
+    /// Creates an object with this API group and kind. `group` is empty for the core group.
     #[must_use]
     pub fn new(group: &'a str, kind: &'a str, json: &'a [u8]) -> Self {
         Self { group, kind, json, file: "", line: 0, line_of: &|_| 0, merged_at: None }
@@ -78,7 +78,7 @@ impl<'a> Object<'a> {
     }
 }
 
-/// The metadata that distinguishes a stored object from a manifest. A stored object has all of these fields, unless it is cluster-scoped.
+/// The metadata that distinguishes a stored object from a manifest. A stored object in a namespace has all of these fields.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct ServerMetadata {
@@ -93,7 +93,7 @@ pub struct Input {
     pub(crate) snapshot: Snapshot,
     pub(crate) manifests: Manifests,
     pub(crate) changes: Manifests,
-    /// Workloads of a cluster, whose templates stand in for pods if the input has none.
+    /// The workloads that come from a cluster. If the input has no pods, their templates are used instead.
     pub(crate) stored_workloads: BTreeMap<ObjectId, Workload>,
     pub(crate) namespace: String,
     /// Whether `namespace` is only a guess.
@@ -159,8 +159,7 @@ impl Input {
             .collect()
     }
 
-    /// Records that the namespace for manifests without a namespace is a default that the user did not choose. Call this before adding
-    /// objects.
+    /// Records that the namespace given to [`Self::new`] is only a default, which the user did not choose. Call this before adding objects.
     pub fn assume_namespace(&mut self) {
         self.assumes_namespace = true;
     }
@@ -173,11 +172,15 @@ impl Input {
     /// Records a manifest that could not be parsed. Objects that are missing from the files in the same folder may be defined there.
     pub fn miss_manifest(&mut self, file: &str) {
         if let Some(folder) = std::path::Path::new(file).parent() {
-            self.snapshot.related.damaged.entry(folder.to_owned()).or_insert_with(|| file.to_owned());
+            self.snapshot
+                .related
+                .unparsable_by_folder
+                .entry(folder.to_owned())
+                .or_insert_with(|| file.to_owned());
         }
     }
 
-    /// Records that the cluster has no pod of the announcer.
+    /// Records that the cluster has no pod of the announcer, the node agent that announces load balancer addresses.
     pub fn miss_announcers(&mut self) {
         self.snapshot.related.lacks_announcers = true;
     }
@@ -197,7 +200,7 @@ impl Input {
         self.snapshot.related.pools.is_incomplete = true;
     }
 
-    /// Records that a kind outside [`Kind`], such as NetworkPolicy, could not be listed.
+    /// Records that a related kind could not be listed. A related kind, such as NetworkPolicy, has no variant in [`Kind`].
     pub fn miss_related(&mut self, kind: &'static str, why: String) {
         self.snapshot.related.unreadable.push((kind, why));
     }
@@ -230,7 +233,7 @@ impl Input {
                 !self.manifests.workloads.contains_key(id) && !self.changes.workloads.contains_key(id)
             });
             Manifests { workloads, ..Manifests::default() }.apply(&mut self.snapshot, now);
-            // These pods stand in for the running ones, so the status and endpoints of their Services still apply.
+            // The simulated pods represent pods that already run, so the stored status and endpoints of their Services are still valid.
             self.snapshot.related.changed.clear();
         }
         self.manifests.apply(&mut self.snapshot, now);
@@ -249,7 +252,7 @@ impl Input {
         if object.merged_at.is_some() {
             self.report_missing_separator(object)?;
         }
-        if custom::is_checked(object.group, object.kind) && self.rejects_custom(object)? {
+        if custom::is_checked(object.group, object.kind) && self.report_rejected_custom_resource(object)? {
             return Ok(());
         }
         let Some(kind) = Kind::named(object.group, object.kind) else {
@@ -270,7 +273,7 @@ impl Input {
             self.changes.objects.push((kind, object.json.to_vec()));
             return Ok(());
         }
-        if !namespaced || (!is_change && self.snapshot.of_server && object.file.is_empty()) {
+        if !namespaced || (!is_change && self.snapshot.is_from_server && object.file.is_empty()) {
             return self.snapshot.add(kind, object.json);
         }
         let server_metadata: ServerMetadata = partial::metadata(object.json)?;
@@ -298,11 +301,11 @@ impl Input {
         }
         if kind == Kind::Service && strict::is_foreign_service(&value) {
             return Err(Error::custom(
-                "it has no apiVersion, and no field of a Kubernetes Service in its spec",
+                "it has no apiVersion, and its spec has no field of a Kubernetes Service",
             ));
         }
         // Objects in a dump that was edited or written by hand may have no UID, so stored objects are also recognized by other fields.
-        let stored = match kind {
+        let is_stored = match kind {
             Kind::Pod => value["status"].as_object().is_some_and(|status| !status.is_empty()),
             Kind::Service => {
                 value["spec"]["clusterIP"].is_string()
@@ -310,14 +313,14 @@ impl Input {
             }
             _ => server_metadata.resource_version.is_some(),
         };
-        if (stored || kind != Kind::Pod)
+        if (is_stored || kind != Kind::Pod)
             && let Some(fields) = value.as_object_mut()
             && let Some(metadata) =
                 fields.entry("metadata").or_insert_with(|| serde_json::json!({})).as_object_mut()
         {
             metadata.insert("namespace".to_owned(), id.key.0.as_str().into());
         }
-        let read = if stored && (!is_change || kind == Kind::Pod) {
+        let read = if is_stored && (!is_change || kind == Kind::Pod) {
             self.read_stored(kind, &value, is_change)
         } else {
             self.read_manifest(kind, object, id, &value, is_change)
@@ -326,8 +329,8 @@ impl Input {
         read.or_else(|error| Snapshot::new(Subject::All).add(kind, object.json).and(Err(error)))
     }
 
-    /// Reports the mistakes for which a manifest of a pool or a range would be rejected. Returns whether the manifest would be rejected.
-    fn rejects_custom(&mut self, object: Object<'_>) -> Result<bool, Error> {
+    /// Validates the manifest of a pool or a range, and reports its mistakes. Returns whether the API server would reject the manifest.
+    fn report_rejected_custom_resource(&mut self, object: Object<'_>) -> Result<bool, Error> {
         let server_metadata: ServerMetadata = partial::metadata(object.json)?;
         if server_metadata.uid.is_some() {
             return Ok(false);
@@ -339,7 +342,7 @@ impl Input {
         self.report_at(object, &id, found);
         let related = &mut self.snapshot.related;
         related.pools.is_incomplete |= is_rejected && PoolObjects::reads(object.group, object.kind);
-        related.has_policy_manifests |= matches!(object.kind, "ServicePool" | "NodePortRange");
+        related.has_allocation_policy_manifests |= matches!(object.kind, "ServicePool" | "NodePortRange");
         Ok(is_rejected)
     }
 
@@ -378,11 +381,11 @@ impl Input {
     ) -> Result<(), Error> {
         let json = serde_json::to_vec(value)?;
         self.manifest_kinds.insert(kind);
-        let (known, errors) = match kind {
+        let (round_tripped, errors) = match kind {
             Kind::Pod => return self.read_workload(object, id, value, is_change),
             Kind::Service => {
                 let service: Service = crate::objects::stored::from_slice(&json)?;
-                self.unknown_fields(
+                self.report_unknown_fields(
                     object,
                     &id,
                     strict::unknown_fields(value, &serde_json::to_value(&service)?),
@@ -397,18 +400,18 @@ impl Input {
             }
             Kind::Endpoints => {
                 let mut endpoints: Endpoints = serde_json::from_slice(&json)?;
-                let known = serde_json::to_value(&endpoints)?;
+                let round_tripped = serde_json::to_value(&endpoints)?;
                 service_api::endpoints::default(&mut endpoints);
-                (known, service_api::endpoints::validate_create(&endpoints))
+                (round_tripped, service_api::endpoints::validate_create(&endpoints))
             }
             _ => {
                 let mut slice: EndpointSlice = serde_json::from_slice(&json)?;
-                let known = serde_json::to_value(&slice)?;
+                let round_tripped = serde_json::to_value(&slice)?;
                 service_api::endpointslice::default(&mut slice);
-                (known, service_api::endpointslice::validate_create(&slice))
+                (round_tripped, service_api::endpointslice::validate_create(&slice))
             }
         };
-        self.unknown_fields(object, &id, strict::unknown_fields(value, &known));
+        self.report_unknown_fields(object, &id, strict::unknown_fields(value, &round_tripped));
         if !errors.is_empty() {
             self.snapshot.related.report(id, admission::rejection(object.kind, &aggregate(&errors)));
         }
@@ -427,11 +430,13 @@ impl Input {
     ) {
         let own_file = self.snapshot.index.shared.texts.text(object.file);
         let batch = self.batch(is_change);
-        let place = (own_file, object.line, batch.services.len());
-        let Some((file, line, earlier)) = batch.places.insert(id.key.clone(), place) else { return };
+        let location = (own_file, object.line, batch.services.len());
+        let Some((file, line, earlier)) = batch.service_locations.insert(id.key.clone(), location) else {
+            return;
+        };
         let is_different = spec_of(&batch.services[earlier].1).selector != spec_of(service).selector;
-        let places = object.describe_locations(&file, line);
-        let message = format!("The Service is defined {places}. Only the last definition is checked.");
+        let locations = object.describe_locations(&file, line);
+        let message = format!("The Service is defined {locations}. Only the last definition is checked.");
         // Definitions in separate files are usually alternatives. But different selectors in the same folder suggest that a file was copied
         // for other pods and the Service was not renamed.
         let same_directory = Path::new(&*file).parent() == Path::new(object.file).parent();
@@ -480,7 +485,7 @@ impl Input {
         id
     }
 
-    fn unknown_fields(&mut self, object: Object<'_>, id: &ObjectId, paths: Vec<String>) {
+    fn report_unknown_fields(&mut self, object: Object<'_>, id: &ObjectId, paths: Vec<String>) {
         let findings = paths
             .into_iter()
             .take(strict::MAX_UNKNOWN_FIELDS)

@@ -1,4 +1,4 @@
-//! Reads the objects that refer to Services, and the policies that restrict the traffic of their pods.
+//! Reads the objects that refer to Services, and the policies that restrict pod traffic.
 
 use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -12,7 +12,7 @@ use crate::explain::related::{Monitor, ObjectId, Peer, Policy, Reference, Relate
 use crate::objects::IntOrText;
 
 /// Whether [`read`] understands the kind.
-pub(super) fn is_read(group: &str, kind: &str) -> bool {
+pub(super) fn can_read(group: &str, kind: &str) -> bool {
     match group {
         "networking.k8s.io" | "extensions" => matches!(kind, "Ingress" | "NetworkPolicy"),
         "gateway.networking.k8s.io" | "route.openshift.io" => kind.ends_with("Route"),
@@ -51,7 +51,7 @@ pub(super) fn read(related: &mut Related, id: ObjectId, object: &Value) -> Resul
 /// The Services to which a route, a webhook configuration or an APIService sends requests.
 pub(super) fn backends(id: &ObjectId, object: &Value) -> Vec<Reference> {
     let (spec, default_namespace) = (&object["spec"], id.key.0.as_str());
-    let https =
+    let with_default_https_port =
         |service: &Value| backend(service, service.get("port").unwrap_or(&443.into()), default_namespace);
     let with_port = |service: &Value| backend(service, &service["port"], default_namespace);
     match id.kind.as_str() {
@@ -65,10 +65,10 @@ pub(super) fn backends(id: &ObjectId, object: &Value) -> Vec<Reference> {
                 ["http", "tcp", "tls"].into_iter().flat_map(|protocol| nested(&spec[protocol], "route"));
             routes.filter_map(|route| destination(&route["destination"], default_namespace)).collect()
         }
-        "APIService" => https(&spec["service"]).into_iter().collect(),
+        "APIService" => with_default_https_port(&spec["service"]).into_iter().collect(),
         kind if is_cluster_scoped(kind) => items(&object["webhooks"])
             .iter()
-            .filter_map(|hook| https(&hook["clientConfig"]["service"]))
+            .filter_map(|hook| with_default_https_port(&hook["clientConfig"]["service"]))
             .collect(),
         kind if kind.starts_with("IngressRoute") => {
             nested(&spec["routes"], "services").filter_map(with_port).collect()
@@ -77,22 +77,26 @@ pub(super) fn backends(id: &ObjectId, object: &Value) -> Vec<Reference> {
     }
 }
 
-/// Remembers which pods a NetworkPolicy of the cluster selects before a manifest replaces it.
-pub(super) fn replaced_policy(related: &mut Related, id: ObjectId, object: &Value) -> Result<(), Error> {
+/// Records the pod selector of an existing NetworkPolicy that is replaced by a manifest.
+pub(super) fn record_replaced_policy(
+    related: &mut Related,
+    id: ObjectId,
+    object: &Value,
+) -> Result<(), Error> {
     let selector = Selector::from_label_selector(&field(object, &["spec", "podSelector"])?);
     related.replaced_policies.extend(selector.ok().map(|selector| (id.key.0, selector)));
     Ok(())
 }
 
 /// Remembers that a network plugin's own kind of policy, such as a CiliumNetworkPolicy, is in use.
-pub(super) fn other_policy(related: &mut Related, id: ObjectId) {
+pub(super) fn record_plugin_policy(related: &mut Related, id: ObjectId) {
     let (namespace, name) = id.key;
     let is_cluster_wide = ["Admin", "Cluster", "Global"].iter().any(|word| id.kind.contains(word));
     let namespace = if is_cluster_wide { String::new() } else { namespace };
     related.other_policies.entry(namespace).or_insert_with(|| format!("{} {name}", id.kind));
 }
 
-pub(super) fn of_stateful_set(related: &mut Related, id: ObjectId, service: &str) {
+pub(super) fn record_stateful_set(related: &mut Related, id: ObjectId, service: &str) {
     let reference = reference(&id.key.0, service, &Value::Null);
     related.references.insert(id, vec![reference]);
 }
@@ -146,15 +150,15 @@ fn ingress_backends(object: &Value, default_namespace: &str) -> Vec<Reference> {
 fn uses_tls(ingress: &Value) -> Option<bool> {
     const PREFIX: &str = "nginx.ingress.kubernetes.io/";
     let annotations = &ingress["metadata"]["annotations"];
-    let has =
+    let has_annotation =
         |prefix: &str| annotations.as_object().into_iter().flatten().any(|(key, _)| key.starts_with(prefix));
     let class =
         ingress["spec"]["ingressClassName"].as_str().or(annotations["kubernetes.io/ingress.class"].as_str());
     let value =
         |name: &str| annotations[format!("{PREFIX}{name}")].as_str().unwrap_or_default().to_uppercase();
-    (class.map_or_else(|| has(PREFIX), |class| class.contains("nginx")) && !has("nginx.org/")).then(|| {
-        matches!(&*value("backend-protocol"), "HTTPS" | "GRPCS") || value("ssl-passthrough") == "TRUE"
-    })
+    (class.map_or_else(|| has_annotation(PREFIX), |class| class.contains("nginx"))
+        && !has_annotation("nginx.org/"))
+    .then(|| matches!(&*value("backend-protocol"), "HTTPS" | "GRPCS") || value("ssl-passthrough") == "TRUE")
 }
 
 fn describe(selector: &LabelSelector) -> String {
@@ -192,7 +196,7 @@ fn read_monitor(related: &mut Related, id: ObjectId, object: &Value) -> Result<(
 fn read_policy(related: &mut Related, id: ObjectId, object: &Value) -> Result<(), Error> {
     let spec: NetworkPolicySpec = field(object, &["spec"])?;
     let (types, pods) = (spec.policy_types.unwrap_or_default(), spec.pod_selector.unwrap_or_default());
-    let has = |direction: &str, default: bool| {
+    let isolates = |direction: &str, default: bool| {
         if types.is_empty() { default } else { types.iter().any(|name| name == direction) }
     };
     let ingress = spec.ingress.into_iter().flatten().map(|entry| rule(entry.ports, entry.from)).collect();
@@ -203,8 +207,8 @@ fn read_policy(related: &mut Related, id: ObjectId, object: &Value) -> Result<()
         let policy = Policy {
             selector,
             label: pods.match_labels.and_then(|mut labels| labels.pop_last()),
-            ingress: has("Ingress", true).then_some(ingress),
-            egress: has("Egress", !egress.is_empty()).then_some(egress),
+            ingress: isolates("Ingress", true).then_some(ingress),
+            egress: isolates("Egress", !egress.is_empty()).then_some(egress),
         };
         related.policies.insert(id.key, policy);
     }

@@ -1,4 +1,4 @@
-//! Reads the kinds that the findings need but the controllers do not read: workloads, routes, policies, ConfigMaps and custom resources.
+//! Reads workloads, routes, policies, ConfigMaps and custom resources. The findings need these kinds, but the controllers do not read them.
 
 use std::hash::BuildHasher as _;
 
@@ -42,10 +42,10 @@ impl Input {
         }
         let misspelled =
             strict::misspelled_kind(group, kind).or_else(|| strict::misspelled_custom_kind(group, kind));
-        let networking = references::is_read(group, kind);
+        let is_networking_kind = references::can_read(group, kind);
         let is_policy = kind.ends_with("NetworkPolicy");
         if misspelled.is_none()
-            && !networking
+            && !is_networking_kind
             && !is_policy
             && strict::is_built_in(group)
             && !workload::KINDS.contains(&kind)
@@ -61,11 +61,11 @@ impl Input {
         } else if PoolObjects::reads(group, kind) {
             self.report_replaced(object, &value, is_change);
             self.read_pool(object, id, &value, is_change);
-        } else if networking {
+        } else if is_networking_kind {
             self.report_replaced(object, &value, is_change);
             self.read_networking(object, id, &value)?;
         } else if is_policy {
-            references::other_policy(&mut self.snapshot.related, id);
+            references::record_plugin_policy(&mut self.snapshot.related, id);
         } else if strict::is_built_in(group) || workload::is_custom_workload(&value) {
             self.read_workload(object, id, &value, is_change)?;
         } else if !layout::namespaces::applies_only(&value["spec"], &self.set.local_folders) {
@@ -77,7 +77,13 @@ impl Input {
 
     fn read_pool(&mut self, object: Object<'_>, id: ObjectId, value: &Value, is_change: bool) {
         let name = format!("{} {}", id.kind, id.key.1);
-        if self.snapshot.related.pool_ids.get(&name).is_some_and(|known| self.is_overridden(object, known)) {
+        if self
+            .snapshot
+            .related
+            .pool_ids
+            .get(&name)
+            .is_some_and(|earlier| self.is_overridden(object, earlier))
+        {
             return;
         }
         self.record_source(object, value);
@@ -96,7 +102,7 @@ impl Input {
     fn read_networking(&mut self, object: Object<'_>, id: ObjectId, value: &Value) -> Result<(), Error> {
         if self.is_overridden(object, &id) {
             if object.kind == "NetworkPolicy" {
-                references::replaced_policy(&mut self.snapshot.related, id, value)?;
+                references::record_replaced_policy(&mut self.snapshot.related, id, value)?;
             }
             return Ok(());
         }
@@ -107,7 +113,7 @@ impl Input {
                 "NetworkPolicy" => strict::unknown_fields_of::<NetworkPolicy>(value),
                 _ => Vec::new(),
             };
-            self.unknown_fields(object, &id, unknown);
+            self.report_unknown_fields(object, &id, unknown);
             self.report_at(object, &id, template::removed_version(object.kind, value));
         }
         references::read(&mut self.snapshot.related, id, value)
@@ -120,7 +126,7 @@ impl Input {
         value: &Value,
         is_change: bool,
     ) -> Result<(), Error> {
-        let Some(mut workload) = Workload::read(&id.kind, value, is_change || self.snapshot.of_server)?
+        let Some(mut workload) = Workload::read(&id.kind, value, is_change || self.snapshot.is_from_server)?
         else {
             if let Some(labels) = workload::hook_labels(&id.kind, value) {
                 self.snapshot
@@ -135,7 +141,7 @@ impl Input {
         self.record_source(object, value);
         self.report_replaced(object, value, is_change);
         if let Some(service) = workload.service_name() {
-            references::of_stateful_set(&mut self.snapshot.related, id.clone(), service);
+            references::record_stateful_set(&mut self.snapshot.related, id.clone(), service);
         }
         if !is_change
             && (value["metadata"]["uid"].is_string() || value["status"]["observedGeneration"].is_number())
@@ -151,7 +157,7 @@ impl Input {
                 "spec.replicas: the manifests exceed the limit of {MAX_PODS} simulated pods"
             )));
         }
-        self.unknown_fields(
+        self.report_unknown_fields(
             object,
             &id,
             strict::unknown_port_fields(value, workload::template_path(&id.kind)),
@@ -177,16 +183,16 @@ impl Input {
         let content =
             ["spec", "data", "webhooks", "subsets", "endpoints", "ports"].map(|field| &value[field]);
         let hash = FixedState::default().hash_one((&metadata["labels"], &metadata["annotations"], content));
-        let place = (self.snapshot.index.shared.texts.text(object.file), object.line, hash);
+        let location = (self.snapshot.index.shared.texts.text(object.file), object.line, hash);
         // A manifest is meant to replace a stored object, so manifests and stored objects have separate keys and are not compared.
         let key = (id.clone(), metadata["uid"].is_string());
-        if let Some((file, line, earlier)) = self.batch(is_change).other_places.insert(key, place)
+        if let Some((file, line, earlier)) = self.batch(is_change).other_locations.insert(key, location)
             && earlier != hash
         {
             self.record_source(object, value);
-            let places = object.describe_locations(&file, line);
+            let locations = object.describe_locations(&file, line);
             let message =
-                format!("The {} is defined {places}. Only the last definition is checked.", id.kind);
+                format!("The {} is defined {locations}. Only the last definition is checked.", id.kind);
             self.snapshot.related.report(id, Code::DuplicateObject.note(message));
         }
     }

@@ -52,14 +52,16 @@ pub(super) fn misspelled_kind(group: &str, kind: &str) -> Option<String> {
     (name != kind || !right_group).then(|| did_you_mean(group, kind, name, version))
 }
 
-/// Returns a message if this project's API group does not have the kind, or if the kind or its group looks like a misspelling of a custom
-/// kind that findings depend on.
+/// Returns a message that suggests a custom kind in these cases:
+///
+/// - `group` is this project's API group, but that group does not have `kind`.
+/// - `kind` or `group` looks like a misspelling of a custom kind that findings depend on.
 #[must_use]
 pub fn misspelled_custom_kind(group: &str, kind: &str) -> Option<String> {
     let is_near_group =
-        |known: &str| known.len().abs_diff(group.len()) <= 2 && strsim::osa_distance(known, group) <= 2;
+        |valid: &str| valid.len().abs_diff(group.len()) <= 2 && strsim::osa_distance(valid, group) <= 2;
     let candidates =
-        CUSTOM_KINDS.into_iter().filter(|(_, known, _)| group.is_empty() || is_near_group(known));
+        CUSTOM_KINDS.into_iter().filter(|(_, valid, _)| group.is_empty() || is_near_group(valid));
     let distance = |name: &str| strsim::osa_distance(&name.to_lowercase(), &kind.to_lowercase());
     let (name, expected_group, version) = candidates.min_by_key(|(name, ..)| distance(name))?;
     let is_likely_intended = group == crds::GROUP || distance(name) <= 1;
@@ -106,33 +108,33 @@ pub(super) fn field<T: DeserializeOwned + Default>(object: &Value, path: &[&str]
     })
 }
 
-/// The paths of the fields that are in `written` but not in `known`. `known` is the result of decoding `written` into the API type and
-/// encoding it again, which drops unknown fields.
-pub(crate) fn unknown_fields(written: &Value, known: &Value) -> Vec<String> {
-    fn walk(path: &str, written: &Value, known: &Value, found: &mut Vec<String>) {
+/// The paths of the fields that are in `written` but not in `round_tripped`. `round_tripped` is the result of decoding `written`
+/// into the API type and encoding it again, which drops unknown fields.
+pub(crate) fn unknown_fields(written: &Value, round_tripped: &Value) -> Vec<String> {
+    fn walk(path: &str, written: &Value, round_tripped: &Value, found: &mut Vec<String>) {
         for (name, field) in written.as_object().into_iter().flatten() {
             let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-            match known.get(name) {
-                Some(known) => walk(&path, field, known, found),
+            match round_tripped.get(name) {
+                Some(round_tripped) => walk(&path, field, round_tripped, found),
                 None => found.push(path),
             }
         }
         for (index, item) in written.as_array().into_iter().flatten().enumerate() {
-            walk(&format!("{path}[{index}]"), item, &known[index], found);
+            walk(&format!("{path}[{index}]"), item, &round_tripped[index], found);
         }
     }
     let mut found = Vec::new();
-    walk("", written, known, &mut found);
+    walk("", written, round_tripped, &mut found);
     found
 }
 
 /// The fields of `written` that the API type `T` does not have. The result is empty if `written` cannot be decoded as a `T` at all.
 pub(super) fn unknown_fields_of<T: DeserializeOwned + Serialize>(written: &Value) -> Vec<String> {
-    let known = T::deserialize(written).and_then(serde_json::to_value);
-    known.map(|known| unknown_fields(written, &known)).unwrap_or_default()
+    let round_tripped = T::deserialize(written).and_then(serde_json::to_value);
+    round_tripped.map(|round_tripped| unknown_fields(written, &round_tripped)).unwrap_or_default()
 }
 
-/// The misspelled or misplaced port and label fields of the pod template at `template`.
+/// Returns the port fields and label fields that are misspelled or misplaced. `template` is the path of the pod template to examine.
 pub(super) fn unknown_port_fields(object: &Value, template: &[&str]) -> Vec<String> {
     const FIELDS: [&str; 5] = ["name", "containerPort", "protocol", "hostPort", "hostIP"];
     let path = [template, &["spec", "containers"]].concat();

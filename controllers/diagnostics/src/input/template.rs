@@ -24,10 +24,10 @@ pub(super) fn findings(kind: &str, object: &Value) -> Vec<(Finding, String)> {
         let path = format!("{}[{index}]", path.join("."));
         let ports = || container["ports"].as_array().into_iter().flatten();
         let invalid = ports().enumerate().filter_map(|(position, port)| {
-            let (field, why) = port_error(port)?;
+            let (field, reason) = port_error(port)?;
             let path = format!("{path}.ports[{position}].{field}");
             Some((
-                admission::rejection(kind, &format!("{path}: Invalid value: {}: {why}", port[field])),
+                admission::rejection(kind, &format!("{path}: Invalid value: {}: {reason}", port[field])),
                 path,
             ))
         });
@@ -42,7 +42,7 @@ pub(super) fn findings(kind: &str, object: &Value) -> Vec<(Finding, String)> {
                     let message =
                         format!("The {probe} uses port \"{name}\", which its container does not declare");
                     let finding = if probe == "livenessProbe" {
-                        Code::ProbePortMissing.note(format!("{message}, so it never runs."))
+                        Code::ProbePortMissing.note(format!("{message}, so the probe never runs."))
                     } else {
                         Code::ProbePortMissing.problem(format!("{message}, so the pods never become ready."))
                     };
@@ -55,7 +55,8 @@ pub(super) fn findings(kind: &str, object: &Value) -> Vec<(Finding, String)> {
     found
 }
 
-/// The variables whose value YAML reads as a number or a boolean. The message omits the value, which may be a password.
+/// Reports environment variables whose value is a number or a boolean instead of a string. The message omits the value, which may be a
+/// password.
 fn unquoted_variables(kind: &str, container: &Value, path: &str) -> impl Iterator<Item = (Finding, String)> {
     let variables = container["env"].as_array().into_iter().flatten().enumerate();
     let unquoted =
@@ -96,8 +97,8 @@ fn port_error(port: &Value) -> Option<(&'static str, String)> {
     if text("protocol").is_some_and(|protocol| !["SCTP", "TCP", "UDP"].contains(&protocol)) {
         return Some(("protocol", r#"supported values: "SCTP", "TCP", "UDP""#.to_owned()));
     }
-    if let Some(why) = text("name").and_then(|name| names::port_name(name).pop()) {
-        return Some(("name", why));
+    if let Some(reason) = text("name").and_then(|name| names::port_name(name).pop()) {
+        return Some(("name", reason));
     }
     let number = i32::try_from(port["containerPort"].as_i64()?).unwrap_or_default();
     Some(("containerPort", names::port_number(number).pop()?))

@@ -62,7 +62,7 @@ pub(super) fn is_custom_workload(object: &Value) -> bool {
     object["spec"]["selector"].is_object() && object["spec"]["template"]["spec"]["containers"].is_array()
 }
 
-/// The workload whose replicas a custom resource sets: an Argo Rollout's `workloadRef` or a KEDA `scaleTargetRef`.
+/// Returns the workload that is scaled by a custom resource: an Argo Rollout's `workloadRef` or a KEDA `scaleTargetRef`.
 pub(super) fn scaled_by(object: &Value, namespace: &str) -> Option<ObjectId> {
     let target = object["spec"].get("workloadRef").or(object["spec"].get("scaleTargetRef"))?;
     Some(ObjectId::new(target["kind"].as_str().unwrap_or("Deployment"), namespace, target["name"].as_str()?))
@@ -81,13 +81,13 @@ pub(super) fn hook_labels(kind: &str, object: &Value) -> Option<Labels> {
 }
 
 impl Workload {
-    /// Reads a workload. Returns `None` for a workload that another workload manages, for a stored Job, and for a Helm hook.
+    /// Reads a workload. Returns `None` for a workload that is managed by another workload, for a stored Job, and for a Helm hook.
     pub(super) fn read(kind: &str, object: &Value, rolls_out: bool) -> Result<Option<Self>, Error> {
         let (metadata, is_job) = (&object["metadata"], matches!(kind, "Job" | "CronJob"));
-        let managed = matches!(kind, "ReplicaSet" | "ReplicationController")
+        let is_managed = matches!(kind, "ReplicaSet" | "ReplicationController")
             && metadata["ownerReferences"][0].is_object();
         let is_hook = (is_job || kind == "Pod") && metadata["annotations"]["helm.sh/hook"].is_string();
-        if managed || is_hook || (is_job && metadata["uid"].is_string()) {
+        if is_managed || is_hook || (is_job && metadata["uid"].is_string()) {
             return Ok(None);
         }
         let template = template_path(kind);
@@ -171,7 +171,7 @@ pub(crate) fn pod_address(number: usize, ipv6: bool) -> IpAddr {
 }
 
 /// Makes a pod ready on a node. The pod gets one address for each entry of `families` (true means IPv6), derived from `number`.
-pub(crate) fn place(pod: &mut Value, name: &str, node: &str, number: usize, families: &[bool]) {
+pub(crate) fn start_on_node(pod: &mut Value, name: &str, node: &str, number: usize, families: &[bool]) {
     let ips: Vec<Value> = families.iter().map(|ipv6| json!({"ip": pod_address(number, *ipv6)})).collect();
     pod["metadata"]["name"] = name.into();
     pod["metadata"]["uid"] = format!("sim-pod-{name}-{number}").into();

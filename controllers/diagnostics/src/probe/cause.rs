@@ -9,20 +9,25 @@ use super::plan::Plan;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Cause {
     NoEndpoints,
-    /// An endpoint responds, but accepts no connection.
+    /// An endpoint is reachable, but refuses every connection.
     Refused,
     /// An endpoint accepted connections at first, and then stopped responding to every client.
     Stalled,
-    /// Packets to an endpoint are lost even within its node, or no client on that node was tried.
+    /// Packets to an endpoint are lost, and the loss is not known to be limited to traffic between nodes.
     PacketsDropped,
+    /// An endpoint responds to some pods, but traffic from another node does not reach it.
     CrossNode,
     /// An endpoint on the host network responds, but not to clients on other nodes.
     NodeFirewall,
     /// The pods of a headless Service do not accept connections on its port.
     HeadlessPort,
+    /// `internalTrafficPolicy` is `Local`, and the client's node has no endpoint.
     InternalLocal,
+    /// `externalTrafficPolicy` is `Local`, and the node of the node port has no endpoint.
     ExternalLocal,
+    /// The endpoints respond, but a node's proxy does not forward traffic to them.
     Proxy,
+    /// A backend cannot reach its own Service, although other pods can.
     Hairpin,
     /// A node port works for some clients, but not for others.
     NodePortFiltered,
@@ -49,14 +54,14 @@ impl Evidence<'_> {
     pub(super) fn cause(&self, failure: &Connection) -> Option<Cause> {
         let Some(route) = failure.to.route.map(|route| &self.plan.routes[route]) else {
             // A headless Service without ready endpoints has no records.
-            let has_no_records = self.plan.addresses.is_empty() && !self.plan.is_alias();
+            let has_no_records = self.plan.addresses.is_empty() && !self.plan.is_external_name();
             let is_expected = has_no_records && failure.outcome == Outcome::Unresolved;
             return Some(if is_expected { Cause::NoEndpoints } else { Cause::Dns });
         };
         if route.endpoints.is_empty() {
             return Some(Cause::NoEndpoints);
         }
-        let drops = |policy: &Option<String>, node: &Option<String>| {
+        let is_dropped_by_local_policy = |policy: &Option<String>, node: &Option<String>| {
             policy.as_deref() == Some("Local")
                 && node.is_some()
                 && !route.endpoints.iter().any(|endpoint| endpoint.node == *node)
@@ -71,10 +76,14 @@ impl Evidence<'_> {
                 };
                 self.any(TargetKind::Endpoint, works).then_some(Cause::HeadlessPort)
             }
-            TargetKind::ClusterIP if drops(&spec.internal_traffic_policy, &failure.from.node) => {
+            TargetKind::ClusterIP
+                if is_dropped_by_local_policy(&spec.internal_traffic_policy, &failure.from.node) =>
+            {
                 Some(Cause::InternalLocal)
             }
-            TargetKind::NodePort if drops(&spec.external_traffic_policy, &failure.to.node) => {
+            TargetKind::NodePort
+                if is_dropped_by_local_policy(&spec.external_traffic_policy, &failure.to.node) =>
+            {
                 Some(Cause::ExternalLocal)
             }
             kind if kind != TargetKind::Endpoint && is_effect_of_stall => None,
@@ -87,7 +96,7 @@ impl Evidence<'_> {
         }
     }
 
-    /// Whether an endpoint accepted connections, and in the end responded to no client.
+    /// Whether an endpoint accepted connections, but later responded to no client.
     fn has_stalled(&self, endpoint: &Target) -> bool {
         self.any(TargetKind::Endpoint, |other| other.to == *endpoint && other.has_stalled())
             && !self.any(TargetKind::Endpoint, |other| other.to == *endpoint && other.is_reached())
@@ -95,7 +104,7 @@ impl Evidence<'_> {
 
     fn endpoint_failure_cause(&self, failure: &Connection) -> Cause {
         // A node may reach its own pods despite a NetworkPolicy, so only a connection from a pod shows that a path is open.
-        let pod_got = |outcome| {
+        let any_pod_got = |outcome| {
             self.any(TargetKind::Endpoint, |other| {
                 other.to == failure.to && other.from.kind == ClientKind::Pod && other.outcome == outcome
             })
@@ -112,7 +121,10 @@ impl Evidence<'_> {
             Cause::Refused
         } else if self.has_stalled(&failure.to) {
             Cause::Stalled
-        } else if is_remote && !fails_locally && (pod_got(Outcome::Reached) || pod_got(Outcome::Refused)) {
+        } else if is_remote
+            && !fails_locally
+            && (any_pod_got(Outcome::Reached) || any_pod_got(Outcome::Refused))
+        {
             let is_node = failure.to.ip().is_some_and(|ip| self.plan.node_addresses.contains(&ip));
             if is_node { Cause::NodeFirewall } else { Cause::CrossNode }
         } else {
@@ -130,8 +142,8 @@ impl Evidence<'_> {
                     && !other.is_reached()
                     && (!has_client_on_same_node || other.from.node == failure.from.node)
             });
-            let no_endpoint_reached = !self.any(TargetKind::Endpoint, Connection::is_reached);
-            return (!others_fail && !no_endpoint_reached).then_some(Cause::Hairpin);
+            let is_any_endpoint_reached = self.any(TargetKind::Endpoint, Connection::is_reached);
+            return (is_any_endpoint_reached && !others_fail).then_some(Cause::Hairpin);
         }
         let endpoint_fails =
             self.any(TargetKind::Endpoint, |other| other.from == failure.from && !other.is_reached());
@@ -148,8 +160,9 @@ impl Evidence<'_> {
         } else if self.any(TargetKind::NodePort, |other| other.to.node == *node && other.is_reached()) {
             Some(Cause::NodePortFiltered)
         } else if self.any(TargetKind::NodePort, |other| {
-            // Two results from a client on the same node rule out a firewall. A connection from the host network passes through no firewall
-            // for incoming traffic. A refusal means that the port is closed, as it is when the proxy has no rule for it.
+            // If the client is on the same node, a firewall is ruled out in two cases:
+            // - The client is on the host network, so its connection passes through no firewall for incoming traffic.
+            // - The connection was refused. The port is then closed, as it is when the proxy has no rule for it.
             other.to.node == *node
                 && is_same_node(other)
                 && (other.from.kind == ClientKind::Node || other.outcome == Outcome::Refused)

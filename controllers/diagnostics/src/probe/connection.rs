@@ -1,4 +1,4 @@
-//! A client, a target, and the result of connecting one to the other.
+//! The types that describe one test of a probe: the client, the target, and the result of connecting to the target.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -219,10 +219,10 @@ impl Connection {
         }
     }
 
-    /// Whether the target works, but the first packet of a connection is repeatedly lost.
+    /// Whether the target works, but several connections lost their first packet.
     ///
-    /// A proxy picks an endpoint again for a retransmitted SYN. So if the path to only some endpoints is broken, far more connections are
-    /// delayed than fail.
+    /// A proxy picks an endpoint again for a retransmitted SYN. So if only some endpoints are unreachable, most of the affected
+    /// connections are delayed instead of failing.
     pub(super) fn is_delayed(&self) -> bool {
         self.is_reached() && self.late + self.failed >= MAX_FAILED_ATTEMPTS && self.late > 0
     }

@@ -11,7 +11,7 @@ const AGENT: &str = include_str!("agent.sh");
 /// The user `nobody`.
 const USER: u32 = 65534;
 
-/// What the objects of one probe have in common.
+/// The settings that the Job and the pods of one probe share.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Template {

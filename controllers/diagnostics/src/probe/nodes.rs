@@ -15,7 +15,7 @@ pub(super) struct Node {
     pub internal: Vec<IpAddr>,
     pub external: Vec<IpAddr>,
     pub tolerations: Vec<Toleration>,
-    /// Whether the node is a ready Linux node that is not cordoned, and that Kubernetes has not tainted as unfit.
+    /// Whether the node is ready, runs Linux, is not cordoned, and has no `node.kubernetes.io/` taint that blocks scheduling.
     usable: bool,
 }
 
@@ -33,7 +33,7 @@ impl Node {
         let mut conditions = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
         let os = node.metadata.labels.as_ref().and_then(|labels| labels.get("kubernetes.io/os"));
         let taints = spec.and_then(|spec| spec.taints.as_ref()).into_iter().flatten();
-        // Kubernetes' own taints mark the node as unfit, and any other taint marks it as reserved.
+        // Kubernetes' own taints mark the node as unfit. Any other taint reserves the node for certain workloads.
         let (unfit, reserved): (Vec<_>, Vec<_>) = taints
             .filter(|taint| taint.effect != "PreferNoSchedule")
             .partition(|taint| taint.key.starts_with("node.kubernetes.io/"));
@@ -67,7 +67,7 @@ impl Node {
 }
 
 /// The nodes by name. If the user cannot list nodes, the result has only the nodes on which the Service's pods run.
-pub(super) fn known(nodes: Option<&[core::Node]>, pods: &[core::Pod]) -> BTreeMap<String, Node> {
+pub(super) fn by_name(nodes: Option<&[core::Node]>, pods: &[core::Pod]) -> BTreeMap<String, Node> {
     let nodes: Vec<Node> = match nodes {
         Some(nodes) => nodes.iter().map(Node::of).collect(),
         None => pods.iter().filter_map(Node::of_pod).collect(),
@@ -75,7 +75,8 @@ pub(super) fn known(nodes: Option<&[core::Node]>, pods: &[core::Pod]) -> BTreeMa
     nodes.into_iter().filter_map(|node| Some((node.name.clone()?, node))).collect()
 }
 
-/// Returns a reserved (tainted) node that has no endpoint, if every usable node that is not reserved has an endpoint.
+/// If all usable nodes without an endpoint are tainted, returns one of them. Otherwise returns `None`, because `sample` already chooses an
+/// untainted node without an endpoint.
 ///
 /// Only a node without an endpoint forwards all traffic of its node ports to other nodes, so such a node is worth testing. Testing its node
 /// ports does not require a pod on that node.
@@ -94,7 +95,7 @@ pub(super) fn tainted_node_without_endpoint(
 /// Chooses nodes with an endpoint and nodes without an endpoint, in equal numbers if possible, because comparing the two groups locates a
 /// fault.
 ///
-/// A reserved (tainted) node is chosen only if the Service has an endpoint there.
+/// A tainted node is chosen only if the Service has an endpoint there.
 pub(super) fn sample(nodes: &BTreeMap<String, Node>, with_endpoint: &BTreeSet<&str>) -> Vec<Node> {
     let usable = || nodes.iter().filter(|(_, node)| node.usable);
     let backend_nodes = usable().filter(|(name, _)| with_endpoint.contains(name.as_str()));

@@ -1,4 +1,4 @@
-//! Which clients connect to which of a Service's addresses. The size of a plan does not depend on the size of the cluster.
+//! Plans which clients connect to which addresses of a Service. The size of a plan does not depend on the size of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,7 +20,7 @@ const MAX_PORTS: usize = 4;
 pub(super) const MAX_ENDPOINTS: usize = 10;
 /// The maximum number of load balancer addresses and external IPs that are tested for each port and IP family.
 const MAX_EXTERNAL: usize = 2;
-/// The number of connections to a cluster IP for each endpoint. It is enough to reach each endpoint of a small Service several times.
+/// A client connects to a cluster IP this many times per endpoint. That is enough to reach each endpoint of a small Service several times.
 const SAMPLES_PER_ENDPOINT: u32 = 10;
 const MAX_SAMPLES: u32 = 50;
 /// The number of connections that a client in the cluster makes to a node port or an external address.
@@ -61,21 +61,21 @@ pub struct Options {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PlanError {
-    /// `--node` names no node.
+    /// The node given with `--node` does not exist.
     #[error("node {0:?} not found; see `kubectl get nodes`")]
     UnknownNode(String),
-    /// `--port` names no TCP port.
+    /// The port given with `--port` is not a TCP port of the Service.
     #[error("the Service has no TCP port {0}; --port takes a Service port, not a target port or node port")]
     UnknownPort(u16),
     /// A flag has too many values.
     #[error("{0} takes at most {1} values; probe the others in another run")]
     TooMany(&'static str, usize),
-    /// The Service is pending. Without its address, it would be tested as if it were headless.
+    /// The Service has no cluster IP yet. Probing it now would test it as if it were headless.
     #[error("the Service is still waiting for its cluster IP; `explain` shows why")]
     NoClusterIp,
     /// No node can run a pod of the probe.
     #[error(
-        "no pod can be scheduled: every Linux node is unready, cordoned or tainted; --node tolerates a node's taints"
+        "no pod can be scheduled: every Linux node is unready, cordoned or tainted; to use a tainted node, name it with --node"
     )]
     NoNodes,
 }
@@ -111,7 +111,7 @@ pub struct Plan {
     pub(super) routes: Vec<Route>,
     /// The addresses that the DNS name may resolve to.
     pub(super) addresses: BTreeSet<IpAddr>,
-    /// The addresses of the known nodes. An endpoint with one of them is on the host network.
+    /// The addresses of the known nodes. An endpoint that has a node's address is on the host network.
     pub(super) node_addresses: BTreeSet<IpAddr>,
     pub(super) untested: Vec<Unknown>,
 }
@@ -142,11 +142,12 @@ impl Plan {
                 plan.routes.push(Route { port: port.clone(), ipv6, endpoints });
             }
         }
-        let known = nodes::known(objects.nodes.as_deref(), &objects.pods);
-        let nodes = plan.choose_nodes(&known, objects.nodes.is_some(), options)?;
-        let mut port_nodes = nodes.clone();
+        let known_nodes = nodes::by_name(objects.nodes.as_deref(), &objects.pods);
+        let nodes = plan.choose_nodes(&known_nodes, objects.nodes.is_some(), options)?;
+        let mut node_port_nodes = nodes.clone();
         if options.nodes.is_empty() && spec.external_traffic_policy.as_deref() != Some("Local") {
-            port_nodes.extend(nodes::tainted_node_without_endpoint(&known, &plan.endpoint_nodes()));
+            node_port_nodes
+                .extend(nodes::tainted_node_without_endpoint(&known_nodes, &plan.endpoint_nodes()));
         }
         let mut in_cluster_targets = Vec::new();
         for route in 0..plan.routes.len() {
@@ -155,14 +156,14 @@ impl Plan {
             in_cluster_targets.extend(endpoints.into_iter().chain(service_port));
             in_cluster_targets.extend(plan.cluster_ip(route));
             in_cluster_targets
-                .extend(port_nodes.iter().filter_map(|node| plan.node_port(route, node, false)));
+                .extend(node_port_nodes.iter().filter_map(|node| plan.node_port(route, node, false)));
             let external = plan.choose_external(route);
             // Docker Desktop and `minikube tunnel` publish a load balancer on the user's loopback interface.
             let is_loopback =
                 |to: &Target| to.host == "localhost" || to.ip().is_some_and(|ip| ip.is_loopback());
             in_cluster_targets.extend(external.iter().filter(|to| !is_loopback(to)).cloned());
             let node_ports: Vec<_> =
-                port_nodes.iter().filter_map(|node| plan.node_port(route, node, true)).collect();
+                node_port_nodes.iter().filter_map(|node| plan.node_port(route, node, true)).collect();
             let outside = node_ports.into_iter().chain(external);
             plan.outside.targets.extend(outside.map(|to| Target { samples: OUTSIDE_SAMPLES, ..to }));
         }
@@ -200,22 +201,22 @@ impl Plan {
         })
     }
 
-    /// The tasks that test endpoints again, once all other connections have ended. The result is empty unless a connection inside the
-    /// cluster timed out although an endpoint had accepted a connection.
+    /// The tasks that test endpoints again, once all other connections have ended. A route is tested again only if one of its
+    /// endpoints accepted a connection and one of its connections inside the cluster timed out.
     ///
     /// If a process hangs, the kernel still completes handshakes for it until its accept queue is full. The probe's own connections fill
     /// that queue. Such an endpoint passes the first test, and then makes later tests fail in the same way as a broken network path.
     #[must_use]
     pub fn recheck(&self, connections: &[Connection]) -> Vec<Task> {
         let is_suspect = |route: Option<usize>| {
-            let of_route = || {
+            let route_connections = || {
                 connections.iter().filter(|connection| {
                     connection.to.route == route && connection.from.kind != ClientKind::Outside
                 })
             };
-            of_route().any(|connection| {
+            route_connections().any(|connection| {
                 connection.outcome == Outcome::TimedOut && connection.to.kind != TargetKind::ServicePort
-            }) && of_route()
+            }) && route_connections()
                 .any(|connection| connection.to.kind == TargetKind::Endpoint && connection.succeeded > 0)
         };
         let repeat = |task: &Task| {
@@ -247,7 +248,7 @@ impl Plan {
         self.service.metadata.namespace.as_deref().unwrap_or_default()
     }
 
-    pub(super) fn is_alias(&self) -> bool {
+    pub(super) fn is_external_name(&self) -> bool {
         type_of(self.spec()) == "ExternalName"
     }
 
@@ -262,7 +263,7 @@ impl Plan {
         spec: &'a ServiceSpec,
         options: &Options,
     ) -> Result<Vec<&'a ServicePort>, PlanError> {
-        if self.is_alias() || ports(spec).is_empty() {
+        if self.is_external_name() || ports(spec).is_empty() {
             self.record_untested(
                 "Port",
                 "the Service is a DNS alias or has no ports",
@@ -311,23 +312,27 @@ impl Plan {
 
     fn choose_nodes(
         &mut self,
-        known: &BTreeMap<String, Node>,
+        known_nodes: &BTreeMap<String, Node>,
         can_list_nodes: bool,
         options: &Options,
     ) -> Result<Vec<Node>, PlanError> {
-        self.node_addresses =
-            known.values().flat_map(|node| node.internal.iter().chain(&node.external)).copied().collect();
+        self.node_addresses = known_nodes
+            .values()
+            .flat_map(|node| node.internal.iter().chain(&node.external))
+            .copied()
+            .collect();
         let named: BTreeSet<&String> = options.nodes.iter().collect();
         if named.len() > MAX_NODES {
             return Err(PlanError::TooMany("--node", MAX_NODES));
         }
         let find = |name: &String| {
-            let node = known.get(name).cloned().or_else(|| (!can_list_nodes).then(|| Node::named(name)));
+            let node =
+                known_nodes.get(name).cloned().or_else(|| (!can_list_nodes).then(|| Node::named(name)));
             node.ok_or_else(|| PlanError::UnknownNode(name.clone()))
         };
         let mut chosen = named.into_iter().map(find).collect::<Result<Vec<_>, _>>()?;
         if chosen.is_empty() {
-            chosen = nodes::sample(known, &self.endpoint_nodes());
+            chosen = nodes::sample(known_nodes, &self.endpoint_nodes());
         }
         if !can_list_nodes {
             self.record_untested(
@@ -338,27 +343,27 @@ impl Plan {
             chosen.resize(chosen.len().max(1), Node::default());
         } else if chosen.is_empty() {
             return Err(PlanError::NoNodes);
-        } else if chosen.len() < known.len() {
+        } else if chosen.len() < known_nodes.len() {
             self.record_untested(
                 "Node",
-                format!("the probe covers {} of {} nodes", chosen.len(), known.len()),
+                format!("the probe covers {} of {} nodes", chosen.len(), known_nodes.len()),
                 "choose others with --node",
             );
         }
         Ok(chosen)
     }
 
-    /// Chooses the endpoints to test. It takes one endpoint from each node in turn, starting with the sampled nodes.
+    /// Chooses the endpoints to test. The endpoints are taken from the nodes round-robin, starting with the sampled nodes.
     fn choose_endpoints(&mut self, route: usize, nodes: &[Node]) -> Vec<Target> {
         let mut chosen = self.routes[route].endpoints.clone();
-        let mut turns = BTreeMap::new();
+        let mut ranks = BTreeMap::new();
         chosen.sort_by_cached_key(|endpoint| {
-            let turn = *turns.entry(endpoint.node.clone()).and_modify(|turn| *turn += 1).or_insert(0);
-            (turn, !nodes.iter().any(|node| node.name == endpoint.node))
+            let rank = *ranks.entry(endpoint.node.clone()).and_modify(|rank| *rank += 1).or_insert(0);
+            (rank, !nodes.iter().any(|node| node.name == endpoint.node))
         });
         if chosen.len() > MAX_ENDPOINTS {
             let why = format!("the probe covers {MAX_ENDPOINTS} of {} endpoints", chosen.len());
-            self.record_untested("Endpoint", why, "the others are reached only through the Service");
+            self.record_untested("Endpoint", why, "the other endpoints are reached only through the Service");
             chosen.truncate(MAX_ENDPOINTS);
         }
         chosen
@@ -390,9 +395,9 @@ impl Plan {
     fn node_port(&mut self, index: usize, node: &Node, from_outside: bool) -> Option<Target> {
         let route = &self.routes[index];
         let port = route.port.node_port.filter(|port| *port != 0)?;
-        let (first, second) =
+        let (preferred, fallback) =
             if from_outside { (&node.external, &node.internal) } else { (&node.internal, &node.external) };
-        let Some(ip) = first.iter().chain(second).find(|ip| route.has_family(**ip)) else {
+        let Some(ip) = preferred.iter().chain(fallback).find(|ip| route.has_family(**ip)) else {
             self.record_untested(
                 "NodePort",
                 "a node has no known address of the Service's IP family",

@@ -1,4 +1,4 @@
-//! The result of a probe: the findings of `explain` and of the connections in one list, and what was not tested.
+//! Builds the result of a probe. It merges the findings of `explain` with the findings from the connections, and lists the skipped tests.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -15,7 +15,7 @@ use crate::explain::report::Unknown;
 use crate::explain::{self, Question, Snapshot};
 use crate::text::Labels;
 
-/// Findings that `explain` infers from the objects, and that are disproved if the connections to every endpoint succeed.
+/// `explain` infers these findings from the objects alone. They are disproved if the connections to every endpoint succeed.
 const DISPROVABLE_CODES: [Code; 3] =
     [Code::NotListening, Code::ListensOnLoopback, Code::TargetPortNotDeclared];
 
@@ -65,7 +65,7 @@ pub fn report(snapshot: &Snapshot, question: &Question, plan: &Plan, results: Re
         &ObjectId::new("Service", plan.namespace(), plan.name()),
         findings,
     );
-    // Reset the number of samples, so that a target compares as equal for all clients, however often each client connected.
+    // Clients may connect to the same target a different number of times. Reset that number, so that their targets compare as equal.
     let mut connections = results.connections;
     for connection in &mut connections {
         connection.to.samples = 1;
@@ -74,10 +74,10 @@ pub fn report(snapshot: &Snapshot, question: &Question, plan: &Plan, results: Re
 }
 
 fn policy_context(snapshot: &Snapshot, plan: &Plan) -> Context {
-    let space = snapshot.index.namespace(plan.namespace());
+    let in_namespace = snapshot.index.namespace(plan.namespace());
     let pods =
         plan.pods.iter().take(1).flat_map(|task| &task.targets).filter_map(|target| target.pod.as_deref());
-    let backends: Vec<&Labels> = pods.filter_map(|pod| Some(space?.pods.get(pod)?.1)).collect();
+    let backends: Vec<&Labels> = pods.filter_map(|pod| Some(in_namespace?.pods.get(pod)?.1)).collect();
     let covers_backend = |policy: &Policy| backends.iter().any(|labels| selects(&policy.selector, labels));
     let names = |applies: &dyn Fn(&Policy) -> bool| {
         let all = snapshot.related.policies.iter();
@@ -98,7 +98,7 @@ fn policy_context(snapshot: &Snapshot, plan: &Plan) -> Context {
     }
 }
 
-/// The gaps in the results, in addition to the tests that the plan omitted.
+/// Lists what the results leave open, such as untested hairpin traffic. Tests that were never planned are in `Plan::untested` instead.
 fn gaps(plan: &Plan, results: &Results) -> Vec<Unknown> {
     let mut gaps = Vec::new();
     if results.endpoints_changed {
@@ -106,13 +106,13 @@ fn gaps(plan: &Plan, results: &Results) -> Vec<Unknown> {
         gaps.push(Unknown {
             kind: "EndpointSlice",
             why,
-            means: "a failure may be a pod that was stopping, so run it again",
+            means: "a pod that was stopping may have caused a failure, so run the probe again",
         });
     }
     gaps.extend(results.inspection_error.clone().map(|why| Unknown {
         kind: "Backend",
         why,
-        means: "its sockets and hairpin traffic are not tested",
+        means: "the backend's sockets and hairpin traffic are not tested",
     }));
     let max_endpoint_count = plan.routes.iter().map(|route| route.endpoints.len()).max().unwrap_or_default();
     let is_sticky = plan.spec().session_affinity.as_deref() == Some("ClientIP");
@@ -123,7 +123,9 @@ fn gaps(plan: &Plan, results: &Results) -> Vec<Unknown> {
     } else if !results.connections.iter().any(|connection| connection.from.kind == ClientKind::Backend) {
         Some("the test needs --inspect-backend, and permission to patch pods/ephemeralcontainers")
     } else if max_endpoint_count > MAX_ENDPOINTS || (is_sticky && max_endpoint_count > 1) {
-        Some("with many endpoints or session affinity, the backend may never have been sent to itself")
+        Some(
+            "with many endpoints or session affinity, the proxy may never have sent the backend's connections back to that backend",
+        )
     } else {
         None
     };

@@ -43,7 +43,11 @@ impl Results {
             let line = values(&index.to_string()).pop().ok_or(Incomplete)?;
             let mut connection = parse(Connection::new(&task.client, target), line).ok_or(Incomplete)?;
             let is_foreign = !connection.addresses.iter().any(|address| plan.addresses.contains(address));
-            if target.kind == TargetKind::Name && connection.is_reached() && is_foreign && !plan.is_alias() {
+            if target.kind == TargetKind::Name
+                && connection.is_reached()
+                && is_foreign
+                && !plan.is_external_name()
+            {
                 (connection.outcome, connection.succeeded, connection.failed) = (Outcome::WrongAddress, 0, 1);
             }
             self.connections.push(connection);
@@ -93,8 +97,8 @@ fn parse(mut connection: Connection, line: &str) -> Option<Connection> {
     Some(connection)
 }
 
-/// Parses a socket address from `netstat`, which prints IPv6 addresses without brackets, and prints the IPv4 address of an IPv6 socket as
-/// `::ffff:127.0.0.1`.
+/// Parses a socket address in the format of `netstat`. IPv6 addresses have no brackets in that format, and the IPv4 address of an IPv6
+/// socket looks like `::ffff:127.0.0.1`.
 fn socket(text: &str) -> Option<SocketAddr> {
     let (address, port) = text.rsplit_once(':')?;
     Some(SocketAddr::new(address.parse::<std::net::IpAddr>().ok()?.to_canonical(), port.parse().ok()?))

@@ -1,4 +1,4 @@
-//! Tests of plans, manifests and verdicts on a simulated network. The cluster test injects the same faults with real packets.
+//! Tests of plans, manifests and verdicts on a simulated network. A separate test on a real cluster injects the same faults.
 
 use std::time::Duration;
 
@@ -14,10 +14,11 @@ use crate::input::{Input, Object};
 const SERVICE: &str = "{apiVersion: v1, kind: Service, metadata: {name: web, namespace: default, uid: s}, spec: {type: NodePort, \
     selector: {app: web}, clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], ipFamilies: [IPv4], \
     ports: [{port: 80, targetPort: 8080, nodePort: 30080, protocol: TCP}]}, status: {}}";
-const BALANCER: &[&str] =
+// A string of the form `from => to` is a text replacement, which `Cluster::new` applies to `SERVICE`.
+const LOAD_BALANCER: &[&str] =
     &["NodePort => LoadBalancer", "status: {} => status: {loadBalancer: {ingress: [{ip: 192.0.2.7}]}}"];
 const HEADLESS: &[&str] = &["NodePort => ClusterIP", "10.96.0.9 => None", ", nodePort: 30080 => "];
-const ALIAS: &[&str] = &[
+const EXTERNAL_NAME: &[&str] = &[
     "NodePort => ExternalName, externalName: db.example",
     "clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], => ",
 ];
@@ -76,12 +77,13 @@ impl Cluster {
         self.objects.nodes.as_mut().unwrap()[node - 1].spec = serde_json::from_value(spec).unwrap();
     }
 
-    /// Runs the plan on a simulated network, which returns the agent's result line for each faulty connection.
+    /// Runs the plan on a simulated network. `network` returns the result line of `agent.sh` for a faulty connection, and `None` for a
+    /// working connection. If `listeners` is set, a backend is inspected and has those sockets.
     fn probe(&self, listeners: Option<&str>, network: impl Fn(Path) -> Option<&'static str>) -> ProbeReport {
         self.probe_changing(listeners, &network, &network)
     }
 
-    /// Like [`Self::probe`], but the network has the faults `later` when the endpoints are tested again.
+    /// Like [`Self::probe`], but the faults change from `first` to `later` when the endpoints are tested again.
     fn probe_changing(&self, listeners: Option<&str>, first: Faults<'_>, later: Faults<'_>) -> ProbeReport {
         let plan = self.plan();
         let mut results = Results::default();
@@ -130,6 +132,7 @@ type Path = (ClientKind, usize, TargetKind, usize);
 type Network = fn(Path) -> Option<&'static str>;
 type Faults<'a> = &'a dyn Fn(Path) -> Option<&'static str>;
 
+// A result line has the outcome, the number of successful attempts and the number of failed attempts.
 const REFUSED: &str = "refused 0 2";
 const TIMED_OUT: &str = "timeout 0 2";
 const INTERMITTENT: &str = "timeout 3 2";
@@ -157,7 +160,7 @@ fn gaps(report: &ProbeReport) -> Vec<&str> {
 
 #[rstest]
 #[case(&[], &["Hairpin"])]
-#[case(BALANCER, &["Hairpin"])]
+#[case(LOAD_BALANCER, &["Hairpin"])]
 #[case(HEADLESS, &[])]
 fn a_healthy_service_passes_and_disproves_suspected_faults(
     #[case] edits: &[&str],
@@ -190,40 +193,40 @@ fn a_healthy_service_passes_and_disproves_suspected_faults(
     (_, _, NodePort, 2) => Some(REFUSED),
     _ => None,
 })]
-#[case("Problem ProxyMissingOrStale: proxy on n3 has a stale one", &[], |path| matches!(path, (_, 3, ClusterIP, _)).then_some(INTERMITTENT))]
+#[case("Problem ProxyMissingOrStale: proxy on n3 has a stale endpoint", &[], |path| matches!(path, (_, 3, ClusterIP, _)).then_some(INTERMITTENT))]
 #[case("Problem ProxyMissingOrStale: nodePortAddresses", &[], |path| matches!(path, (_, _, NodePort, 1)).then_some(REFUSED))]
 #[case("Problem DNSFails: Either cluster DNS is down", &[], |(_, _, to, _)| (to == Name).then_some("timeout 0 1"))]
-#[case("Problem DNSFails: Other nodes resolve it", &[], |path| matches!(path, (_, 2, Name, _)).then_some("timeout 0 1"))]
+#[case("Problem DNSFails: Other nodes resolve the name", &[], |path| matches!(path, (_, 2, Name, _)).then_some("timeout 0 1"))]
 #[case("Problem DNSFails: has no record", HEADLESS, |(_, _, to, _)| (to == Name).then_some("unresolved 0 1"))]
 #[case("Problem DNSFails: returns 10.96.0.1,", &[], |(_, _, to, _)| (to == Name).then_some("reached 1 0 10.96.0.1"))]
-#[case("Problem DNSFails: db.example does not exist", ALIAS, |_| Some("unresolved 0 1"))]
+#[case("Problem DNSFails: db.example does not exist", EXTERNAL_NAME, |_| Some("unresolved 0 1"))]
 #[case("Warning HeadlessPortMapping: Service port 10.1.0.1:80", HEADLESS, |(_, _, to, _)| (to == ServicePort).then_some(REFUSED))]
 #[case("Problem NodePortBlocked: works inside the cluster", &[], |(from, _, _, _)| (from == Outside).then_some(TIMED_OUT))]
 #[case("Problem NodePortBlocked: --host-network shows which", &[], |path| matches!(path, (_, _, NodePort, 1)).then_some(TIMED_OUT))]
-#[case("Warning NodePortBlocked: Other clients reach it", &[], |path| matches!(path, (Pod, 2, NodePort, 1)).then_some(TIMED_OUT))]
-#[case("Note NodePortBlocked: from this machine", BALANCER, |path| matches!(path, (Outside, _, NodePort, _)).then_some(TIMED_OUT))]
-#[case("Problem ExternalAddressUnreachable: 192.0.2.7:80", BALANCER, |(from, _, _, _)| (from == Outside).then_some(TIMED_OUT))]
-#[case("Warning ExternalAddressUnreachable: pods can use", BALANCER, |path| matches!(path, (Pod, _, LoadBalancer, _)).then_some(TIMED_OUT))]
-#[case("Warning ExternalAddressUnreachable: not in 10.9.0.0/16", &[BALANCER[0], BALANCER[1], "selector => loadBalancerSourceRanges: [10.9.0.0/16], selector"],
+#[case("Warning NodePortBlocked: Other clients reach the node port", &[], |path| matches!(path, (Pod, 2, NodePort, 1)).then_some(TIMED_OUT))]
+#[case("Note NodePortBlocked: from this machine", LOAD_BALANCER, |path| matches!(path, (Outside, _, NodePort, _)).then_some(TIMED_OUT))]
+#[case("Problem ExternalAddressUnreachable: 192.0.2.7:80", LOAD_BALANCER, |(from, _, _, _)| (from == Outside).then_some(TIMED_OUT))]
+#[case("Warning ExternalAddressUnreachable: pods can use", LOAD_BALANCER, |path| matches!(path, (Pod, _, LoadBalancer, _)).then_some(TIMED_OUT))]
+#[case("Warning ExternalAddressUnreachable: not in 10.9.0.0/16", &[LOAD_BALANCER[0], LOAD_BALANCER[1], "selector => loadBalancerSourceRanges: [10.9.0.0/16], selector"],
     |(_, _, to, _)| (to == LoadBalancer).then_some(TIMED_OUT))]
 #[case("Problem LocalPolicyDrops: from a pod on n3", &["selector => internalTrafficPolicy: Local, selector"], |path| matches!(path, (_, 3, ClusterIP, _)).then_some(TIMED_OUT))]
 #[case("Problem LocalPolicyDrops: 30080 on n3", &["selector => externalTrafficPolicy: Local, selector"], |path| matches!(path, (_, _, NodePort, 3)).then_some(TIMED_OUT))]
 #[case("Problem ProxyMissingOrStale: n1", &["selector => internalTrafficPolicy: Local, selector"], |path| matches!(path, (_, 1, ClusterIP, _)).then_some(TIMED_OUT))]
-#[case("Note LocalPolicyDrops: health check", &[BALANCER[0], BALANCER[1], "selector => externalTrafficPolicy: Local, healthCheckNodePort: 30081, selector"],
+#[case("Note LocalPolicyDrops: health check", &[LOAD_BALANCER[0], LOAD_BALANCER[1], "selector => externalTrafficPolicy: Local, healthCheckNodePort: 30081, selector"],
     |path| matches!(path, (_, _, NodePort, 3)).then_some(TIMED_OUT))]
 #[case("Warning ConnectionFails: One connection", &[], |path| matches!(path, (_, 1, ClusterIP, _)).then_some("reached 20 1"))]
-#[case("Warning ConnectionFails: One connection", BALANCER, |path| match path {
+#[case("Warning ConnectionFails: One connection", LOAD_BALANCER, |path| match path {
     (Outside, _, NodePort, 1) => Some(TIMED_OUT),
     (Outside, _, LoadBalancer, _) => Some("reached 2 1"),
     _ => None,
 })]
-#[case("Warning ConnectionFails: 192.0.2.7:80 from this machine took a second", BALANCER,
+#[case("Warning ConnectionFails: 192.0.2.7:80 from this machine took a second", LOAD_BALANCER,
     |path| matches!(path, (Outside, _, LoadBalancer, _)).then_some("reached 6 0 late=3"))]
-#[case("Warning NodePortBlocked: 30080 on n3", BALANCER, |path| matches!(path, (_, _, NodePort, 3)).then_some(TIMED_OUT))]
-#[case("Warning NodePortBlocked: FORWARD", BALANCER, |path| matches!(path, (Outside, _, NodePort, 1)).then_some(INTERMITTENT))]
-#[case("Problem ExternalAddressUnreachable: FORWARD", BALANCER, |(from, _, _, _)| (from == Outside).then_some(INTERMITTENT))]
+#[case("Warning NodePortBlocked: 30080 on n3", LOAD_BALANCER, |path| matches!(path, (_, _, NodePort, 3)).then_some(TIMED_OUT))]
+#[case("Warning NodePortBlocked: FORWARD", LOAD_BALANCER, |path| matches!(path, (Outside, _, NodePort, 1)).then_some(INTERMITTENT))]
+#[case("Problem ExternalAddressUnreachable: FORWARD", LOAD_BALANCER, |(from, _, _, _)| (from == Outside).then_some(INTERMITTENT))]
 #[case("Problem ConnectionFails: not a refusal", &[], |path| matches!(path, (_, 1, ClusterIP, _)).then_some("failed 0 2"))]
-fn the_cause_comes_first_and_its_effects_are_left_out(
+fn a_probe_reports_the_root_cause_first_and_omits_its_effects(
     #[case] expected: &str,
     #[case] edits: &[&str],
     #[case] network: Network,
@@ -279,7 +282,7 @@ fn the_node_port_of_a_tainted_node_is_tested_if_all_other_nodes_have_endpoints()
         cluster.probe(None, |path| matches!(path, (_, _, NodePort, 3)).then_some(TIMED_OUT))
     };
     assert_cause(&probe(&[]), "Warning NodePortBlocked: 30080 on n3");
-    assert_cause(&probe(BALANCER), "Warning NodePortBlocked: 30080 on n3");
+    assert_cause(&probe(LOAD_BALANCER), "Warning NodePortBlocked: 30080 on n3");
     assert!(probe(&["selector => externalTrafficPolicy: Local, selector"]).check.findings.is_empty());
 }
 
@@ -320,10 +323,11 @@ fn a_network_policy_is_reported_if_it_selects_the_client_or_the_backend(
     assert_cause(&report, &format!("Problem TrafficDropped: {expected}"));
 }
 
-/// Tries every number of connections after which the accept queue may be full, and rotates the order in which the clients connect.
+/// The backend's accept queue may fill up after any number of connections, so the test tries each number. It also rotates the order in
+/// which the clients connect.
 #[test]
 fn a_hanging_backend_is_not_mistaken_for_a_proxy_or_network_fault() {
-    let mut cluster = Cluster::new(2, 1, BALANCER);
+    let mut cluster = Cluster::new(2, 1, LOAD_BALANCER);
     cluster.options.host_network = true;
     let paths = std::cell::RefCell::new(Vec::new());
     cluster.probe(Some(""), |path| {
@@ -358,16 +362,16 @@ fn a_hanging_backend_is_not_mistaken_for_a_proxy_or_network_fault() {
 #[case(INTERMITTENT, true)]
 fn intermittent_timeouts_mention_a_slow_backend_as_a_possible_cause(
     #[case] line: &'static str,
-    #[case] names_both: bool,
+    #[case] mentions_hanging_backend: bool,
 ) {
     let report =
         Cluster::new(2, 1, &[]).probe(None, |path| matches!(path, (_, 2, ClusterIP, _)).then_some(line));
     assert_cause(&report, "Problem ProxyMissingOrStale: n2");
-    assert_eq!(report.check.findings[0].message.contains("backend that hangs"), names_both);
+    assert_eq!(report.check.findings[0].message.contains("backend that hangs"), mentions_hanging_backend);
 }
 
 #[test]
-fn timeouts_to_a_host_network_backend_are_blamed_on_the_node_firewall() {
+fn timeouts_to_a_host_network_backend_are_attributed_to_the_node_firewall() {
     let mut cluster = Cluster::new(2, 1, &[]);
     cluster.objects.slices[0].endpoints.as_mut().unwrap()[0].addresses = vec!["10.0.0.1".into()];
     let report = cluster.probe(None, |(_, from, to, _)| (from == 2 && to != Name).then_some(TIMED_OUT));
@@ -375,10 +379,10 @@ fn timeouts_to_a_host_network_backend_are_blamed_on_the_node_firewall() {
 }
 
 #[test]
-fn an_address_that_is_not_announced_is_not_blamed_on_routes() {
+fn an_address_that_is_not_announced_is_not_reported_as_a_routing_fault() {
     let status = "status: {} => status: {loadBalancer: {ingress: [{ip: 192.0.2.7}]}, conditions: [{type: \
         service-control-plane.io/Announced, status: 'False', reason: r, message: m, lastTransitionTime: '2026-01-01T00:00:00Z'}]}";
-    let cluster = Cluster::new(2, 2, &[BALANCER[0], status]);
+    let cluster = Cluster::new(2, 2, &[LOAD_BALANCER[0], status]);
     assert_cause(
         &cluster.probe(None, |(_, _, to, _)| (to == LoadBalancer).then_some(TIMED_OUT)),
         "Problem AddressNotAnnounced: ",
@@ -390,7 +394,10 @@ fn a_timeout_to_a_node_without_a_probe_pod_reports_both_possible_causes() {
     let mut cluster = Cluster::new(2, 1, &[]);
     cluster.options.nodes = vec!["n2".into()];
     let report = cluster.probe(None, |(_, _, to, _)| (to != Name).then_some(TIMED_OUT));
-    assert_cause(&report, "Problem TrafficDropped: Traffic between nodes may fail instead; if so, --node n1");
+    assert_cause(
+        &report,
+        "Problem TrafficDropped: traffic between nodes may be failing. To test that, run again with --node n1",
+    );
 }
 
 #[test]
@@ -404,7 +411,7 @@ fn a_problem_that_explain_already_found_is_not_reported_twice() {
 
 #[test]
 fn every_failure_and_pair_of_failures_is_reported() {
-    let mut cluster = Cluster::new(2, 1, BALANCER);
+    let mut cluster = Cluster::new(2, 1, LOAD_BALANCER);
     cluster.options.host_network = true;
     let paths = std::cell::RefCell::new(Vec::new());
     let healthy = cluster.probe(Some(""), |path| {
@@ -428,7 +435,7 @@ fn every_failure_and_pair_of_failures_is_reported() {
 #[test]
 fn the_size_of_a_plan_is_bounded() {
     let size = |nodes| {
-        let plan = Cluster::new(nodes, nodes / 2, BALANCER).plan();
+        let plan = Cluster::new(nodes, nodes / 2, LOAD_BALANCER).plan();
         let targets = plan.pods.iter().chain([&plan.outside]).flat_map(|task| &task.targets);
         (plan.pods.len(), targets.map(|target| target.samples).sum::<u32>())
     };
@@ -460,7 +467,7 @@ fn the_sample_has_usable_nodes_with_and_without_endpoints() {
 }
 
 #[test]
-fn impossible_requests_are_errors() {
+fn planning_fails_for_invalid_options_or_without_nodes() {
     let error = |nodes: &[&str], ports: &[u16]| {
         let options = Options {
             nodes: nodes.iter().map(|name| (*name).into()).collect(),
@@ -506,7 +513,7 @@ fn only_the_services_own_tcp_addresses_are_targets() {
     assert!(plan.untested[0].why.starts_with("53/UDP"));
     cluster.options.in_cluster_only = true;
     assert!(cluster.plan().outside.targets.is_empty());
-    assert_eq!(targets(&Cluster::new(1, 1, ALIAS).plan().pods[0]), "DNS name web");
+    assert_eq!(targets(&Cluster::new(1, 1, EXTERNAL_NAME).plan().pods[0]), "DNS name web");
 }
 
 #[test]
@@ -526,13 +533,13 @@ fn a_probe_pod_has_no_labels_and_gets_its_targets_as_arguments() {
 #[case("0 reached 1 0\n")]
 #[case("end\n")]
 #[case("0 reached\nend\n")]
-fn a_missing_result_is_never_a_success(#[case] message: &str) {
+fn reading_an_incomplete_termination_message_fails(#[case] message: &str) {
     let plan = Cluster::new(1, 0, HEADLESS).plan();
     assert_eq!(Results::default().read(&plan, &plan.pods[0], message), Err(Incomplete));
 }
 
 #[test]
-fn a_change_of_endpoints_is_noticed() {
+fn a_plan_is_outdated_after_the_endpoints_change() {
     let plan = Cluster::new(2, 2, &[]).plan();
     assert!(plan.is_current(&Cluster::new(2, 2, &[]).objects.slices));
     assert!(!plan.is_current(&Cluster::new(2, 1, &[]).objects.slices));

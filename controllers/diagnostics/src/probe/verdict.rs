@@ -1,5 +1,6 @@
-//! Turns failed connections into findings, one for each cause and route. If the results fit two causes, the message names both causes and
-//! the test that tells them apart.
+//! Turns failed connections into findings, one for each cause and route. A route is one Service port in one IP family.
+//!
+//! If the results fit two causes, the message names both causes and the test that tells them apart.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,15 +18,15 @@ use crate::words::listed;
 
 const BACKEND_MAY_HANG: &str = " A backend that hangs or is overloaded causes the same timeouts once its accept queue is full; \
     `ss -ltn` in the backend then shows a Recv-Q above its Send-Q.";
-const FORWARDING_IS_LOSSY: &str = "The endpoints respond and some connections get through, so probably a node drops what it should \
+const FORWARDING_IS_LOSSY: &str = "The endpoints respond and some connections get through, so probably a node drops packets that it should \
     forward to other nodes, for example in its firewall's FORWARD chain.";
 
-/// The information from the cluster's objects that supplements the results.
+/// Information from the cluster's objects. It helps to interpret the results of the connections.
 #[derive(Debug, Default)]
 pub(super) struct Context {
     /// The findings of `explain`.
     pub findings: Vec<Finding>,
-    /// The NetworkPolicies that apply to traffic from a pod without labels to the backends. `None` if NetworkPolicies cannot be listed.
+    /// The NetworkPolicies that apply to traffic from an unlabeled pod to the backends. `None` if NetworkPolicies cannot be listed.
     pub policies: Option<Vec<String>>,
     /// The NetworkPolicies that limit the backends' own connections.
     pub backend_egress: Vec<String>,
@@ -77,8 +78,8 @@ fn check_delays(results: &Results) -> Option<Finding> {
         ))
     } else {
         Code::ConnectionFails.warning(format!(
-            "{symptom} Either a backend is overloaded, or a node drops what it should forward to some endpoints, for example in \
-             its firewall's FORWARD chain."
+            "{symptom} Either a backend is overloaded, or a node drops packets that it should forward to some endpoints, for example \
+             in its firewall's FORWARD chain."
         ))
     })
 }
@@ -115,14 +116,14 @@ impl Fault<'_> {
                 return None;
             }
             Cause::NoEndpoints => {
-                problem(Code::NoReadyEndpoint, "The EndpointSlices have no ready endpoint for it.")
+                problem(Code::NoReadyEndpoint, "The EndpointSlices have no ready endpoint for this target.")
             }
             Cause::ExternalAddress if self.has_problem(Code::AddressNotAnnounced) => return None,
             Cause::Refused => self.refused(),
             Cause::Stalled => problem(
                 Code::NotAccepting,
-                "It accepted the first connections and then none from any client, so the application hangs or is too slow, and \
-                 its accept queue is full.",
+                "The endpoint accepted the first connections and then none from any client. Its accept queue is full, because the \
+                 application hangs or is too slow.",
             ),
             Cause::NodeFirewall => self.node_firewall(),
             Cause::HeadlessPort => (
@@ -166,7 +167,7 @@ impl Fault<'_> {
         match cause {
             // The queue may have been full before the probe started.
             Cause::PacketsDropped => {
-                timeouts().any(|failure| failure.succeeded > 0 || !self.node_reaches(failure))
+                timeouts().any(|failure| failure.succeeded > 0 || !self.host_network_reaches(failure))
             }
             // A slow backend loses some connections, and has recovered by the time that it is tested again.
             Cause::CrossNode | Cause::NodeFirewall | Cause::Proxy | Cause::Hairpin => {
@@ -177,9 +178,9 @@ impl Fault<'_> {
     }
 
     fn symptom(&self) -> String {
-        let how = if self.all(|failure| failure.succeeded == 0) { "Cannot" } else { "Cannot always" };
+        let opening = if self.all(|failure| failure.succeeded == 0) { "Cannot" } else { "Cannot always" };
         format!(
-            "{how} {} {} from {} ({}).",
+            "{opening} {} {} from {} ({}).",
             if self.all(|failure| failure.to.kind == TargetKind::Name) { "resolve" } else { "connect to" },
             listed(self.failures.iter().map(|failure| &failure.to)),
             listed(self.failures.iter().map(|failure| &failure.from)),
@@ -191,11 +192,15 @@ impl Fault<'_> {
         self.failures.iter().all(|failure| matches(failure))
     }
 
-    fn fails_outside(&self) -> bool {
-        !self.all(|failure| failure.from.kind != ClientKind::Outside)
+    fn any(&self, matches: impl Fn(&Connection) -> bool) -> bool {
+        self.failures.iter().any(|failure| matches(failure))
     }
 
-    /// Whether the failures are timeouts of clients that lose only some packets to node ports or external addresses.
+    fn fails_outside(&self) -> bool {
+        self.any(|failure| failure.from.kind == ClientKind::Outside)
+    }
+
+    /// Whether every failure is a timeout, and each failing client did reach a node port or an external address in some attempts.
     fn is_intermittent(&self) -> bool {
         let kinds = [TargetKind::NodePort, TargetKind::LoadBalancer, TargetKind::ExternalIP];
         self.all(|failure| {
@@ -232,9 +237,9 @@ impl Fault<'_> {
             } else {
                 "`ss -ltn` on the backend"
             };
-            let policy = self
-                .policies()
-                .map(|names| format!(" Some network plugins also refuse what NetworkPolicy {names} denies."));
+            let policy = self.policies().map(|names| {
+                format!(" Some network plugins also refuse connections that NetworkPolicy {names} denies.")
+            });
             return problem(
                 if is_suspected { Code::ListensOnLoopback } else { Code::NotListening },
                 format!(
@@ -274,8 +279,8 @@ impl Fault<'_> {
             problem(Code::ListensOnLoopback, format!("Pod {pod} listens only on {}.", listed(on_port)))
         } else if sockets.is_empty() {
             let udp = listed(&self.results.udp_sockets);
-            let only = if udp.is_empty() { udp } else { format!(", but has UDP sockets on {udp}") };
-            problem(Code::NotListening, format!("Pod {pod} listens on no TCP port{only}."))
+            let udp_hint = if udp.is_empty() { udp } else { format!(", but has UDP sockets on {udp}") };
+            problem(Code::NotListening, format!("Pod {pod} listens on no TCP port{udp_hint}."))
         } else {
             problem(Code::NotListening, format!("Pod {pod} listens on {} instead.", listed(sockets)))
         }
@@ -288,7 +293,7 @@ impl Fault<'_> {
         let mut reason = match (self.policies(), &self.context.policies) {
             (Some(names), _) => format!(
                 "Either NetworkPolicy {names} or a firewall drops the traffic. The probe's pods have no labels, so the policy may be \
-                 meant to exclude them; connecting from a pod that it admits shows which."
+                 meant to exclude them. To find the cause, connect from a pod that the policy admits."
             ),
             (None, Some(_)) => "No NetworkPolicy applies, so probably a firewall or a policy of the network plugin drops the traffic.".to_owned(),
             (None, None) => "Either a NetworkPolicy or a firewall drops the traffic; `kubectl get networkpolicies` shows whether one applies.".to_owned(),
@@ -300,19 +305,19 @@ impl Fault<'_> {
             .find_map(|failure| failure.to.node.as_ref());
         if let Some(node) = untried {
             reason = format!(
-                "{reason} Traffic between nodes may fail instead; if so, --node {node} reaches the endpoint there."
+                "{reason} Alternatively, traffic between nodes may be failing. To test that, run again with --node {node}."
             );
         } else if self.all(|failure| failure.to.node.is_none()) {
             reason += " The backend may also be down; try it from its own network.";
-        } else if self.all(|failure| self.node_reaches(failure)) {
-            reason += " The endpoint's own node reaches it, so the application works.";
+        } else if self.all(|failure| self.host_network_reaches(failure)) {
+            reason += " The endpoint's own node reaches the endpoint, so the application works.";
         }
         problem(Code::TrafficDropped, reason)
     }
 
     /// Whether a client on the host network reaches the target of a failed connection. That client must be on the target's node, or on the
     /// failed client's node if the target has no node.
-    fn node_reaches(&self, failure: &Connection) -> bool {
+    fn host_network_reaches(&self, failure: &Connection) -> bool {
         let node = failure.to.node.as_ref().or(failure.from.node.as_ref());
         self.evidence.any(failure.to.kind, |other| {
             other.to == failure.to
@@ -351,7 +356,7 @@ impl Fault<'_> {
             (
                 Code::LocalPolicyDrops,
                 Severity::Note,
-                format!("{reason} The load balancer's health check should avoid it."),
+                format!("{reason} The load balancer's health check should keep traffic away from that node."),
             )
         } else {
             problem(Code::LocalPolicyDrops, reason)
@@ -364,20 +369,20 @@ impl Fault<'_> {
         }));
         let mut routes = self.failures.iter().filter_map(|failure| failure.to.route);
         let is_sampled = routes.any(|route| self.evidence.plan.routes[route].endpoints.len() > MAX_ENDPOINTS);
-        let sometimes = !self.all(|failure| failure.succeeded == 0);
+        let sometimes_succeeds = self.any(|failure| failure.succeeded > 0);
         let reason = if self.all(|failure| failure.to.kind == TargetKind::NodePort) {
             format!(
                 "The endpoints respond, so the proxy on {nodes} is stale or serves node ports on other addresses; see its nodePortAddresses."
             )
-        } else if sometimes && is_sampled {
+        } else if sometimes_succeeds && is_sampled {
             format!(
-                "Either the proxy on {nodes} has a stale endpoint, or an endpoint outside the sample fails; then every node is affected."
+                "Either the proxy on {nodes} has a stale endpoint, or an endpoint outside the sample fails. A failing endpoint would affect every node."
             )
-        } else if sometimes {
-            format!("Every endpoint responds, so probably the proxy on {nodes} has a stale one.")
-        } else if self.all(|failure| self.node_reaches(failure)) {
+        } else if sometimes_succeeds {
+            format!("Every endpoint responds, so probably the proxy on {nodes} has a stale endpoint.")
+        } else if self.all(|failure| self.host_network_reaches(failure)) {
             format!(
-                "The host network of {nodes} reaches it, so the rules exist, but pod traffic bypasses them or is filtered. With a bridge, check br_netfilter."
+                "The host network of {nodes} reaches the address, so the proxy's rules exist. Pod traffic either bypasses those rules or is filtered. If the pods are on a bridge, check br_netfilter."
             )
         } else if self.evidence.any(TargetKind::ClusterIP, |other| other.from.kind == ClientKind::Node) {
             format!("The endpoints respond, so the proxy on {nodes} is not running or its rules are stale.")
@@ -390,14 +395,13 @@ impl Fault<'_> {
     }
 
     fn hairpin(&self) -> Diagnosis {
-        let reason =
-            "Other pods reach it, so connections fail when they lead back to the pod that made them.";
+        let reason = "Other pods reach the Service, so connections fail when they lead back to the pod that made them.";
         match self.context.backend_egress.as_slice() {
             [] => problem(Code::HairpinFails, reason),
             names => problem(
                 Code::HairpinFails,
                 format!(
-                    "{reason} NetworkPolicy {} may deny the egress instead; then the pod cannot reach other endpoints either.",
+                    "{reason} Alternatively, NetworkPolicy {} may deny the pod's egress. In that case, the pod cannot reach other endpoints either.",
                     listed(names)
                 ),
             ),
@@ -411,17 +415,17 @@ impl Fault<'_> {
         } else if self.is_intermittent() {
             FORWARDING_IS_LOSSY
         } else if self.fails_outside() {
-            "It works inside the cluster, so either a firewall blocks the port or this machine has no route to the node, as with private \
-             nodes or Docker Desktop. If another port of the node responds, it is the firewall."
+            "The node port works inside the cluster. Either a firewall blocks it, or this machine has no route to the node, as with \
+             private nodes or Docker Desktop. If another port of the node responds, the cause is a firewall."
         } else {
-            "Other clients reach it, so a firewall between the nodes or an egress policy blocks these."
+            "Other clients reach the node port, so a firewall between the nodes or an egress policy blocks the failing clients."
         };
         // Only the load balancer needs to reach the node ports of a LoadBalancer Service, so a blocked node port is harmless if the load
         // balancer works.
         let balancer_works = self.evidence.any(TargetKind::LoadBalancer, |other| {
             other.from.kind == ClientKind::Outside && other.is_reached()
         });
-        // A reserved (tainted) node, such as a control plane node, may close its node ports on purpose.
+        // A tainted node, such as a control plane node, may close its node ports on purpose.
         let is_tainted_node = self
             .all(|failure| self.evidence.plan.pods.iter().all(|task| task.client.node != failure.to.node));
         let severity = if balancer_works && cause != Cause::NodePortTimesOut && !self.is_intermittent() {
@@ -459,25 +463,25 @@ impl Fault<'_> {
         } else {
             problem(
                 code,
-                "The endpoints respond, so either the address does not lead to the nodes or this machine has no route to it; \
-                 a client in the nodes' network shows which.",
+                "The endpoints respond, so either the address does not lead to the nodes or this machine has no route to it. \
+                 To find the cause, connect from a client in the nodes' network.",
             )
         }
     }
 
     fn dns(&self) -> Diagnosis {
-        let reason = if !self.all(|failure| failure.outcome != Outcome::WrongAddress) {
+        let reason = if self.any(|failure| failure.outcome == Outcome::WrongAddress) {
             format!(
                 "Cluster DNS returns {}, which is not an address of the Service.",
                 listed(self.failures.iter().flat_map(|failure| &failure.addresses))
             )
         } else if self.all(|failure| failure.outcome == Outcome::Unresolved) {
-            match self.evidence.plan.spec().external_name.as_ref().filter(|_| self.evidence.plan.is_alias()) {
+            match self.evidence.plan.spec().external_name.as_ref().filter(|_| self.evidence.plan.is_external_name()) {
                 Some(name) => format!("Either {name} does not exist or cluster DNS cannot resolve it; look it up from this machine."),
                 None => "Cluster DNS responds, but has no record. Its data is stale, or its zone is not the kubelet's clusterDomain.".to_owned(),
             }
         } else if self.evidence.any(TargetKind::Name, Connection::is_reached) {
-            "Other nodes resolve it, so the path from these nodes to cluster DNS, or their DNS cache, fails."
+            "Other nodes resolve the name, so the failing nodes either cannot reach cluster DNS or have a faulty DNS cache."
                 .to_owned()
         } else {
             let policy = self
@@ -485,7 +489,7 @@ impl Fault<'_> {
                 .map(|names| format!(", for example by NetworkPolicy {names}"))
                 .unwrap_or_default();
             format!(
-                "Either cluster DNS is down or the queries are dropped{policy}; probing its Service, usually kube-system/kube-dns, shows which."
+                "Either cluster DNS is down or the queries are dropped{policy}. To find the cause, probe the Service of cluster DNS, usually kube-system/kube-dns."
             )
         };
         problem(Code::DNSFails, reason)

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use ipnet::IpNet;
 use serde_json::Value;
 
-/// The maximum number of nodes in a new zone, which is the size limit of a Kubernetes cluster.
+/// The maximum number of nodes in a new zone. It equals the size limit of a Kubernetes cluster.
 const MAX_NODES: usize = 5000;
 
 /// An edit.
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn invalid_edits_are_explained() {
-        for (text, words) in [
+        for (text, fragment) in [
             ("x", "has no value"),
             ("max-endpoints-per-slice=0", "is not a positive number"),
             ("node.a=up", "drained, gone or zone:ZONE"),
@@ -196,7 +196,7 @@ mod tests {
             ("zone.a=2000000", "from 1 to 5000"),
         ] {
             let message = text.parse::<Edit>().unwrap_err().to_string();
-            assert!(message.contains(words), "{message}");
+            assert!(message.contains(fragment), "{message}");
         }
     }
 }

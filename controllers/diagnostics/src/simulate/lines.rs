@@ -8,21 +8,21 @@ use crate::cache::Endpoint;
 use crate::explain::planned::{Pair, difference};
 
 /// Returns a line for each endpoint that is added (`+`), removed (`-`) or changed (`~`).
-pub(super) fn of(pair: &Pair) -> Vec<String> {
+pub(super) fn diff(pair: &Pair) -> Vec<String> {
     let old = pair.old.as_ref().map_or(&[][..], |slice| &slice.endpoints[..]);
     let new = pair.new.as_ref().map_or(&[][..], |slice| &slice.endpoints[..]);
     let by_address = |list: &'_ [Endpoint]| -> HashMap<_, _> {
         list.iter().enumerate().map(|(position, endpoint)| (endpoint.addresses.clone(), position)).collect()
     };
     let (old_positions, new_positions) = (by_address(old), by_address(new));
-    let mut lines: Vec<String> =
-        new.iter()
-            .filter_map(|endpoint| match old_positions.get(&endpoint.addresses) {
-                None => Some(format!("+ {}", describe(endpoint))),
-                Some(position) => difference(&old[*position], endpoint)
-                    .map(|what| format!("~ {}: {what}", identify(endpoint))),
-            })
-            .collect();
+    let mut lines: Vec<String> = new
+        .iter()
+        .filter_map(|endpoint| match old_positions.get(&endpoint.addresses) {
+            None => Some(format!("+ {}", describe(endpoint))),
+            Some(position) => difference(&old[*position], endpoint)
+                .map(|change| format!("~ {}: {change}", identify(endpoint))),
+        })
+        .collect();
     let removed = old.iter().filter(|endpoint| !new_positions.contains_key(&endpoint.addresses));
     lines.extend(removed.map(|endpoint| format!("- {}", identify(endpoint))));
     lines

@@ -129,11 +129,11 @@ impl Simulator {
             || findings.any(|(finding, _)| finding.reason != Code::DuplicateObject.name())
     }
 
-    /// Computes the writes for the initial state and after each edit. The callback `planned` is called in each step, once after each
+    /// Computes the writes for the initial state and after each edit. In every step, `on_planned` is called once per Service, after that
     /// Service is planned.
     #[must_use]
-    pub fn run(self, filter: &ServiceFilter, planned: &dyn Fn()) -> Simulation {
-        self.simulate(filter, 0, planned).0
+    pub fn run(self, filter: &ServiceFilter, on_planned: &dyn Fn()) -> Simulation {
+        self.simulate(filter, 0, on_planned).0
     }
 
     /// Like [`Self::run`] at time `now`, in seconds since 1970. Also returns the findings for the final state, and the outages in earlier
@@ -143,9 +143,9 @@ impl Simulator {
         self,
         filter: &ServiceFilter,
         now: i64,
-        planned: &dyn Fn(),
+        on_planned: &dyn Fn(),
     ) -> (Simulation, CheckReport) {
-        let (simulation, world) = self.simulate(filter, now, planned);
+        let (simulation, world) = self.simulate(filter, now, on_planned);
         let scope = Scope {
             namespace: filter.namespace.clone(),
             selector: filter.selector.clone(),
@@ -163,7 +163,7 @@ impl Simulator {
         self,
         filter: &ServiceFilter,
         now: i64,
-        planned: &'a dyn Fn(),
+        on_planned: &'a dyn Fn(),
     ) -> (Simulation, World<'a>) {
         let Self { input, edits, scheduler, max_endpoints_per_slice: max_per_slice } = self;
         let Input { mut snapshot, mut manifests, changes, stored_workloads, .. } = input;
@@ -172,10 +172,10 @@ impl Simulator {
                 manifests.workloads.entry(id).or_insert(workload);
             }
         }
-        let unknown = unknown(&snapshot, !manifests.workloads.is_empty());
+        let unknown = input_gaps(&snapshot, !manifests.workloads.is_empty());
         snapshot.settle();
         let mut world =
-            World { snapshot, scheduler, max_per_slice, now, planned, steps: Vec::new(), written: 0 };
+            World { snapshot, scheduler, max_per_slice, now, on_planned, steps: Vec::new(), write_count: 0 };
         world.step("initial state", manifests);
         if !changes.is_empty() {
             world.step("with the changes applied", changes);
@@ -196,7 +196,7 @@ impl Simulator {
     }
 }
 
-fn unknown(snapshot: &Snapshot, simulates_pods: bool) -> Vec<Unknown> {
+fn input_gaps(snapshot: &Snapshot, simulates_pods: bool) -> Vec<Unknown> {
     let kinds = [Kind::Pod, Kind::EndpointSlice, Kind::Endpoints, Kind::Node].into_iter();
     kinds
         .filter(|kind| !snapshot.knows(*kind))
@@ -205,7 +205,7 @@ fn unknown(snapshot: &Snapshot, simulates_pods: bool) -> Vec<Unknown> {
             kind: kind.name(),
             why: format!("the input has no {}", kind.resource()),
             means: match kind {
-                Kind::EndpointSlice | Kind::Endpoints => "all are shown as created",
+                Kind::EndpointSlice | Kind::Endpoints => "all objects of this kind are shown as created",
                 _ => kind.without(),
             },
         })

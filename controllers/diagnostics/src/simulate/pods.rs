@@ -13,8 +13,8 @@ use crate::input::apply::{ready_pods, schedulable_nodes};
 use crate::input::workload::pod_address;
 use crate::text::{Labels, Text};
 
-/// The number from which replacement pods get their addresses. It is high, so that they do not collide with the addresses of the pods that
-/// are simulated for manifests.
+/// Replacement pods are numbered from this offset, and `pod_address` derives a pod's address from its number. The offset is high, so that
+/// these addresses do not collide with the addresses of the pods that are simulated for manifests.
 const FIRST_ADDRESS: usize = 1 << 21;
 
 /// A pod's namespace and name.
@@ -38,7 +38,7 @@ impl Scheduler {
         owner.and_then(|owner| owner.split_once(' ')).unwrap_or(("Pod", ""))
     }
 
-    /// Marks the pods that have to leave a drained or lost node as terminating, and returns copies of those pods as templates for their
+    /// Evicts pods from a drained or lost node by marking them as terminating. Returns copies of those pods as templates for their
     /// replacements.
     pub(super) fn evict(&self, snapshot: &mut Snapshot, node: &str, is_lost: bool) -> Pods {
         let is_healthy = snapshot.index.nodes.get(node).is_some_and(|node| node.ready);
@@ -50,7 +50,7 @@ impl Scheduler {
         report_outages(snapshot, node, &evicted);
         for ((namespace, _), (pod, labels)) in &mut evicted {
             store_pod(snapshot, namespace, Pod { terminating: true, ..pod.clone() }, labels);
-            // A pod that fails on a healthy node would fail on the next one too.
+            // The replacement becomes ready, unless the pod was failing on a healthy node. Such a pod would fail on the next node too.
             pod.ready |= !is_healthy || pod.terminating;
         }
         evicted
@@ -151,7 +151,7 @@ fn report_outages(snapshot: &mut Snapshot, node: &str, evicted: &Pods) {
             |pod: &&Arc<Pod>| evicted.contains_key(&(key.0.as_str().into(), Arc::clone(&pod.name)));
         if !ready.is_empty() && ready.iter().all(is_evicted) {
             let finding = Code::RemovesAllEndpoints.warning(format!(
-                "All ready pods are on node {node}. Without it, the Service has no ready endpoint until a replacement is ready."
+                "All ready pods are on node {node}. Without that node, the Service has no ready endpoint until a replacement is ready."
             ));
             snapshot.related.report(ObjectId::service(key), finding.with_fix(Fix::SpreadReplicas));
         }

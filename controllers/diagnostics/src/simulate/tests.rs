@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::input::apply::{Manifests, ready_pods};
-use crate::input::workload::{node, place};
+use crate::input::workload::{node, start_on_node};
 
 fn add(simulator: &mut Simulator, group: &str, kind: &str, object: &Value) {
     simulator.add(group, kind, &serde_json::to_vec(object).unwrap()).unwrap();
@@ -16,8 +16,8 @@ fn edits(texts: &[&str]) -> Vec<Edit> {
 }
 
 /// Three nodes in two zones, and six ready pods of a ReplicaSet behind the Service `demo/web`.
-fn cluster(what_if: &[&str]) -> Simulator {
-    let mut simulator = Simulator::new(edits(what_if), 4);
+fn cluster(edit_texts: &[&str]) -> Simulator {
+    let mut simulator = Simulator::new(edits(edit_texts), 4);
     for (name, zone) in [("n1", "z1"), ("n2", "z1"), ("n3", "z2")] {
         add(&mut simulator, "", "Node", &node(name, zone, 4000));
     }
@@ -33,7 +33,7 @@ fn cluster(what_if: &[&str]) -> Simulator {
         let mut pod = json!({"metadata": {"namespace": "demo", "labels": {"app": "web"}, "ownerReferences": [
             {"kind": "ReplicaSet", "name": "web", "uid": "rs", "apiVersion": "apps/v1", "controller": true}]}, "spec": {}});
         let node = format!("n{}", number % 3 + 1);
-        place(&mut pod, &format!("web-{number}"), &node, number + 100, &[false, true]);
+        start_on_node(&mut pod, &format!("web-{number}"), &node, number + 100, &[false, true]);
         add(&mut simulator, "", "Pod", &pod);
     }
     simulator
@@ -87,13 +87,13 @@ fn shrinking_a_range_reports_the_services_outside_it() {
 fn an_invalid_edit_is_reported_and_later_edits_still_run() {
     let simulation = cluster(&[
         "node.n9=drained",
-        "service.demo/none=dual-stack",
+        "service.demo/missing=dual-stack",
         "service.demo/web.spec.type=Odd",
         "zone.z3=1",
     ])
     .run(&ServiceFilter::default(), &|| {});
     let summaries: Vec<&str> = simulation.steps[1..4].iter().map(|step| step.notes[0].as_str()).collect();
-    assert_eq!(summaries[..2], ["Node n9 not found", "Service demo/none not found"]);
+    assert_eq!(summaries[..2], ["Node n9 not found", "Service demo/missing not found"]);
     assert!(summaries[2].contains("would be rejected"), "{summaries:?}");
     assert_eq!(simulation.steps[4].name, "zone z3 with 1 node");
 }
@@ -161,7 +161,8 @@ fn writes_are_filtered_by_namespace_and_selector() {
     assert_eq!(count_writes(Some("shop"), Some("tier=db")), 0);
 }
 
-/// The workload starts with one pod on node `a`, or with one pod on each node if it is a DaemonSet. Node `c` is cordoned.
+/// The workload starts with one pod on node `a`, or with one pod on each node if it is a DaemonSet. Node `c` is cordoned. `edit_list` has
+/// the edits, and `expected` lists the nodes that have a ready pod afterwards.
 #[rstest]
 #[case("Deployment", "node.a=gone node.b=gone", "d")]
 #[case("Deployment", "node.a=drained node.b=drained", "d")]
@@ -174,10 +175,10 @@ fn writes_are_filtered_by_namespace_and_selector() {
 #[case("DaemonSet", "zone.z=1 zone.z=1 node.z-0=drained", "a b c d z-0 z-1")]
 fn each_edit_starts_from_the_current_pods_and_nodes(
     #[case] kind: &str,
-    #[case] line: &str,
+    #[case] edit_list: &str,
     #[case] expected: &str,
 ) {
-    let mut simulator = Simulator::new(edits(&line.split(' ').collect::<Vec<_>>()), 100);
+    let mut simulator = Simulator::new(edits(&edit_list.split(' ').collect::<Vec<_>>()), 100);
     for name in ["a", "b", "c", "d"] {
         let mut node = node(name, "zone", 4000);
         node["spec"] = json!({"unschedulable": name == "c"});
@@ -193,7 +194,7 @@ fn each_edit_starts_from_the_current_pods_and_nodes(
     assert_eq!(nodes.join(" "), expected);
 }
 
-fn ready_at_the_end(simulator: Simulator) -> usize {
+fn final_ready_pod_count(simulator: Simulator) -> usize {
     let (_, world) = simulator.simulate(&ServiceFilter::default(), 0, &|| {});
     ready_pods(&world.snapshot, &("demo".into(), "web".into())).len()
 }
@@ -203,10 +204,11 @@ fn ready_at_the_end(simulator: Simulator) -> usize {
 #[case("PreferNoSchedule", 6)]
 fn replacement_pods_avoid_a_node_with_a_no_schedule_taint(#[case] effect: &str, #[case] ready: usize) {
     let mut simulator = cluster(&["node.n1=drained", "node.n2=gone", "node.n3=drained"]);
-    let mut last = node("n4", "z1", 4000);
-    last["spec"] = json!({"taints": [{"key": "node-role.kubernetes.io/control-plane", "effect": effect}]});
-    add(&mut simulator, "", "Node", &last);
-    assert_eq!(ready_at_the_end(simulator), ready);
+    let mut tainted_node = node("n4", "z1", 4000);
+    tainted_node["spec"] =
+        json!({"taints": [{"key": "node-role.kubernetes.io/control-plane", "effect": effect}]});
+    add(&mut simulator, "", "Node", &tainted_node);
+    assert_eq!(final_ready_pod_count(simulator), ready);
 }
 
 #[rstest]
@@ -223,8 +225,8 @@ fn an_unready_pod_recovers_only_by_leaving_an_unready_node(
     add(&mut simulator, "", "Node", &host);
     let mut pod = json!({"metadata": {"namespace": "demo", "labels": {"app": "web"}, "ownerReferences": [
         {"kind": "ReplicaSet", "name": "web", "uid": "rs", "apiVersion": "apps/v1", "controller": true}]}});
-    place(&mut pod, "unready", "n4", 200, &[false]);
+    start_on_node(&mut pod, "unready", "n4", 200, &[false]);
     pod["status"]["conditions"] = json!([]);
     add(&mut simulator, "", "Pod", &pod);
-    assert_eq!(ready_at_the_end(simulator), ready);
+    assert_eq!(final_ready_pod_count(simulator), ready);
 }

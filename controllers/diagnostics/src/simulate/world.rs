@@ -33,17 +33,17 @@ pub(super) struct World<'a> {
     /// The simulated time, in seconds since 1970.
     pub(super) now: i64,
     /// A callback that runs in each step, after each Service has been planned.
-    pub(super) planned: &'a dyn Fn(),
+    pub(super) on_planned: &'a dyn Fn(),
     pub(super) steps: Vec<Step>,
     /// The number of objects written so far.
-    pub(super) written: u64,
+    pub(super) write_count: u64,
 }
 
 impl World<'_> {
     /// Returns a new resource version, which is higher than the resource version of any real object.
     fn next_version(&mut self) -> u64 {
-        self.written += 1;
-        (1 << 62) + self.written
+        self.write_count += 1;
+        (1 << 62) + self.write_count
     }
 
     /// Applies manifests to the current objects, and records the controllers' writes as a step.
@@ -63,8 +63,8 @@ impl World<'_> {
             }
             let mut controllers =
                 [Self::reconcile_slices, Self::reconcile_endpoints, Self::reconcile_mirrors];
-            // For a Service without a selector, the mirroring controller runs before the EndpointSlice controller, because the mirrored
-            // slices decide which of the pods' slices remain.
+            // For a Service without a selector, the EndpointSlice controller runs last, because it looks at the mirrored slices to decide
+            // whether to keep the slices of an earlier selector.
             if self
                 .snapshot
                 .index
@@ -76,7 +76,7 @@ impl World<'_> {
             for reconcile in controllers {
                 reconcile(self, &namespace, &service, &mut writes);
             }
-            (self.planned)();
+            (self.on_planned)();
         }
         notes.extend(values::notes(&self.snapshot));
         self.steps.push(Step { name: name.to_owned(), writes, notes, ..Step::default() });
@@ -141,7 +141,7 @@ impl World<'_> {
                 name,
                 service: format!("{namespace}/{service}"),
                 message,
-                lines: lines::of(&pair),
+                lines: lines::diff(&pair),
                 bytes: sent.body.len(),
                 event_bytes,
                 nodes: self.snapshot.index.nodes.len(),
@@ -159,8 +159,8 @@ impl World<'_> {
         let mut object: Value = serde_json::from_slice(&sent.body).unwrap_or_default();
         if let SliceWrite::Create(new) = write {
             let prefix = new.generate_name.as_deref().unwrap_or_default();
-            object["metadata"]["name"] = format!("{prefix}sim{}", self.written).into();
-            object["metadata"]["uid"] = format!("sim-{}", self.written).into();
+            object["metadata"]["name"] = format!("{prefix}sim{}", self.write_count).into();
+            object["metadata"]["uid"] = format!("sim-{}", self.write_count).into();
         }
         object["metadata"]["resourceVersion"] = version.to_string().into();
         let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
@@ -198,15 +198,15 @@ impl World<'_> {
         let sent =
             endpoints_request::put(namespace, name, cached.as_ref(), labels, annotations, &desired.subsets);
         let Ok(sent) = sent else { return };
-        let (ready, others) = desired.subsets.iter().fold((0, 0), |(ready, others), subset| {
-            (ready + subset.ready.len(), others + subset.not_ready.len())
+        let (ready, not_ready) = desired.subsets.iter().fold((0, 0), |(ready, not_ready), subset| {
+            (ready + subset.ready.len(), not_ready + subset.not_ready.len())
         });
         let version = self.next_version();
         let uid = cached.map_or(Uid::from(format!("sim-{version}").as_str()), |cached| cached.uid);
         let object = EndpointsObject { uid, version, subsets: Some(Arc::new(desired.subsets)), ..after };
         self.snapshot.index.endpoints_written(namespace, name, object);
         let truncated = if desired.truncated { ", truncated" } else { "" };
-        let message = format!("{ready} ready, {others} not ready{truncated}");
+        let message = format!("{ready} ready, {not_ready} not ready{truncated}");
         out.push(endpoints_write(namespace, name, &sent, message));
     }
 }

@@ -29,14 +29,14 @@ impl Desired {
     #[must_use]
     pub fn addresses(&self) -> (usize, usize) {
         let counts = self.subsets.iter().map(|subset| (subset.ready.len(), subset.not_ready.len()));
-        counts.fold((0, 0), |all, one| (all.0 + one.0, all.1 + one.1))
+        counts.fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1))
     }
 }
 
 /// Returns the desired `Endpoints` of a Service with these pods. Only the Service's primary IP family is included.
 ///
-/// Unless the Service has `publishNotReadyAddresses`, pods are left out if they are terminating, have no Node, or have a Node that does not
-/// exist.
+/// A pod is left out if it is terminating, has no Node, or has a Node that does not exist. A Service with `publishNotReadyAddresses`
+/// includes these pods too.
 #[must_use]
 pub fn desired<'a>(
     service: &Service,
@@ -46,8 +46,9 @@ pub fn desired<'a>(
     let mut packer = Repacker::default();
     let mut last: Option<(&Pod, Vec<Port>)> = None;
     for pod in pods {
-        let known = last.take_if(|(other, _)| Arc::ptr_eq(&other.named_ports, &pod.named_ports));
-        let resolved = known.map_or_else(
+        // The target ports of the previous pod are reused if both pods have the same container ports.
+        let reusable = last.take_if(|(other, _)| Arc::ptr_eq(&other.named_ports, &pod.named_ports));
+        let resolved = reusable.map_or_else(
             || target_ports::resolve(service, pod).iter().cloned().collect(),
             |(_, ports)| ports,
         );
@@ -94,12 +95,12 @@ fn truncate(subsets: &mut [Subset]) -> bool {
     }
     let truncates_ready = ready > CAPACITY;
     let (total, room) = if truncates_ready { (ready, CAPACITY) } else { (not_ready_count, CAPACITY - ready) };
-    let mut left = room;
+    let mut remaining_room = room;
     for subset in subsets {
         let list = if truncates_ready { &mut subset.ready } else { &mut subset.not_ready };
-        let share = (list.len() * room).div_ceil(total).min(left);
+        let share = (list.len() * room).div_ceil(total).min(remaining_room);
         list.truncate(share);
-        left -= list.len();
+        remaining_room -= list.len();
         if truncates_ready {
             subset.not_ready.clear();
         }
@@ -110,26 +111,26 @@ fn truncate(subsets: &mut [Subset]) -> bool {
 /// The value of the annotation `over-capacity` on a truncated object.
 const TRUNCATED: &str = "truncated";
 
-/// Returns the object to write, annotated with the `trigger` time, or `None` if the `known` object is already up to date.
+/// Returns the object to write, annotated with the `trigger` time, or `None` if the `existing` object is already up to date.
 #[must_use]
 pub fn after(
-    known: Option<&EndpointsObject>,
+    existing: Option<&EndpointsObject>,
     desired: &Desired,
     trigger: Option<Seconds>,
 ) -> Option<EndpointsObject> {
     let digest = Some(digest(&desired.subsets));
-    if let Some(known) = known {
-        // Before Kubernetes 1.33, upstream's controller removes `managed-by`, so its absence alone causes no write.
-        let ignored = |key: &str| key == keys::ENDPOINTS_MANAGED_BY && known.labels.get(key).is_none();
-        let over_capacity = known.annotations.get(keys::OVER_CAPACITY).map(|value| &**value);
-        if known.digest == digest
-            && known.labels.equal_without(&desired.labels, ignored)
+    if let Some(existing) = existing {
+        // A missing `managed-by` label is no reason to write, because upstream's controller before Kubernetes 1.33 would remove it again.
+        let ignored = |key: &str| key == keys::ENDPOINTS_MANAGED_BY && existing.labels.get(key).is_none();
+        let over_capacity = existing.annotations.get(keys::OVER_CAPACITY).map(|value| &**value);
+        if existing.digest == digest
+            && existing.labels.equal_without(&desired.labels, ignored)
             && over_capacity == desired.truncated.then_some(TRUNCATED)
         {
             return None;
         }
     }
-    let before = known.map(|k| k.annotations.clone()).unwrap_or_default();
+    let before = existing.map(|object| object.annotations.clone()).unwrap_or_default();
     let mut annotations = before.without(|key| key == keys::TRIGGER_TIME || key == keys::OVER_CAPACITY);
     if let Some(time) = trigger {
         annotations = annotations.with(keys::TRIGGER_TIME, &rfc3339(time));
@@ -142,8 +143,8 @@ pub fn after(
         version: 0,
         labels: desired.labels.clone(),
         annotations,
-        owners: known.map(|k| Arc::clone(&k.owners)).unwrap_or_default(),
-        finalizers: known.map(|k| Arc::clone(&k.finalizers)).unwrap_or_default(),
+        owners: existing.map(|object| Arc::clone(&object.owners)).unwrap_or_default(),
+        finalizers: existing.map(|object| Arc::clone(&object.finalizers)).unwrap_or_default(),
         deleting: false,
         digest,
         ready: desired.addresses().0,

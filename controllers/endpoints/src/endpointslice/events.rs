@@ -1,5 +1,5 @@
-//! Builds the Events about a Service's slices: changes of the hints, and pods that are left out because their Node does not exist. An Event
-//! is emitted only once each time the state changes.
+//! Builds the Events about a Service's slices. They report changes of the topology hints, and pods that are left out because their Node
+//! does not exist. Each Event is emitted once, when the situation that it reports begins.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,13 +38,14 @@ impl ServiceEvents {
     /// Forgets the warnings that were emitted, so that the next plan repeats the warnings that still apply. Returns whether any warning had
     /// been emitted.
     pub(crate) fn forget_warnings(&mut self) -> bool {
-        let hints = self.hints.len();
+        let count_before = self.hints.len();
         self.hints.retain(|(_, state)| *state == HintState::Given);
         let left_out = std::mem::take(&mut self.left_out);
-        std::mem::take(&mut self.zones_incomplete) || !left_out.is_empty() || self.hints.len() < hints
+        std::mem::take(&mut self.zones_incomplete) || !left_out.is_empty() || self.hints.len() < count_before
     }
 
-    /// The Events that follow from a plan and have not been emitted yet. `changed` has the same meaning as in [`Self::left_out`].
+    /// The Events that follow from a plan and have not been emitted yet. `changed` has the pods that the plan covered, or is `None` if the
+    /// plan covered all pods.
     pub(crate) fn for_plan(
         &mut self,
         service: &Service,
@@ -59,7 +60,7 @@ impl ServiceEvents {
         events
     }
 
-    /// The Events for hints of `topology-mode: Auto` that were enabled or disabled since the last plan.
+    /// Returns an Event if the hints of `topology-mode: Auto` were enabled or disabled since the last plan, at most one per IP family.
     pub(crate) fn hints(&mut self, service: &Service, plan: &SlicePlan) -> Vec<Note> {
         let mut notes = Vec::new();
         if !service.topology_auto {
@@ -139,8 +140,8 @@ impl ServiceEvents {
         let (count, (pod, node)) = (without_zone.len(), without_zone.first()?);
         let requested = service.traffic.map_or("", Traffic::name);
         let message = format!(
-            "trafficDistribution {requested} has no effect: {count} of {ready} ready endpoints have no zone, for example \
-             Pod {pod} on Node {node}, so proxies ignore all hints; label the Node with {}",
+            "trafficDistribution {requested} has no effect: proxies ignore all hints because {count} of {ready} ready endpoints \
+             have no zone (for example Pod {pod} on Node {node}); label the Node with {}",
             crate::keys::ZONE
         );
         Some(Note::on(service, Controller::Slices, "TrafficDistributionIncomplete", message))
@@ -162,7 +163,7 @@ impl ServiceEvents {
             left_out.into_iter().filter(|pod| !self.left_out.contains(*pod)).collect();
         let first = unreported.first()?;
         let node = pods.pod_of(&service.name, first).and_then(|pod| pod.node.as_ref());
-        let why =
+        let cause =
             node.map_or("it is not bound to a Node".to_owned(), |node| format!("Node {node} Not Found"));
         let (namespace, name) = (&service.namespace, &service.name);
         let more = match unreported.len() - 1 {
@@ -171,7 +172,7 @@ impl ServiceEvents {
         };
         let message = format!(
             "Error updating Endpoint Slices for Service {namespace}/{name}: skipping Pod {first} for Service \
-             {namespace}/{name}: {why}{more}"
+             {namespace}/{name}: {cause}{more}"
         );
         self.left_out.extend(unreported.into_iter().map(Arc::clone));
         Some(Note::on(service, Controller::Slices, "FailedToUpdateEndpointSlices", message))

@@ -1,4 +1,4 @@
-//! Describes the pods that do not become the endpoints that a user would expect, for the debug log.
+//! Explains in the debug log why a selected pod is not an endpoint, or why a named target port does not resolve as a user would expect.
 
 use crate::cache::{NamedPort, Pod, Service, ServicePort, TargetPort};
 use crate::index::Index;
@@ -8,12 +8,12 @@ use crate::verdict::{self, LeftOut};
 /// Returns one line for each pod that is skipped, lacks a named target port, or has several ports with that name.
 #[must_use]
 pub fn explain(index: &Index, namespace: &str, name: &str) -> Vec<String> {
-    let Some(space) = index.namespace(namespace) else { return Vec::new() };
-    let Some(service) = space.services.get(name) else { return Vec::new() };
+    let Some(objects) = index.namespace(namespace) else { return Vec::new() };
+    let Some(service) = objects.services.get(name) else { return Vec::new() };
     let mut lines = Vec::new();
-    for pod in space.pods.pods_of(name) {
-        if let Some(why) = why_left_out(index, service, pod) {
-            lines.push(format!("{} is left out: {why}", pod.name));
+    for pod in objects.pods.pods_of(name) {
+        if let Some(reason) = why_left_out(index, service, pod) {
+            lines.push(format!("{} is left out: {reason}", pod.name));
         } else {
             lines.extend(service.ports.iter().filter_map(|port| describe_port_problem(port, pod)));
         }
@@ -25,8 +25,9 @@ fn why_left_out(index: &Index, service: &Service, pod: &Pod) -> Option<String> {
     let node_exists = pod.node.as_ref().is_some_and(|node| index.nodes.contains_key(node));
     let verdicts =
         service.slice_families().iter().map(|family| verdict::in_slices(service, pod, node_exists, *family));
-    let why = verdicts.map(Result::err).collect::<Option<Vec<LeftOut>>>()?.first().copied()?;
-    Some(match (why, &pod.node) {
+    // The pod is left out only if every IP family leaves it out. The reason of the first family is reported.
+    let reason = verdicts.map(Result::err).collect::<Option<Vec<LeftOut>>>()?.first().copied()?;
+    Some(match (reason, &pod.node) {
         (LeftOut::TerminalPhase, _) => "it has finished".to_owned(),
         (LeftOut::NodeUnknown, Some(node)) => format!("its node {node} does not exist"),
         (LeftOut::NodeUnknown | LeftOut::NoNode, _) => "it is not bound to a node".to_owned(),
@@ -36,9 +37,9 @@ fn why_left_out(index: &Index, service: &Service, pod: &Pod) -> Option<String> {
 
 fn describe_port_problem(port: &ServicePort, pod: &Pod) -> Option<String> {
     let TargetPort::Name(name) = &port.target else { return None };
-    let named = |p: &&NamedPort| p.name == *name && p.protocol == port.protocol;
+    let is_match = |p: &&NamedPort| p.name == *name && p.protocol == port.protocol;
     let others: Vec<String> =
-        pod.named_ports.iter().filter(named).skip(1).map(|p| p.number.to_string()).collect();
+        pod.named_ports.iter().filter(is_match).skip(1).map(|p| p.number.to_string()).collect();
     let protocol = format!("{:?}", port.protocol).to_uppercase();
     let pod_name = &pod.name;
     match target_ports::number(port, &pod.named_ports) {

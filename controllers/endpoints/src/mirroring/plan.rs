@@ -37,7 +37,7 @@ pub fn is_mirrored(object: &EndpointsObject) -> bool {
 }
 
 /// The desired endpoints of one slice, which share an IP family and a set of ports.
-struct MirroredSlice {
+struct DesiredSlice {
     family: AddressType,
     ports: Ports,
     endpoints: Vec<Endpoint>,
@@ -47,18 +47,18 @@ struct MirroredSlice {
 /// The identity of an endpoint: its address, its hostname, and the namespace and name in its `targetRef`.
 type Identity = (Address, Option<Text>, Option<Text>, Option<Text>);
 
-impl MirroredSlice {
+impl DesiredSlice {
     fn new(family: AddressType, ports: Ports, endpoint: Endpoint) -> Self {
-        let mut wanted = Self { family, ports, endpoints: Vec::new(), positions: HashMap::default() };
-        wanted.add(endpoint);
-        wanted
+        let mut desired = Self { family, ports, endpoints: Vec::new(), positions: HashMap::default() };
+        desired.add(endpoint);
+        desired
     }
 
     /// Adds an endpoint, or replaces the endpoint with the same identity. Duplicates occur because one address can have several text forms.
     fn add(&mut self, endpoint: Endpoint) {
         let position = *self.positions.entry(identity(&endpoint)).or_insert(self.endpoints.len());
         match self.endpoints.get_mut(position) {
-            Some(known) => *known = endpoint,
+            Some(duplicate) => *duplicate = endpoint,
             None => self.endpoints.push(endpoint),
         }
     }
@@ -75,7 +75,7 @@ fn identity(endpoint: &Endpoint) -> Identity {
     (address, endpoint.hostname.clone(), namespace, name)
 }
 
-/// Plans the mirror of `object`, which has one slice for each IP family and set of ports. At most `max` addresses of each subset are
+/// Plans the slices that mirror `object`: one slice for each IP family and set of ports. At most `max` addresses of each subset are
 /// mirrored.
 #[must_use]
 pub fn plan(
@@ -85,52 +85,54 @@ pub fn plan(
     slices: &[Arc<Slice>],
     max: usize,
 ) -> MirrorPlan {
-    let mut out = MirrorPlan::default();
-    let mirrored = desired_slices(subsets, max, &mut out);
+    let mut plan = MirrorPlan::default();
+    let mirrored = desired_slices(subsets, max, &mut plan);
     let mut unmatched: Vec<&Arc<Slice>> = slices.iter().filter(|s| !s.deleting).collect();
     let mut creates = VecDeque::new();
     let annotations = object.annotations.without(|k| k == keys::TRIGGER_TIME || k == keys::LAST_APPLIED);
-    for wanted in mirrored {
-        let position = unmatched.iter().position(|s| s.family == wanted.family && s.ports == wanted.ports);
+    for desired in mirrored {
+        let position = unmatched.iter().position(|s| s.family == desired.family && s.ports == desired.ports);
         let Some(old) = position.map(|position| unmatched.remove(position)) else {
-            out.added += wanted.endpoints.len();
-            creates.push_back(wanted);
+            plan.added += desired.endpoints.len();
+            creates.push_back(desired);
             continue;
         };
-        let kept = old.endpoints.iter().filter(|e| wanted.positions.contains_key(&identity(e))).count();
-        out.added += wanted.endpoints.len() - kept.min(wanted.endpoints.len());
-        out.removed += old.endpoints.len() - kept;
+        let kept = old.endpoints.iter().filter(|e| desired.positions.contains_key(&identity(e))).count();
+        plan.added += desired.endpoints.len() - kept.min(desired.endpoints.len());
+        plan.removed += old.endpoints.len() - kept;
         let changed = |e: &&Endpoint| {
-            let desired =
-                wanted.positions.get(&identity(e)).and_then(|position| wanted.endpoints.get(*position));
-            desired.is_some_and(|desired| !desired.equals_ignoring_hints(e))
+            let new =
+                desired.positions.get(&identity(e)).and_then(|position| desired.endpoints.get(*position));
+            new.is_some_and(|new| !new.equals_ignoring_hints(e))
         };
-        out.updated += old.endpoints.iter().filter(changed).count();
+        plan.updated += old.endpoints.iter().filter(changed).count();
         let is_set_by_controller = |key: &str| key == keys::MANAGED_BY || key == keys::SERVICE_NAME;
         let is_up_to_date = !has_deleted_owner(name, object, old)
-            && same_endpoints(&old.endpoints, &wanted.endpoints)
+            && same_endpoints(&old.endpoints, &desired.endpoints)
             && old.labels.equal_without(&object.labels, is_set_by_controller)
             && old.annotations == annotations;
         if !is_up_to_date {
-            let new = Slice { generate_name: None, ..slice(name, object, &annotations, wanted) };
-            out.writes.push(rewrite(old, new));
+            let new = Slice { generate_name: None, ..new_slice(name, object, &annotations, desired) };
+            plan.writes.push(rewrite(old, new));
         }
     }
     for old in unmatched {
-        out.removed += old.endpoints.len();
-        let position = creates.iter().position(|wanted| wanted.family == old.family);
-        let Some(wanted) = position.and_then(|position| creates.remove(position)) else {
-            out.writes.push(SliceWrite::Delete(Arc::clone(old)));
+        plan.removed += old.endpoints.len();
+        let position = creates.iter().position(|desired| desired.family == old.family);
+        let Some(desired) = position.and_then(|position| creates.remove(position)) else {
+            plan.writes.push(SliceWrite::Delete(Arc::clone(old)));
             continue;
         };
-        out.writes.push(rewrite(old, slice(name, object, &annotations, wanted)));
+        plan.writes.push(rewrite(old, new_slice(name, object, &annotations, desired)));
     }
     if !object.deleting {
-        out.writes.extend(
-            creates.into_iter().map(|wanted| SliceWrite::Create(slice(name, object, &annotations, wanted))),
+        plan.writes.extend(
+            creates
+                .into_iter()
+                .map(|desired| SliceWrite::Create(new_slice(name, object, &annotations, desired))),
         );
     }
-    out
+    plan
 }
 
 /// Whether a slice is owned by a deleted `Endpoints` object of the same name, so that the garbage collector would delete it.
@@ -138,13 +140,13 @@ fn has_deleted_owner(name: &Text, object: &EndpointsObject, slice: &Slice) -> bo
     slice.owners.iter().any(|o| &*o.kind == "Endpoints" && o.name == *name && o.uid != object.uid)
 }
 
-/// Returns the writes that delete a mirror.
+/// Returns the writes that delete these mirrored slices.
 #[must_use]
 pub fn remove(slices: &[Arc<Slice>]) -> Vec<SliceWrite> {
     slices.iter().filter(|s| !s.deleting).map(|s| SliceWrite::Delete(Arc::clone(s))).collect()
 }
 
-fn desired_slices(subsets: &[Subset], max: usize, out: &mut MirrorPlan) -> Vec<MirroredSlice> {
+fn desired_slices(subsets: &[Subset], max: usize, plan: &mut MirrorPlan) -> Vec<DesiredSlice> {
     let mut packer = Repacker::default();
     for subset in subsets {
         for (ready, addresses) in [(true, &subset.ready), (false, &subset.not_ready)] {
@@ -153,7 +155,7 @@ fn desired_slices(subsets: &[Subset], max: usize, out: &mut MirrorPlan) -> Vec<M
             }
         }
     }
-    let mut mirrored: Vec<MirroredSlice> = Vec::new();
+    let mut mirrored: Vec<DesiredSlice> = Vec::new();
     for subset in packer.finish() {
         let ports: Ports = subset.ports.iter().cloned().collect();
         let mut room = max;
@@ -161,11 +163,11 @@ fn desired_slices(subsets: &[Subset], max: usize, out: &mut MirrorPlan) -> Vec<M
             for address in addresses {
                 let family = match address.ip.is_ipv6() {
                     None => {
-                        out.invalid += 1;
+                        plan.invalid += 1;
                         continue;
                     }
                     Some(_) if room == 0 => {
-                        out.skipped += 1;
+                        plan.skipped += 1;
                         continue;
                     }
                     Some(true) => AddressType::IPv6,
@@ -174,8 +176,8 @@ fn desired_slices(subsets: &[Subset], max: usize, out: &mut MirrorPlan) -> Vec<M
                 room -= 1;
                 let endpoint = endpoint(address, ready);
                 match mirrored.iter_mut().find(|p| p.family == family && p.ports == ports) {
-                    Some(wanted) => wanted.add(endpoint),
-                    None => mirrored.push(MirroredSlice::new(family, ports.clone(), endpoint)),
+                    Some(desired) => desired.add(endpoint),
+                    None => mirrored.push(DesiredSlice::new(family, ports.clone(), endpoint)),
                 }
             }
         }
@@ -206,18 +208,18 @@ fn same_endpoints(old: &[Endpoint], new: &[Endpoint]) -> bool {
     for endpoint in old {
         by_address.entry(&endpoint.addresses).or_default().push(endpoint);
     }
-    new.iter().all(|wanted| {
-        let found = by_address.get_mut(&wanted.addresses);
+    new.iter().all(|desired| {
+        let found = by_address.get_mut(&desired.addresses);
         found.is_some_and(|list| {
             list.iter()
-                .position(|e| e.equals_ignoring_hints(wanted))
+                .position(|e| e.equals_ignoring_hints(desired))
                 .map(|position| list.swap_remove(position))
                 .is_some()
         })
     })
 }
 
-/// Returns the update that stores `new` in the object `old`.
+/// Returns the update that overwrites `old` with the content of `new`.
 fn rewrite(old: &Arc<Slice>, new: Slice) -> SliceWrite {
     let new = Slice {
         name: Arc::clone(&old.name),
@@ -229,7 +231,7 @@ fn rewrite(old: &Arc<Slice>, new: Slice) -> SliceWrite {
     SliceWrite::Update { old: Arc::clone(old), new }
 }
 
-fn slice(name: &Text, object: &EndpointsObject, annotations: &Labels, wanted: MirroredSlice) -> Slice {
+fn new_slice(name: &Text, object: &EndpointsObject, annotations: &Labels, desired: DesiredSlice) -> Slice {
     Slice {
         name: Text::default(),
         uid: Uid::Absent,
@@ -241,8 +243,8 @@ fn slice(name: &Text, object: &EndpointsObject, annotations: &Labels, wanted: Mi
         owners: Arc::new([Owner::controller("Endpoints", name, &object.uid)]),
         finalizers: Arc::default(),
         deleting: false,
-        family: wanted.family,
-        ports: wanted.ports,
-        endpoints: Arc::new(wanted.endpoints),
+        family: desired.family,
+        ports: desired.ports,
+        endpoints: Arc::new(desired.endpoints),
     }
 }

@@ -26,7 +26,7 @@ const MAX_DELAY: Duration = Duration::from_secs(1);
 pub(crate) struct EndpointsController(pub(crate) Arc<Context>);
 
 /// A write of an Endpoints object.
-#[expect(clippy::large_enum_variant, reason = "a reconcile holds one")]
+#[expect(clippy::large_enum_variant, reason = "each reconcile has only one value of this type")]
 enum PlannedWrite {
     /// Creates the object, or updates `old`. `new` has the metadata, and `desired` the addresses.
     Put {
@@ -44,7 +44,8 @@ impl PlannedWrite {
 }
 
 impl Reconciler for EndpointsController {
-    /// Also enqueues Endpoints without a Service. As in upstream, such objects are treated as leftovers if they exist at start-up.
+    /// Enqueues every Service, and every Endpoints object without a Service. As in upstream, an object that has no Service at start-up is
+    /// treated as a leftover.
     fn enqueue_all(&self) {
         self.0.update(|state| {
             state.start(Controller::Endpoints, |namespace| {
@@ -74,7 +75,7 @@ impl EndpointsController {
     /// Reads the object again if a failed write or a relist has left its state in doubt.
     async fn refresh(&self, attempt: &Attempt) -> Answer<()> {
         let key = attempt.key();
-        let Some(known) =
+        let Some(cached) =
             self.0.update(|state| state.key_state(key).endpoints.begin_read().then(|| state.endpoints(key)))
         else {
             return Ok(());
@@ -82,9 +83,9 @@ impl EndpointsController {
         let found = self.0.read_endpoints(attempt).await;
         self.0.update(|state| {
             let overlay = &mut state.key_state(key).endpoints;
-            match (&found, &known) {
+            match (&found, &cached) {
                 (Ok(Some(found)), _) => overlay.stored(&key.name, found.clone()),
-                (Ok(None), Some(known)) => overlay.deleted(&key.name, known),
+                (Ok(None), Some(cached)) => overlay.deleted(&key.name, cached),
                 (Ok(None), None) => {}
                 (Err(_), _) => overlay.invalidate(),
             }
@@ -99,12 +100,12 @@ impl EndpointsController {
     /// postponed.
     async fn confirm_orphan(&self, attempt: &Attempt) -> Result<(), Error> {
         let (Self(context), key) = (self, attempt.key());
-        if context.state.lock().key_state(key).is_orphaned_unconfirmed {
+        if context.state.lock().key_state(key).needs_orphan_check {
             let is_missing = context.state.lock().index.service(&key.namespace, &key.name).is_none();
             if is_missing && !context.list::<IgnoredAny>(attempt, ObjectKind::Services).await?.is_empty() {
                 return Err(Error::Postponed);
             }
-            context.state.lock().key_state(key).is_orphaned_unconfirmed = false;
+            context.state.lock().key_state(key).needs_orphan_check = false;
         }
         Ok(())
     }
@@ -125,7 +126,7 @@ impl EndpointsController {
         if !service.selects_pods() {
             state.begin_plan_without_pods();
             // If the Service is an ExternalName, delete the object that was generated from its pods. If the Service only lost its selector,
-            // the object now belongs to the user.
+            // the object now belongs to the user. `is_made_here` means that an Endpoints controller wrote the object.
             return old.filter(|old| service.external_name && old.is_made_here()).map(PlannedWrite::Delete);
         }
 
@@ -135,11 +136,12 @@ impl EndpointsController {
         let desired = plan::desired(service, pods.pods_of(name).map(Arc::as_ref), |node| {
             may_lack_nodes || index.nodes.contains_key(node)
         });
+        // `plan::after` returns the updated object, or `None` if no write is needed.
         let new = plan::after(old.as_ref(), &desired, state.trigger_time)?;
         Some(PlannedWrite::Put { old, new, desired })
     }
 
-    /// Sends a write, and records the response in the overlay.
+    /// Sends a write, and records the response in the overlay. The overlay remembers our own writes until the watch delivers them.
     async fn write(&self, attempt: &Attempt, planned: &PlannedWrite) -> Answer<()> {
         let key @ Key { namespace, name, .. } = attempt.key();
         let (verb, old, (ready, not_ready)) = match planned {

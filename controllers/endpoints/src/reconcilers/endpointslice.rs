@@ -40,7 +40,7 @@ struct PlannedWrites {
     lost_selector: Option<LostSelector>,
 }
 
-/// A Service whose selector was removed, and the mirrored slices with which its leftover slices were compared.
+/// A Service whose selector was removed. `mirror` has the slices that mirrored its Endpoints object when the plan was made.
 struct LostSelector {
     service: Arc<Service>,
     mirror: Vec<Arc<Slice>>,
@@ -126,10 +126,10 @@ impl SliceController {
         // The cache's index gives the position of each pod's slice in the cached list. An incremental plan therefore works only if the
         // planned slices are exactly the cached slices.
         let cache_has_our_writes = service_state.slices.is_empty();
-        let are_cached = cache_has_our_writes && live.len() == slices.len();
+        let slices_match_cache = cache_has_our_writes && live.len() == slices.len();
         let plan = changed_pods
             .as_ref()
-            .filter(|_| are_cached)
+            .filter(|_| slices_match_cache)
             .and_then(|changed| incremental_plan(&inputs, namespace, changed))
             .unwrap_or_else(|| full_plan(&inputs, namespace));
 
@@ -159,10 +159,10 @@ impl SliceController {
         Ok(())
     }
 
-    /// Postpones the reconcile if the Service's Endpoints should be mirrored, but the plan was made with an incomplete mirror. Otherwise
-    /// returns the Event to emit.
+    /// Checks whether every address of the Service's Endpoints object is already in `lost.mirror`. If so, returns the
+    /// `SelectorRemoved` Event to emit. If not, postpones the reconcile, so that the mirroring controller can catch up.
     ///
-    /// It reads the Endpoints from the API server, because another process may do the mirroring.
+    /// The Endpoints object is read from the API server, because the mirroring controller may run in another process.
     async fn require_mirror(&self, attempt: &Attempt, lost: &LostSelector) -> Result<Note, Error> {
         let LostSelector { service, mirror } = lost;
         let endpoints = self.0.read_endpoints(attempt).await?;
@@ -226,7 +226,8 @@ fn full_plan(inputs: &Inputs<'_>, namespace: &Namespace) -> SlicePlan {
     plan::plan(inputs, &Scope::All(pods)).unwrap_or_default()
 }
 
-/// Logs the highest resource version of all slices. From it, a reader of the log can tell whether the earlier lines cover every write.
+/// Logs the highest resource version of all slices. A reader of the log uses this version to check whether the earlier lines cover every
+/// write.
 fn log_start(index: &Index) {
     let sets = index
         .namespaces
@@ -244,7 +245,7 @@ fn log_pods_left_out(index: &Index, service: &Service) {
     }
 }
 
-/// Records how long a change of endpoints took to be stored.
+/// Records the time between a change and the write of the affected endpoints.
 fn observe_latency(attempt: &Attempt, planned: &Planned, trigger_time: Option<Seconds>) {
     if planned.changes() > 0 {
         let pod_changed_at = trigger_time.filter(|_| attempt.first_event().is_some_and(Event::is_of_pod));

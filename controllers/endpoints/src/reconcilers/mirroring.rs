@@ -1,4 +1,5 @@
-//! The reconciler of the mirroring controller.
+//! The reconciler of the mirroring controller. It copies the Endpoints object of a Service without a selector into EndpointSlices, which
+//! are called the Service's mirror.
 
 use std::sync::Arc;
 
@@ -126,7 +127,7 @@ impl MirrorController {
         }
     }
 
-    /// Postpones the reconcile until the EndpointSlice controller has published the pods of a Service that gained a selector. An existing
+    /// Postpones the reconcile of a Service that gained a selector, until the EndpointSlice controller has published its pods. An existing
     /// slice does not prove that the pods are published, because the slice may be left over from an earlier selector.
     fn require_slices_from_pods(&self, key: &Key) -> Result<(), Error> {
         let key = Key { controller: Controller::Slices, ..key.clone() };

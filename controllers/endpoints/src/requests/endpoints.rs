@@ -29,19 +29,19 @@ fn request(verb: Verb, namespace: &Text, name: Option<&Text>, body: Vec<u8>) -> 
     }
 }
 
-/// Returns the request that updates the `known` object, or creates one, with these labels, annotations and addresses.
+/// Returns the request that writes these labels, annotations and addresses. It is an update of `existing`, or a create if that is `None`.
 ///
 /// # Errors
 /// If the object cannot be serialized as JSON. That does not happen with data that was decoded from JSON.
 pub fn put(
     namespace: &Text,
     name: &Text,
-    known: Option<&EndpointsObject>,
+    existing: Option<&EndpointsObject>,
     labels: &Labels,
     annotations: &Labels,
     subsets: &[Subset],
 ) -> Result<Write, serde_json::Error> {
-    put_as(ContentType::Json, namespace, name, known, labels, annotations, subsets)
+    put_as(ContentType::Json, namespace, name, existing, labels, annotations, subsets)
 }
 
 /// Like [`put`], but encodes the object as `content_type`.
@@ -49,7 +49,7 @@ pub fn put_as(
     content_type: ContentType,
     namespace: &Text,
     name: &Text,
-    known: Option<&EndpointsObject>,
+    existing: Option<&EndpointsObject>,
     labels: &Labels,
     annotations: &Labels,
     subsets: &[Subset],
@@ -58,12 +58,12 @@ pub fn put_as(
         name,
         generate_name: None,
         namespace,
-        uid: known.map(|k| &k.uid),
-        resource_version: known.map(|k| k.version.to_string()),
+        uid: existing.map(|old| &old.uid),
+        resource_version: existing.map(|old| old.version.to_string()),
         labels,
         annotations,
-        owner_references: known.map_or(&[], |k| &k.owners),
-        finalizers: known.map_or(&[], |k| &k.finalizers),
+        owner_references: existing.map_or(&[], |old| &old.owners),
+        finalizers: existing.map_or(&[], |old| &old.finalizers),
     };
     let body = if content_type == ContentType::Protobuf {
         protobuf::endpoints(&metadata, subsets)
@@ -71,14 +71,14 @@ pub fn put_as(
         let subsets = SubsetsBody { namespace, subsets };
         serde_json::to_vec(&Body { api_version: "v1", kind: "Endpoints", metadata, subsets })?
     };
-    let verb = if known.is_some() { Verb::Update } else { Verb::Create };
-    Ok(request(verb, namespace, known.map(|_| name), body))
+    let verb = if existing.is_some() { Verb::Update } else { Verb::Create };
+    Ok(request(verb, namespace, existing.map(|_| name), body))
 }
 
 /// The request that deletes the object.
 ///
 /// # Errors
 /// As for [`put`].
-pub fn delete(namespace: &Text, name: &Text, known: &EndpointsObject) -> Result<Write, serde_json::Error> {
-    Ok(request(Verb::Delete, namespace, Some(name), delete_body(&known.uid)?))
+pub fn delete(namespace: &Text, name: &Text, existing: &EndpointsObject) -> Result<Write, serde_json::Error> {
+    Ok(request(Verb::Delete, namespace, Some(name), delete_body(&existing.uid)?))
 }

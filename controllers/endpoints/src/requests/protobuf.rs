@@ -16,7 +16,7 @@ use crate::text::{Labels, Text, Uid};
 pub(super) fn slice(meta: &Meta<'_>, slice: &Slice) -> Vec<u8> {
     let message = EndpointSlice {
         metadata: metadata(meta),
-        endpoints: slice.endpoints.iter().map(|one| endpoint(one, meta.namespace)).collect(),
+        endpoints: slice.endpoints.iter().map(|item| endpoint(item, meta.namespace)).collect(),
         ports: slice.ports.iter().map(slice_port).collect(),
         address_type: slice.family.name().to_owned(),
     };
@@ -53,7 +53,7 @@ fn slice_port(port: &Port) -> PortWire {
 }
 
 pub(super) fn endpoints(meta: &Meta<'_>, subsets: &[Subset]) -> Vec<u8> {
-    let addresses = |all: &[SubsetAddress]| all.iter().map(|one| address(one, meta.namespace)).collect();
+    let addresses = |all: &[SubsetAddress]| all.iter().map(|item| address(item, meta.namespace)).collect();
     let subset = |subset: &Subset| EndpointSubset {
         addresses: addresses(&subset.ready),
         not_ready_addresses: addresses(&subset.not_ready),
@@ -95,7 +95,7 @@ fn reference(target: &Target, namespace: &str) -> RefWire {
     };
     match target {
         Target::Pod { name, uid } => pod(name, uid, None),
-        Target::PodAt(at) => pod(&at.name, &at.uid, Some(&at.version)),
+        Target::PodAt(versioned) => pod(&versioned.name, &versioned.uid, Some(&versioned.version)),
         Target::Other(other) => RefWire::clone(other),
     }
 }

@@ -6,7 +6,7 @@ use service_client::text::{Address, Text};
 use service_controllers_runtime::cache::{Endpoint, Ports, Slice};
 use service_controllers_runtime::report::format::EndpointState;
 
-/// The endpoints of some slices with their ports, by pod and address.
+/// Maps a pod name and an address to the endpoint and the ports of its slice.
 pub(super) type Endpoints<'a> = BTreeMap<(Option<&'a Text>, Option<&'a Address>), (&'a Endpoint, &'a Ports)>;
 
 /// An endpoint that changed. An endpoint that only moved between slices does not count as changed.
@@ -28,9 +28,9 @@ pub(super) enum Change {
     NotServing,
     Terminating,
     Modified,
-    Hinted,
-    NotHinted,
-    HintsMoved,
+    GainedHints,
+    LostHints,
+    HintsChanged,
 }
 
 impl Change {
@@ -43,9 +43,9 @@ impl Change {
             _ if old.terminating != Some(true) && new.terminating == Some(true) => Self::Terminating,
             _ if !old.equals_ignoring_hints(new) => Self::Modified,
             _ if old.hints == new.hints => return None,
-            _ if old.hints.is_none() => Self::Hinted,
-            _ if new.hints.is_none() => Self::NotHinted,
-            _ => Self::HintsMoved,
+            _ if old.hints.is_none() => Self::GainedHints,
+            _ if new.hints.is_none() => Self::LostHints,
+            _ => Self::HintsChanged,
         })
     }
 
@@ -59,9 +59,9 @@ impl Change {
             Self::NotServing => "no longer serving",
             Self::Terminating => "now terminating",
             Self::Modified => "modified",
-            Self::Hinted => "gained hints",
-            Self::NotHinted => "lost hints",
-            Self::HintsMoved => "got other hints",
+            Self::GainedHints => "gained hints",
+            Self::LostHints => "lost hints",
+            Self::HintsChanged => "got other hints",
         }
     }
 }

@@ -26,7 +26,7 @@ use crate::state::manager;
 const CONCURRENT_WRITES: usize = 4;
 
 impl Context {
-    /// Reads the slices that a controller manages for the reconciled Service from the API server.
+    /// Reads the reconciled Service's slices from the API server, and returns the slices that belong to `manager`.
     pub(crate) async fn read_slices(
         &self,
         attempt: &Attempt,
@@ -43,7 +43,7 @@ impl Context {
     /// Reads the slices again if a failed write or a relist has left their state in doubt.
     pub(crate) async fn refresh_slices(&self, attempt: &Attempt) -> Answer<()> {
         let key = attempt.key();
-        let Some(known) =
+        let Some(cached) =
             self.update(|state| state.key_state(key).slices.begin_read().then(|| state.slices(key)))
         else {
             return Ok(());
@@ -53,7 +53,7 @@ impl Context {
             let overlay = &mut state.key_state(key).slices;
             match &found {
                 Ok(found) => {
-                    for slice in &known {
+                    for slice in &cached {
                         overlay.deleted(&slice.name, slice);
                     }
                     for slice in found {
@@ -87,15 +87,17 @@ impl Context {
             state.key_state(key).slices.begin();
             state.slices(key)
         };
-        let lone_update = matches!(writes[..], [SliceWrite::Update { .. }]);
+        let is_single_update = matches!(writes[..], [SliceWrite::Update { .. }]);
         let mut stored = Vec::new();
         let mut result = Ok(());
         for (stage, writes) in order::stages(&writes) {
             if result.is_err() && stage.requires_success() && !self.api.is_shadow() {
                 break;
             }
-            let requests: Vec<_> =
-                writes.iter().map(|write| self.write_slice(attempt, write, lone_update).boxed()).collect();
+            let requests: Vec<_> = writes
+                .iter()
+                .map(|write| self.write_slice(attempt, write, is_single_update).boxed())
+                .collect();
             let responses: Vec<_> = stream::iter(requests).buffered(CONCURRENT_WRITES).collect().await;
             for (write, response) in writes.into_iter().zip(responses) {
                 match response {
@@ -126,8 +128,9 @@ impl Context {
         result
     }
 
-    /// Sends one write, and records the response in the overlay.
-    async fn write_slice(&self, attempt: &Attempt, write: &SliceWrite, lone_update: bool) -> Answer<()> {
+    /// Sends one write, and records the response in the overlay. The overlay remembers our own writes until the watch delivers them.
+    /// `is_single_update` means that this write is an update and the only write of its plan.
+    async fn write_slice(&self, attempt: &Attempt, write: &SliceWrite, is_single_update: bool) -> Answer<()> {
         let key = attempt.key();
         let (verb, old, new) = match write {
             SliceWrite::Create(new) => (Verb::Create, None, Some(new)),
@@ -167,7 +170,7 @@ impl Context {
             }
             (SliceWrite::Create(_), Err(RequestError::NamespaceTerminating)) => {}
             (_, Err(error)) => {
-                if requires_read(&error, lone_update) {
+                if requires_read(&error, is_single_update) {
                     state.key_state(key).slices.invalidate();
                 }
                 return Err(error);

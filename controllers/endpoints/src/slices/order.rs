@@ -15,29 +15,29 @@ pub(super) enum Stage {
     First,
     /// Updates that leave a slice without a ready endpoint. If they came first, the whole Service could briefly have no ready endpoint.
     Draining,
-    /// Updates that remove an endpoint which moves to another slice, because the endpoint's ports have changed.
+    /// Updates that remove a moving endpoint from its old slice. An endpoint moves to another slice when its ports change.
     Moving,
     Deleting,
 }
 
 impl Stage {
-    /// Whether a failed write of an earlier stage cancels this stage. Draining is not cancelled, because a rejected create must not keep an
-    /// unready pod in service.
+    /// Whether a failed write of an earlier stage cancels this stage. `Draining` is never cancelled: an unready pod must stop getting
+    /// traffic even if a create was rejected.
     pub(super) fn requires_success(self) -> bool {
         self >= Self::Moving
     }
 }
 
 pub(super) fn stages(writes: &[SliceWrite]) -> BTreeMap<Stage, Vec<&SliceWrite>> {
-    let mut arriving = HashSet::default();
+    let mut added = HashSet::default();
     if writes.len() > 1 {
         for write in writes {
             let (old, new) = write.before_and_after();
-            arriving.extend(&members(new) - &members(old));
+            added.extend(&endpoint_ids(new) - &endpoint_ids(old));
         }
     }
     let loses_moved_endpoints =
-        |old, new| !arriving.is_empty() && !(&members(old) - &members(new)).is_disjoint(&arriving);
+        |old, new| !added.is_empty() && !(&endpoint_ids(old) - &endpoint_ids(new)).is_disjoint(&added);
     let mut stages: BTreeMap<Stage, Vec<&SliceWrite>> = BTreeMap::new();
     for write in writes {
         let stage = match write.before_and_after() {
@@ -51,9 +51,9 @@ pub(super) fn stages(writes: &[SliceWrite]) -> BTreeMap<Stage, Vec<&SliceWrite>>
     stages
 }
 
-/// Identifies the endpoints of a slice. The pod is part of the identity, because an address that another pod reuses is not a moved
-/// endpoint.
-fn members(slice: Option<&Slice>) -> HashSet<(&[Address], Option<&Text>)> {
+/// Identifies the endpoints of a slice. The pod is part of the identity, so that an endpoint does not count as moved when
+/// another pod reuses its address.
+fn endpoint_ids(slice: Option<&Slice>) -> HashSet<(&[Address], Option<&Text>)> {
     let endpoints = slice.into_iter().flat_map(|slice| slice.endpoints.iter());
     endpoints.map(|endpoint| (&endpoint.addresses[..], endpoint.pod())).collect()
 }

@@ -1,4 +1,4 @@
-//! Describes stored slice writes for the log: which endpoints joined, left or changed, and how many are ready.
+//! Describes the effect of successful slice writes in the log: which endpoints joined, left or changed, and how many are ready.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::requests::slices::SliceWrite;
 use crate::state::State;
 use crate::target_ports;
 
-/// Adds to the report of a reconcile how the `stored` writes changed the slices. `before` has the slices before those writes.
+/// Describes the effect of the `stored` writes in the reconcile's report. `before` has the slices before those writes.
 pub(super) fn report(
     attempt: &Attempt,
     state: &mut State,
@@ -31,11 +31,12 @@ pub(super) fn report(
     capacity: usize,
 ) {
     let key = attempt.key();
-    // A failed write or another client can leave an endpoint in two slices. Otherwise it is enough to compare the written slices.
-    let may_have_copies = state.key_state(key).logged.failed_write.is_some()
+    // A failed write or another client can leave an endpoint in two slices, so all slices must then be compared. In other cases, it is
+    // enough to compare the written slices.
+    let may_have_duplicates = state.key_state(key).logged.failed_write.is_some()
         || !attempt.first_event().is_some_and(Event::is_of_pod);
     let after;
-    let (old, new) = if may_have_copies && !stored.is_empty() {
+    let (old, new) = if may_have_duplicates && !stored.is_empty() {
         after = with_writes(before, stored);
         (endpoints_of(before.iter().map(Arc::as_ref)), endpoints_of(after.iter().map(Arc::as_ref)))
     } else {
@@ -64,7 +65,8 @@ pub(super) fn report(
     attempt.wrote_slices(Planned::default(), capacity, (!parts.is_empty()).then(|| parts.join(", ")), None);
 }
 
-/// Records a reconcile in which only the `stored` writes succeeded, and remembers the state of the slices that the log reports for it.
+/// Records that a write of this reconcile failed. Remembers the slices as the log describes them: `before`, with the successful (`stored`)
+/// writes applied.
 pub(super) fn record_failure(
     attempt: &Attempt,
     state: &mut State,
@@ -76,8 +78,8 @@ pub(super) fn record_failure(
     *failed_write = Some(Box::new(FailedWrite { since, slices: with_writes(before, stored) }));
 }
 
-/// Returns the changes of endpoints since a failed write that the log has not reported yet. If only the response was lost, the failed write
-/// itself made these changes.
+/// After a failed write, returns the changes of endpoints that the log has not reported yet. The failed write itself may have made these
+/// changes, if the API server stored the write and only the response was lost.
 pub(crate) fn unlogged_changes(
     attempt: &Attempt,
     state: &mut State,
@@ -123,9 +125,9 @@ fn describe(
             Change::NotReady | Change::NotServing | Change::Removed => Some(&mut log_entry.left),
             _ => None,
         };
-        let why = why_changed(&state.index, key, endpoint, change);
+        let reason = why_changed(&state.index, key, endpoint, change);
         if let Some(list) = list {
-            list.extend(EndpointChanges::entry(endpoint, why.as_deref()));
+            list.extend(EndpointChanges::entry(endpoint, reason.as_deref()));
         }
         if from != to {
             log_entry.transitions.extend(EndpointChanges::transition(endpoint, &print_transition(from, to)));
@@ -138,17 +140,18 @@ fn describe(
             service = &*key.name,
             pod = endpoint.pod().map(|pod| &**pod),
             address = endpoint.addresses.first().map(Address::to_string),
-            why = why.as_deref(),
+            why = reason.as_deref(),
             id = %attempt.id(),
             "endpoint {}",
             change.as_str()
         );
-        reasons.extend(why);
+        reasons.extend(reason);
     }
     let slices = state.slices(key);
     log_entry.readiness = state.describe_readiness(key, &slices);
     log_entry.waiting = state.waiting_pods(key, &slices, &reasons);
-    // The log omits the resource versions of mirrored slices. They would have gaps, because some of their writes are only logged at DEBUG.
+    // The log omits the resource versions of mirrored slices. Some writes of those slices are only logged at DEBUG, so the logged
+    // sequence of versions would have gaps.
     if key.controller == Controller::Slices {
         log_entry.newest = Some(print_newest(newest_version(before), newest_version(&slices)));
     }
@@ -162,9 +165,10 @@ fn warn_of_missing_ports(index: &Index, key: &Key, changes: &[Changed<'_>]) {
         && !target_ports::all_by_number(service)
         && let Some(namespace) = index.namespace(&key.namespace)
     {
-        let joined = changes.iter().filter(|one| one.to == EndpointState::Ready && one.from != one.to);
+        let joined =
+            changes.iter().filter(|changed| changed.to == EndpointState::Ready && changed.from != changed.to);
         let mut pods: Vec<_> =
-            joined.filter_map(|one| namespace.pods.pod_of(&key.name, one.endpoint.pod()?)).collect();
+            joined.filter_map(|changed| namespace.pods.pod_of(&key.name, changed.endpoint.pod()?)).collect();
         pods.dedup();
         target_ports::warn_of_missing(service, &pods);
     }
@@ -176,7 +180,7 @@ fn is_only_metadata(write: &SliceWrite) -> bool {
     (&old.endpoints, &old.ports, &old.labels) == (&new.endpoints, &new.ports, &new.labels)
 }
 
-/// Describes a change of the label that makes proxies ignore a slice.
+/// Says whether the headless label was added or removed. Proxies ignore a slice that has this label.
 fn describe_headless_label(writes: &[SliceWrite]) -> Option<String> {
     let is_labelled = |slice: &Slice| slice.labels.get(keys::HEADLESS).is_some();
     writes.iter().find_map(|write| {
@@ -198,7 +202,7 @@ fn describe_count(change: Change, count: usize) -> String {
     }
 }
 
-/// The reason for a change, unless the endpoint simply joined in the usual way.
+/// The reason to log for a change. Returns `None` if the change needs no explanation, as when a ready pod is added.
 fn why_changed(index: &Index, key: &Key, endpoint: &Endpoint, change: Change) -> Option<String> {
     match change {
         Change::Added | Change::Ready if endpoint.is_ready() && endpoint.serving == Some(false) => {

@@ -1,18 +1,18 @@
-//! Behaviour of Kubernetes v1.36's controllers that no test case recorded from those controllers covers: hints, and which change determines
-//! the trigger time.
+//! Tests that details of hints and of the annotation `last-change-trigger-time` match Kubernetes v1.36. The test cases that were recorded
+//! from Kubernetes' controllers do not cover these details.
 
 use service_client::keys;
 use service_client::objects::{HintsWire, IpWire, NamedWire, Pairs, SliceWire};
 
-use super::objects::{only_slice, ready_since, touch, trigger_times};
+use super::objects::{only_slice, set_ready_condition, touch, trigger_times};
 use super::server::{Sim, node, pod, service};
 
 #[test]
 fn the_node_is_hinted_even_if_the_node_object_does_not_exist() {
     let mut sim = Sim::new(100);
-    let mut lost = pod("p1", "web", "10.1.0.1");
-    lost.spec.node_name = "gone".into();
-    sim.pod(lost);
+    let mut on_missing_node = pod("p1", "web", "10.1.0.1");
+    on_missing_node.spec.node_name = "missing-node".into();
+    sim.pod(on_missing_node);
     let mut web = service("web", "web");
     web.spec.publish_not_ready_addresses = true;
     web.spec.traffic_distribution = Some("PreferSameNode".into());
@@ -20,13 +20,13 @@ fn the_node_is_hinted_even_if_the_node_object_does_not_exist() {
     sim.settle();
     let endpoint = &only_slice(&sim, "web").endpoints[0];
     let hints = endpoint.hints.as_ref().unwrap();
-    assert_eq!((hints.for_nodes[0].name.as_str(), hints.for_zones.len()), ("gone", 0));
+    assert_eq!((hints.for_nodes[0].name.as_str(), hints.for_zones.len()), ("missing-node", 0));
     assert_eq!(endpoint.zone, None);
 }
 
 #[test]
 fn the_trigger_time_ignores_changes_that_an_earlier_reconcile_saw() {
-    let third = [Some("2031-01-01T00:00:03Z".to_owned()), Some("2031-01-01T00:00:03Z".to_owned())];
+    let expected_times = [Some("2031-01-01T00:00:03Z".to_owned()), Some("2031-01-01T00:00:03Z".to_owned())];
 
     // Only the transition time of a Ready condition changes. The next reconcile is triggered by the Service.
     let mut sim = Sim::new(100);
@@ -34,33 +34,33 @@ fn the_trigger_time_ignores_changes_that_an_earlier_reconcile_saw() {
     sim.pod(pod("p2", "web", "10.1.0.2"));
     sim.service(service("web", "web"));
     sim.settle();
-    sim.change_pod("p1", |p| ready_since(p, true, "2031-01-01T00:00:02Z"));
+    sim.change_pod("p1", |p| set_ready_condition(p, true, "2031-01-01T00:00:02Z"));
     assert_eq!(sim.settle(), 0);
     touch(&mut sim, "web");
     assert_eq!(sim.settle(), 0);
-    sim.change_pod("p2", |p| ready_since(p, false, "2031-01-01T00:00:03Z"));
+    sim.change_pod("p2", |p| set_ready_condition(p, false, "2031-01-01T00:00:03Z"));
     sim.settle();
-    assert_eq!(trigger_times(&sim, "web"), third);
+    assert_eq!(trigger_times(&sim, "web"), expected_times);
 
     // A pod without an address changes its readiness.
     let mut sim = Sim::new(100);
     let mut waiting = pod("p1", "web", "");
     (waiting.status.pod_ip, waiting.status.pod_ips) = (String::new(), Vec::new());
-    ready_since(&mut waiting, false, "2031-01-01T00:00:00Z");
+    set_ready_condition(&mut waiting, false, "2031-01-01T00:00:00Z");
     sim.pod(waiting);
     sim.pod(pod("p2", "web", "10.1.0.2"));
     sim.service(service("web", "web"));
     sim.settle();
-    sim.change_pod("p1", |p| ready_since(p, true, "2031-01-01T00:00:02Z"));
+    sim.change_pod("p1", |p| set_ready_condition(p, true, "2031-01-01T00:00:02Z"));
     assert_eq!(sim.settle(), 0);
-    sim.change_pod("p2", |p| ready_since(p, false, "2031-01-01T00:00:03Z"));
+    sim.change_pod("p2", |p| set_ready_condition(p, false, "2031-01-01T00:00:03Z"));
     sim.settle();
-    assert_eq!(trigger_times(&sim, "web"), third);
+    assert_eq!(trigger_times(&sim, "web"), expected_times);
 }
 
 #[test]
 fn hints_of_unready_endpoints_are_not_changed() {
-    let hinted = |slice: &mut SliceWire| {
+    let hint_unready_endpoint = |slice: &mut SliceWire| {
         let endpoint = slice.endpoints.iter_mut().find(|e| e.conditions.ready == Some(false)).unwrap();
         endpoint.hints =
             Some(HintsWire { for_zones: vec![NamedWire { name: "zone-z".into() }], ..HintsWire::default() });
@@ -71,7 +71,7 @@ fn hints_of_unready_endpoints_are_not_changed() {
         for i in 0..5_u8 {
             let mut pod = pod(&format!("p{i}"), "web", &format!("10.1.0.{i}"));
             pod.spec.node_name = if i % 2 == 0 { "n1" } else { "n2" }.into();
-            ready_since(&mut pod, i != 4, "2031-01-01T00:00:00Z");
+            set_ready_condition(&mut pod, i != 4, "2031-01-01T00:00:00Z");
             sim.pod(pod);
         }
         let mut web = service("web", "web");
@@ -84,15 +84,19 @@ fn hints_of_unready_endpoints_are_not_changed() {
         sim.settle();
         let mut slice = only_slice(&sim, "web").clone();
         assert_eq!(slice.endpoints.iter().filter(|e| e.hints.is_some()).count(), 4);
-        hinted(&mut slice);
-        sim.foreign_slice(slice.clone());
+        hint_unready_endpoint(&mut slice);
+        sim.put_slice_as_other_client(slice.clone());
         assert_eq!(sim.settle(), 0, "auto {auto}");
 
         slice.endpoints.iter_mut().find(|e| e.conditions.ready == Some(true)).unwrap().hints = None;
-        sim.foreign_slice(slice);
+        sim.put_slice_as_other_client(slice);
         assert_eq!(sim.settle(), 1, "auto {auto}: a hint is missing");
         let hinted = only_slice(&sim, "web").endpoints.iter().filter(|e| e.hints.is_some());
-        assert_eq!(hinted.count(), 5, "auto {auto}: the added endpoint has a hint too");
+        assert_eq!(
+            hinted.count(),
+            5,
+            "auto {auto}: the hint is restored, and the unready endpoint keeps its hint"
+        );
     }
 }
 
@@ -101,15 +105,15 @@ fn the_placeholder_of_a_deleted_service_of_the_same_name_is_kept() {
     let mut sim = Sim::new(100);
     sim.service(service("web", "web"));
     sim.settle();
-    let left = only_slice(&sim, "web").metadata.name.clone();
+    let placeholder = only_slice(&sim, "web").metadata.name.clone();
     sim.service_deleted("web");
-    let mut again = service("web", "web");
-    again.metadata.uid = "uid-of-another-service-web".into();
-    sim.service(again);
-    assert_eq!(sim.settle(), 0, "neither it nor the Endpoints object is written");
-    assert_eq!(only_slice(&sim, "web").metadata.name, left);
+    let mut recreated = service("web", "web");
+    recreated.metadata.uid = "uid-of-another-service-web".into();
+    sim.service(recreated);
+    assert_eq!(sim.settle(), 0, "neither the placeholder nor the Endpoints object is written");
+    assert_eq!(only_slice(&sim, "web").metadata.name, placeholder);
 
-    sim.foreign_delete_slice(&left);
+    sim.delete_slice_as_other_client(&placeholder);
     sim.settle();
     assert_eq!(only_slice(&sim, "web").metadata.owner_references[0].uid, "uid-of-another-service-web");
     assert_eq!(only_slice(&sim, "web").endpoints.len(), 0);
@@ -147,20 +151,20 @@ fn enabling_hints_for_both_ip_families_emits_one_event() {
 
     // One IP family loses an endpoint and then regains it. Each change emits an Event for that family only.
     sim.change_pod("p2", |p| p.status.pod_ips.truncate(1));
-    let lost = take_events(&mut sim);
-    assert_eq!(lost.len(), 1, "{lost:?}");
-    assert!(lost[0].0 == "TopologyAwareHintsDisabled" && lost[0].1.contains("IPv6"), "{lost:?}");
+    let disabled = take_events(&mut sim);
+    assert_eq!(disabled.len(), 1, "{disabled:?}");
+    assert!(disabled[0].0 == "TopologyAwareHintsDisabled" && disabled[0].1.contains("IPv6"), "{disabled:?}");
     sim.change_pod("p2", |p| p.status.pod_ips.push(IpWire { ip: "fd00::2".into() }));
-    let back = take_events(&mut sim);
-    assert_eq!(back.len(), 1, "{back:?}");
-    assert!(back[0].0 == "TopologyAwareHintsEnabled" && back[0].1.contains("IPv6"), "{back:?}");
+    let enabled = take_events(&mut sim);
+    assert_eq!(enabled.len(), 1, "{enabled:?}");
+    assert!(enabled[0].0 == "TopologyAwareHintsEnabled" && enabled[0].1.contains("IPv6"), "{enabled:?}");
 
     // Removing an IP family from the Service emits no Event.
     sim.change_service("web", |s| s.spec.ip_families.truncate(1));
     assert_eq!(take_events(&mut sim), []);
     sim.change_service("web", |s| s.metadata.annotations.0.clear());
-    let off = "Topology Aware Hints has been disabled, addressType: IPv4";
-    assert_eq!(take_events(&mut sim), [("TopologyAwareHintsDisabled".to_owned(), off.to_owned())]);
+    let message = "Topology Aware Hints has been disabled, addressType: IPv4";
+    assert_eq!(take_events(&mut sim), [("TopologyAwareHintsDisabled".to_owned(), message.to_owned())]);
 }
 
 #[test]
@@ -177,24 +181,25 @@ fn services_are_counted_by_the_field_that_gives_their_hints() {
     }
     let mut annotated = with_distribution("annotated", "PreferClose");
     annotated.metadata.annotations = Pairs(vec![(keys::TOPOLOGY_MODE.into(), "auto".into())]);
-    let mut elsewhere = with_distribution("elsewhere", "PreferSameZone");
-    elsewhere.spec.r#type = "ExternalName".into();
-    let mut by_hand = with_distribution("by-hand", "PreferSameZone");
-    by_hand.spec.selector = None;
+    let mut external_name = with_distribution("external-name", "PreferSameZone");
+    external_name.spec.r#type = "ExternalName".into();
+    let mut no_selector = with_distribution("no-selector", "PreferSameZone");
+    no_selector.spec.selector = None;
     for other in [
         annotated,
-        elsewhere,
-        by_hand,
-        with_distribution("new-word", "PreferNowhere"),
+        external_name,
+        no_selector,
+        with_distribution("unknown-value", "PreferNowhere"),
         service("plain", "web"),
     ] {
         sim.service(other);
     }
     sim.settle();
+    // The counts are for `PreferClose`, `PreferSameZone` and `PreferSameNode`.
     assert_eq!(sim.context.state.lock().index.sizes(100, 1000).by_traffic, [1, 0, 2]);
 
     sim.change_service("a", |s| s.spec.traffic_distribution = Some("PreferSameZone".into()));
-    assert_eq!(sim.settle(), 0, "the alias gives the same hints");
+    assert_eq!(sim.settle(), 0, "PreferSameZone gives the same hints as PreferClose");
     sim.service_deleted("b");
     assert_eq!(sim.context.state.lock().index.sizes(100, 1000).by_traffic, [0, 1, 1]);
 }

@@ -1,4 +1,4 @@
-//! Runs one reconcile at a time, and serves its requests from the API server in memory.
+//! Runs one reconcile at a time, and serves its requests from the simulated API server (`Sim`).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::reconcilers::endpointslice::SliceController;
 use crate::reconcilers::mirroring::MirrorController;
 use crate::repairs::Repairs;
 
-/// What a controller process has sent and enqueued.
+/// The requests that a controller process has sent, and the work that it has enqueued.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     requests: Mutex<VecDeque<Request>>,
@@ -63,13 +63,13 @@ impl Server for Outbox {
     }
 
     fn get(&self, path: String) -> BoxFuture<'_, Answer<Bytes>> {
-        panic!("only a relist or a rival writer causes a read of {path}")
+        panic!("unexpected read of {path}: only a relist or a conflicting writer causes such a read")
     }
 }
 
 impl ApiServer for Outbox {
     fn write<'a>(&'a self, _: &'a Write) -> BoxFuture<'a, Answer<Reply>> {
-        panic!("only Events are written like this")
+        panic!("unexpected call of `ApiServer::write`: the controllers use it only for Events")
     }
 
     fn slices_of<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, Answer<Vec<SliceWire>>> {
@@ -77,7 +77,7 @@ impl ApiServer for Outbox {
     }
 
     fn slice<'a>(&'a self, _: &'a str, name: &'a str) -> BoxFuture<'a, Answer<Option<SliceWire>>> {
-        panic!("no controller reads the single slice {name}")
+        panic!("unexpected read of the slice {name}: the controllers only list slices")
     }
 
     fn endpoints<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, Answer<EndpointsWire>> {
@@ -98,7 +98,7 @@ impl Sim {
         self.outbox.work.lock().drain(..).map(|item| (item.key, item.urgency)).collect()
     }
 
-    /// Whether each queued item gives its Service a first ready endpoint.
+    /// Returns one flag per queued item, which is true if the item gives its Service the first ready endpoint.
     pub(crate) fn first_endpoint_flags(&self) -> Vec<bool> {
         self.outbox.work.lock().iter().map(|item| item.is_first_endpoint).collect()
     }
@@ -115,7 +115,7 @@ impl Sim {
                 self.reconcile(key);
             }
         }
-        panic!("the controllers do not settle")
+        panic!("the queues are still not empty after 500 passes")
     }
 
     /// Reconciles one of the queued keys, and leaves the others queued.
@@ -127,7 +127,7 @@ impl Sim {
         }
     }
 
-    /// Reconciles a key, and enqueues it again if that fails. Returns the time after which the controller requests another reconcile.
+    /// Reconciles a key, and enqueues it again if that fails. If the controller requests a later reconcile, returns the delay.
     pub(crate) fn reconcile(&mut self, key: &Key) -> Option<Duration> {
         thread_local!(static METRICS: Metrics = Metrics::default());
         let attempt = METRICS
@@ -173,7 +173,7 @@ impl Sim {
                 let found: Vec<SliceWire> = self.slices_of(&key.name).cloned().collect();
                 if self.delete_during_read {
                     for slice in &found {
-                        self.foreign_delete_slice(&slice.metadata.name);
+                        self.delete_slice_as_other_client(&slice.metadata.name);
                     }
                 }
                 response.send(Ok(found)).unwrap();
@@ -181,7 +181,7 @@ impl Sim {
             Request::Endpoints(response) => {
                 let found = self.endpoints.get(&*key.name).cloned();
                 if self.delete_during_read && found.is_some() {
-                    self.foreign_delete_endpoints(&key.name);
+                    self.delete_endpoints_as_other_client(&key.name);
                 }
                 response.send(found.ok_or_else(|| RequestError::NotFound(key.name.to_string()))).unwrap();
             }

@@ -1,4 +1,4 @@
-//! Which edits by other clients trigger a repair, and which do not.
+//! Tests how the controllers react to edits by other clients. `Sim::settle` runs the controllers and returns the number of writes.
 
 use rstest::rstest;
 use service_client::keys;
@@ -13,7 +13,7 @@ fn edit(sim: &mut Sim, service: &str, changes_content: bool, change: impl FnOnce
     slice.metadata.generation += i64::from(changes_content);
     change(&mut slice);
     let name = slice.metadata.name.clone();
-    sim.foreign_slice(slice);
+    sim.put_slice_as_other_client(slice);
     name
 }
 
@@ -33,7 +33,7 @@ fn a_slice_without_owner_is_replaced() {
     assert_eq!(sim.settle(), 2);
     assert_ne!(only_slice(&sim, "web").metadata.name, name);
 
-    // A change of metadata alone also triggers a reconcile if this process has only listed the slice and never written it.
+    // After a restart, the process knows the slice only from a list. A change to its metadata must still trigger a reconcile.
     let mut sim = sim_with_two_pods();
     sim.restart();
     assert_eq!(sim.settle(), 0);
@@ -74,9 +74,9 @@ fn a_deleted_slice_is_recreated_even_after_a_restart() {
             assert_eq!(sim.settle(), 0);
         }
         let name = only_slice(&sim, "web").metadata.name.clone();
-        sim.foreign_delete_slice(&name);
+        sim.delete_slice_as_other_client(&name);
         assert_eq!(sim.settle(), 1);
-        assert_eq!(sim.in_slices("web"), ["10.1.0.1", "10.1.0.2"]);
+        assert_eq!(sim.slice_addresses("web"), ["10.1.0.1", "10.1.0.2"]);
     }
 }
 
@@ -92,11 +92,15 @@ fn a_slice_that_only_gains_endpoints_keeps_its_labels() {
     });
     assert_eq!(sim.settle(), 0, "proxies do not read the value of the label");
     sim.pod(pod("p3", "web", "10.1.0.3"));
-    assert_eq!(sim.settle(), 2, "the slice and the Endpoints");
+    assert_eq!(sim.settle(), 2, "the slice and the Endpoints are written");
     assert_eq!(headless(&sim).as_deref(), Some("mine"));
     sim.set_ready("p1", false);
     sim.settle();
-    assert_eq!(headless(&sim).as_deref(), Some(""), "an endpoint of it changed");
+    assert_eq!(
+        headless(&sim).as_deref(),
+        Some(""),
+        "the labels are rewritten when an endpoint of the slice changes"
+    );
 }
 
 /// Returns the value of a slice's label.
@@ -129,22 +133,22 @@ fn an_update_of_hints_changes_no_other_field() {
 #[test]
 fn an_empty_slice_is_deleted_with_the_last_pod_that_has_its_ports() {
     let mut sim = Sim::new(100);
-    let mut lost = pod("lost", "web", "10.1.0.1");
-    lost.spec.node_name = "gone".into();
-    sim.pod(lost);
+    let mut on_missing_node = pod("on-missing-node", "web", "10.1.0.1");
+    on_missing_node.spec.node_name = "missing-node".into();
+    sim.pod(on_missing_node);
     let mut web = service("web", "web");
     web.spec.ports = vec![named_port("", 80, "http")];
     sim.service(web);
     sim.settle();
     sim.pod(with_ports(pod("p1", "web", "10.1.0.2"), &[("http", 8080, "TCP")]));
     sim.settle();
-    assert_eq!(sim.slices_of("web").count(), 2, "one for each set of ports, the first without endpoints");
+    assert_eq!(sim.slices_of("web").count(), 2, "each set of ports has a slice, even without endpoints");
     assert_eq!(
         sim.context.state.lock().index.sizes(100, 1000).slices.desired,
         1,
-        "an empty slice is deleted if another exists"
+        "the empty slice does not count as a desired slice"
     );
-    sim.remove_pod("lost");
+    sim.remove_pod("on-missing-node");
     sim.settle();
     assert_eq!(only_slice(&sim, "web").ports[0].port, Some(8080));
 }
@@ -157,12 +161,12 @@ fn manually_edited_endpoints_are_repaired() {
     sim.settle();
     let mut edited = sim.endpoints["web"].clone();
     edited.subsets[0].addresses[0].ip = "192.0.2.9".into();
-    sim.foreign_endpoints(edited);
+    sim.put_endpoints_as_other_client(edited);
     assert_eq!(sim.settle(), 1);
-    assert_eq!(sim.in_endpoints("web"), ["10.1.0.1"]);
+    assert_eq!(sim.endpoints_addresses("web"), ["10.1.0.1"]);
     let mut annotated = sim.endpoints["web"].clone();
     annotated.metadata.annotations.0.push(("by".into(), "hand".into()));
-    sim.foreign_endpoints(annotated);
+    sim.put_endpoints_as_other_client(annotated);
     assert_eq!(sim.settle(), 0, "nothing needs a repair");
 }
 
@@ -172,15 +176,15 @@ fn the_resource_version_in_a_target_ref_is_ignored() {
     sim.pod(pod("p1", "web", "10.1.0.1"));
     sim.service(service("web", "web"));
     sim.settle();
-    let version = |target: &mut Option<RefWire>| {
+    let set_version = |target: &mut Option<RefWire>| {
         target.as_mut().unwrap().resource_version = Some("77".into());
     };
     let mut slice = only_slice(&sim, "web").clone();
-    version(&mut slice.endpoints[0].target_ref);
-    sim.foreign_slice(slice);
+    set_version(&mut slice.endpoints[0].target_ref);
+    sim.put_slice_as_other_client(slice);
     let mut edited = sim.endpoints["web"].clone();
-    version(&mut edited.subsets[0].addresses[0].target_ref);
-    sim.foreign_endpoints(edited);
+    set_version(&mut edited.subsets[0].addresses[0].target_ref);
+    sim.put_endpoints_as_other_client(edited);
     touch(&mut sim, "web");
     assert_eq!(sim.settle(), 0);
 
@@ -193,10 +197,10 @@ fn the_resource_version_in_a_target_ref_is_ignored() {
         ..RefWire::default()
     };
     custom.subsets[0].addresses[0].target_ref = Some(target);
-    sim.foreign_endpoints(custom.clone());
+    sim.put_endpoints_as_other_client(custom.clone());
     sim.settle();
-    version(&mut custom.subsets[0].addresses[0].target_ref);
-    sim.foreign_endpoints(custom);
+    set_version(&mut custom.subsets[0].addresses[0].target_ref);
+    sim.put_endpoints_as_other_client(custom);
     assert_eq!(sim.settle(), 0, "the mirrored slice needs no update");
 }
 
@@ -208,14 +212,14 @@ fn a_slice_is_replaced_if_its_service_label_changes(#[case] new_service: Option<
     sim.service(service("web", "web"));
     sim.pod(pod("p1", "web", "10.1.0.1"));
     sim.service(service_without_selector("custom"));
-    sim.foreign_endpoints(endpoints("custom", &["10.1.0.9"]));
+    sim.put_endpoints_as_other_client(endpoints("custom", &["10.1.0.9"]));
     sim.settle();
     for (name, address) in [("web", "10.1.0.1"), ("custom", "10.1.0.9")] {
         let mut edited = only_slice(&sim, name).clone();
         edited.metadata.labels.0.retain(|(key, _)| key != keys::SERVICE_NAME);
         let new_service = new_service.map(|service| (keys::SERVICE_NAME.to_owned(), service.to_owned()));
         edited.metadata.labels.0.extend(new_service);
-        sim.foreign_slice(edited);
+        sim.put_slice_as_other_client(edited);
         sim.settle();
         let slice = only_slice(&sim, name);
         assert_eq!(slice.endpoints.iter().flat_map(|e| &e.addresses).collect::<Vec<_>>(), [address]);
@@ -224,19 +228,19 @@ fn a_slice_is_replaced_if_its_service_label_changes(#[case] new_service: Option<
 
 #[test]
 fn a_deleted_slice_with_a_finalizer_does_not_block_updates() {
-    let deleted = |sim: &mut Sim, service: &str| {
+    let mark_terminating = |sim: &mut Sim, service: &str| {
         let mut slice = only_slice(sim, service).clone();
         slice.metadata.finalizers = vec!["example.test/hold".into()];
         slice.metadata.deletion_timestamp = Some("2031-01-01T00:00:00Z".into());
         let name = slice.metadata.name.clone();
-        sim.foreign_slice(slice);
+        sim.put_slice_as_other_client(slice);
         name
     };
     let mut sim = Sim::new(100);
     sim.pod(pod("p1", "web", "10.1.0.1"));
     sim.service(service("web", "web"));
     sim.settle();
-    let terminating_slice = deleted(&mut sim, "web");
+    let terminating_slice = mark_terminating(&mut sim, "web");
     sim.settle();
     sim.pod(pod("p2", "web", "10.1.0.2"));
     sim.set_ready("p1", false);
@@ -247,19 +251,19 @@ fn a_deleted_slice_with_a_finalizer_does_not_block_updates() {
     let readiness: Vec<_> =
         alive[0].endpoints.iter().map(|e| (e.addresses[0].as_str(), e.conditions.ready)).collect();
     assert_eq!(readiness, [("10.1.0.1", Some(false)), ("10.1.0.2", Some(true))]);
-    sim.foreign_delete_slice(&terminating_slice);
+    sim.delete_slice_as_other_client(&terminating_slice);
     assert_eq!(sim.settle(), 0);
 
     sim.service(service_without_selector("custom"));
-    sim.foreign_endpoints(endpoints("custom", &["10.1.0.9"]));
+    sim.put_endpoints_as_other_client(endpoints("custom", &["10.1.0.9"]));
     sim.settle();
-    let terminating_slice = deleted(&mut sim, "custom");
-    sim.foreign_endpoints(endpoints("custom", &["10.1.0.8"]));
+    let terminating_slice = mark_terminating(&mut sim, "custom");
+    sim.put_endpoints_as_other_client(endpoints("custom", &["10.1.0.8"]));
     sim.settle();
     let alive: Vec<&SliceWire> =
         sim.slices_of("custom").filter(|s| s.metadata.name != terminating_slice).collect();
     assert_eq!((alive.len(), alive[0].endpoints[0].addresses[0].as_str()), (1, "10.1.0.8"));
-    sim.foreign_delete_slice(&terminating_slice);
+    sim.delete_slice_as_other_client(&terminating_slice);
     assert_eq!(sim.settle(), 0);
 }
 
@@ -273,12 +277,12 @@ fn foreign_annotations_and_finalizers_survive_the_removal_of_the_last_pod() {
     let name = slice.metadata.name.clone();
     slice.metadata.annotations.0.push(("by".into(), "hand".into()));
     slice.metadata.finalizers = vec!["example.test/hold".into()];
-    sim.foreign_slice(slice);
+    sim.put_slice_as_other_client(slice);
     sim.remove_pod("p1");
     sim.settle();
-    let left = only_slice(&sim, "web");
-    assert_eq!((left.metadata.name.as_str(), left.endpoints.len()), (name.as_str(), 0));
-    assert_eq!(annotation(&left.metadata, "by"), Some("hand"));
-    assert_eq!(annotation(&left.metadata, keys::TRIGGER_TIME), None);
-    assert_eq!(left.metadata.finalizers, ["example.test/hold"]);
+    let placeholder = only_slice(&sim, "web");
+    assert_eq!((placeholder.metadata.name.as_str(), placeholder.endpoints.len()), (name.as_str(), 0));
+    assert_eq!(annotation(&placeholder.metadata, "by"), Some("hand"));
+    assert_eq!(annotation(&placeholder.metadata, keys::TRIGGER_TIME), None);
+    assert_eq!(placeholder.metadata.finalizers, ["example.test/hold"]);
 }

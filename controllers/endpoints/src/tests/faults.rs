@@ -1,4 +1,4 @@
-//! The slices converge to the correct state without duplicates, whichever faults affect writes and watches.
+//! Tests that the slices converge to the correct state, without duplicates, even if writes and watches fail.
 
 use proptest::prelude::*;
 use service_client::api::Verb;
@@ -10,8 +10,8 @@ use super::server::{Sim, WriteOutcome, named_port, pod, service, with_ports};
 
 fn outcome() -> impl Strategy<Value = WriteOutcome> {
     prop_oneof![
-        3 => Just(WriteOutcome::Done),
-        1 => Just(WriteOutcome::Lost),
+        3 => Just(WriteOutcome::Stored),
+        1 => Just(WriteOutcome::ResponseLost),
         1 => Just(WriteOutcome::Timeout),
         1 => Just(WriteOutcome::Conflict),
         1 => Just(WriteOutcome::Busy),
@@ -79,7 +79,8 @@ fn a_slow_watch_does_not_duplicate_slices() {
 fn a_create_whose_response_was_lost_is_not_repeated() {
     let mut sim = Sim::new(100);
     sim.slow_watch = true;
-    sim.write_outcomes = vec![WriteOutcome::Done, WriteOutcome::Lost];
+    // The outcomes are taken from the end of the list, so the response to the first write is lost.
+    sim.write_outcomes = vec![WriteOutcome::Stored, WriteOutcome::ResponseLost];
     sim.pod(pod("p", "web", "10.0.0.1"));
     sim.service(service("web", "web"));
     sim.settle();
@@ -89,25 +90,25 @@ fn a_create_whose_response_was_lost_is_not_repeated() {
 
 #[test]
 fn slices_are_repaired_after_an_etcd_restore() {
-    for writes_after in [false, true] {
-        check_restore(writes_after);
+    for changes_pod_after_restore in [false, true] {
+        check_restore(changes_pod_after_restore);
     }
 }
 
-fn check_restore(writes_after: bool) {
+fn check_restore(changes_pod_after_restore: bool) {
     let mut sim = Sim::new(100);
     for i in 0..3 {
         sim.pod(pod(&format!("p{i}"), "web", &format!("10.0.0.{i}")));
     }
     sim.service(service("web", "web"));
     sim.settle();
-    let kept = sim.backup();
+    let backup = sim.backup();
     sim.set_ready("p1", false);
     sim.settle();
-    sim.restore(&kept);
+    sim.restore(&backup);
     sim.settle();
     assert_eq!(sim.published_endpoints("web"), sim.expected_endpoints("web"));
-    if writes_after {
+    if changes_pod_after_restore {
         sim.set_ready("p2", false);
         sim.settle();
     }
@@ -124,7 +125,7 @@ fn a_watch_event_during_a_read_overrides_the_response() {
     sim.service(service("web", "web"));
     sim.settle();
     // The writes are stored but their responses are lost, so the reads that follow find the objects up to date.
-    sim.write_outcomes = vec![WriteOutcome::Lost, WriteOutcome::Lost];
+    sim.write_outcomes = vec![WriteOutcome::ResponseLost, WriteOutcome::ResponseLost];
     sim.delete_during_read = true;
     sim.set_ready("p", false);
     sim.settle();
@@ -141,7 +142,7 @@ fn a_late_delete_event_does_not_affect_recreated_endpoints() {
     sim.service(service("web", "web"));
     sim.settle();
     sim.slow_watch = true;
-    sim.foreign_delete_endpoints("web");
+    sim.delete_endpoints_as_other_client("web");
     sim.set_ready("p", false);
     sim.settle();
     assert_eq!(sim.writes[&("endpoints", "create")], 2, "the object was found missing and recreated");
@@ -160,7 +161,7 @@ fn a_deleted_slice_that_reappears_is_deleted_again() {
     let mut extra = sim.slices.values().next().unwrap().clone();
     extra.metadata.name = "extra".into();
     extra.metadata.uid = "uid-of-extra".into();
-    sim.foreign_slice(extra.clone());
+    sim.put_slice_as_other_client(extra.clone());
     sim.settle();
     assert_eq!(sim.slices.len(), 1);
     let remaining_slice = sim.slices.keys().next().unwrap().clone();
@@ -222,7 +223,7 @@ fn an_update_keeps_the_metadata_that_admission_added(#[values(false, true)] slow
 }
 
 /// Reconciles every queued key a few times while creates are rejected.
-fn while_creates_are_rejected(sim: &mut Sim) {
+fn reconcile_while_creates_are_rejected(sim: &mut Sim) {
     sim.admit = |verb, _| verb != Verb::Create;
     (0..12).for_each(|choice| sim.reconcile_one(choice));
     assert!(sim.rejected > 0);
@@ -234,9 +235,9 @@ fn a_restored_slice_stays_until_its_replacement_is_stored() {
     let mut sim = sim_with_two_pods();
     let mut restored = only_slice(&sim, "web").clone();
     restored.metadata.owner_references.clear();
-    sim.foreign_slice(restored);
+    sim.put_slice_as_other_client(restored);
     sim.service_to_check_after_writes = Some("web".into());
-    while_creates_are_rejected(&mut sim);
+    reconcile_while_creates_are_rejected(&mut sim);
     assert_eq!(sim.settle(), 2);
 }
 
@@ -250,7 +251,7 @@ fn an_endpoint_stays_in_its_slice_until_its_new_slice_is_stored() {
     sim.settle();
     sim.service_to_check_after_writes = Some("web".into());
     sim.change_service("web", |service| service.spec.ports = vec![named_port("", 80, "http")]);
-    while_creates_are_rejected(&mut sim);
+    reconcile_while_creates_are_rejected(&mut sim);
     sim.settle();
     assert_eq!(sim.slices.len(), 2);
 }
@@ -263,7 +264,7 @@ fn a_rejected_create_does_not_keep_an_unready_pod_in_service() {
     sim.settle();
     sim.pod(pod("p2", "web", "10.0.0.2"));
     sim.set_ready("p1", false);
-    while_creates_are_rejected(&mut sim);
+    reconcile_while_creates_are_rejected(&mut sim);
     assert_eq!(sim.published_endpoints("web"), [("p1".into(), "10.0.0.1".into(), false)]);
 }
 
@@ -276,8 +277,8 @@ fn manager(sim: &Sim) -> &str {
 fn removing_the_selector_keeps_the_slices_until_the_mirror_is_stored() {
     let mut sim = sim_with_two_pods();
     sim.change_service("web", |service| service.spec.selector = None);
-    sim.foreign_endpoints(endpoints("web", &["192.0.2.1"]));
-    while_creates_are_rejected(&mut sim);
+    sim.put_endpoints_as_other_client(endpoints("web", &["192.0.2.1"]));
+    reconcile_while_creates_are_rejected(&mut sim);
     assert_eq!(manager(&sim), keys::SLICE_MANAGER);
     sim.settle();
     assert_eq!(manager(&sim), keys::MIRROR_MANAGER);
@@ -287,10 +288,10 @@ fn removing_the_selector_keeps_the_slices_until_the_mirror_is_stored() {
 fn adding_a_selector_keeps_the_mirror_until_the_slices_are_stored() {
     let mut sim = Sim::new(100);
     sim.service(service_without_selector("web"));
-    sim.foreign_endpoints(endpoints("web", &["10.0.0.1"]));
+    sim.put_endpoints_as_other_client(endpoints("web", &["10.0.0.1"]));
     sim.settle();
     sim.service(service("web", "web"));
-    while_creates_are_rejected(&mut sim);
+    reconcile_while_creates_are_rejected(&mut sim);
     assert_eq!(manager(&sim), keys::MIRROR_MANAGER);
     sim.settle();
     assert_eq!(manager(&sim), keys::SLICE_MANAGER);
@@ -303,7 +304,7 @@ fn the_state_of_a_deleted_service_is_dropped(#[values(false, true)] slow_watch: 
     sim.set_ready("p1", false);
     sim.settle();
     sim.service_deleted("web");
-    sim.foreign_delete_slice(&only_slice(&sim, "web").metadata.name.clone());
+    sim.delete_slice_as_other_client(&only_slice(&sim, "web").metadata.name.clone());
     sim.settle();
     sim.catch_up();
     sim.settle();

@@ -36,7 +36,7 @@ fn a_service_that_waits_for_its_cluster_ip_is_not_labelled(#[values(true, false)
     assert_eq!(labelled(&sim), [false, false]);
 
     sim.change_service("web", |service| service.spec.cluster_ip = "10.96.0.7".into());
-    assert_eq!(sim.settle(), 0, "the cluster IP changes nothing in them");
+    assert_eq!(sim.settle(), 0, "assigning the cluster IP causes no write");
 }
 
 #[rstest]
@@ -51,13 +51,13 @@ fn a_wrong_label_is_repaired(
     let name = slice.metadata.name.clone();
     set_label(&mut slice.metadata, !is_headless);
     set_label(&mut endpoints.metadata, !is_headless);
-    sim.foreign_slice(slice);
-    sim.foreign_endpoints(endpoints);
+    sim.put_slice_as_other_client(slice);
+    sim.put_endpoints_as_other_client(endpoints);
     if is_found_at_start {
         sim.restart();
     }
 
-    assert_eq!(sim.settle(), 2, "the slice and the Endpoints");
+    assert_eq!(sim.settle(), 2, "the slice and the Endpoints are written");
     assert_eq!(labelled(&sim), [is_headless, is_headless]);
     assert_eq!(only_slice(&sim, "web").metadata.name, name, "the slice is updated in place");
 }

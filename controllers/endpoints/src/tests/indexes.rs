@@ -1,4 +1,4 @@
-//! Compares each index with a linear search for the same result.
+//! Tests that each index of the cache gives the same results as a linear search.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,15 +22,17 @@ fn labels() -> impl Strategy<Value = Pairs> {
 
 #[derive(Clone, Debug)]
 enum Op {
+    /// Stores the pod with this number and these labels.
     Pod(u8, Pairs),
-    Gone(u8),
+    DeletePod(u8),
+    /// Sets or removes the selector of the Service with this number.
     Select(u8, Option<Pairs>),
 }
 
 fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
         4 => (0..8_u8, labels()).prop_map(|(i, l)| Op::Pod(i, l)),
-        1 => (0..8_u8).prop_map(Op::Gone),
+        1 => (0..8_u8).prop_map(Op::DeletePod),
         2 => (0..4_u8, prop::option::of(labels().prop_filter("empty", |l| !l.is_empty()))).prop_map(|(i, l)| Op::Select(i, l)),
     ]
 }
@@ -51,7 +53,7 @@ proptest! {
                     pods[usize::from(i)] = Some(labels.clone());
                     pod_index.apply(new, &labels).services.iter().map(|(s, _)| s.to_string()).collect()
                 }
-                Op::Gone(i) => {
+                Op::DeletePod(i) => {
                     pods[usize::from(i)] = None;
                     pod_index.remove(&format!("p{i}")).services.iter().map(|(s, _)| s.to_string()).collect()
                 }
@@ -140,15 +142,15 @@ proptest! {
                     prop_assert_eq!(set.remove(&format!("s{i}")).is_some(), model.remove(&i).is_some());
                 }
             }
-            let twice = |family: bool, pod: u8| {
+            let is_duplicated = |family: bool, pod: u8| {
                 model.values().filter(|(v6, pods)| *v6 == family && pods.contains(&pod)).count() > 1
             };
-            let any_twice = (0..6).any(|pod| twice(false, pod) || twice(true, pod));
+            let has_duplicates = (0..6).any(|pod| is_duplicated(false, pod) || is_duplicated(true, pod));
             set.settle();
             for pod in 0..6_u8 {
                 let name: Text = format!("p{pod}").into();
                 let found = set.holding(std::iter::once(&name));
-                if any_twice {
+                if has_duplicates {
                     prop_assert_eq!(found, None, "duplicates require a full scan");
                     continue;
                 }
@@ -175,6 +177,7 @@ proptest! {
             index.apply_pod(&placed);
         }
         let mut model: BTreeMap<u8, Option<String>> = BTreeMap::new();
+        // The outer `None` deletes the Node. The inner `None` stores the Node without a zone.
         for (i, zone) in ops {
             let name = format!("n{i}");
             let (change, before) = if let Some(zone) = zone {

@@ -1,4 +1,4 @@
-//! What the log reports after failed writes, and while a Service has no ready endpoint.
+//! Tests the log lines after failed writes, and while a Service has no ready endpoint.
 
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::reconcile::Attempt;
@@ -16,9 +16,10 @@ fn key() -> Key {
 
 #[test]
 fn unlogged_changes_reports_a_failed_write_once_if_it_was_stored() {
-    for (outcome, expected) in
-        [(WriteOutcome::Lost, Some("p1 (ready -> not ready) at 10.1.0.1")), (WriteOutcome::Timeout, None)]
-    {
+    for (outcome, expected) in [
+        (WriteOutcome::ResponseLost, Some("p1 (ready -> not ready) at 10.1.0.1")),
+        (WriteOutcome::Timeout, None),
+    ] {
         let mut sim = sim_with_two_pods();
         sim.set_ready("p1", false);
         sim.write_outcomes.push(outcome);

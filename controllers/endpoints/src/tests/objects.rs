@@ -38,7 +38,7 @@ pub(crate) fn with_ip(mut pod: PodWire, ip: &str) -> PodWire {
     pod
 }
 
-pub(crate) fn ready_since(pod: &mut PodWire, ready: bool, time: &str) {
+pub(crate) fn set_ready_condition(pod: &mut PodWire, ready: bool, time: &str) {
     pod.status.conditions[0].status = if ready { "True" } else { "False" }.into();
     pod.status.conditions[0].last_transition_time = Some(time.into());
 }
@@ -50,7 +50,7 @@ pub(crate) fn annotation<'a>(meta: &'a MetaWire, key: &str) -> Option<&'a str> {
 pub(crate) fn only_slice<'a>(sim: &'a Sim, service: &'a str) -> &'a SliceWire {
     let mut slices = sim.slices_of(service);
     let slice = slices.next().unwrap();
-    assert!(slices.next().is_none(), "one slice");
+    assert!(slices.next().is_none(), "the Service {service} has more than one slice");
     slice
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn touch(sim: &mut Sim, name: &str) {
     sim.change_service(name, |s| s.metadata.annotations.0.push(("note".into(), "touched".into())));
 }
 
-/// A Service with two pods, whose slice and Endpoints have been written.
+/// A simulation with one Service and two pods. The Service's slice and Endpoints have already been written.
 pub(crate) fn sim_with_two_pods() -> Sim {
     let mut sim = Sim::new(100);
     sim.pod(pod("p1", "web", "10.1.0.1"));

@@ -1,5 +1,5 @@
 //! The result depends on the cluster's state, never on the order of events: a running controller converges to the same state as a newly
-//! started one. Set `PROPTEST_CASES` to run more histories.
+//! started one. A history is a random sequence of operations. Set `PROPTEST_CASES` to run more histories.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -44,13 +44,15 @@ enum Op {
     Backup,
     RestoreSlice {
         choice: usize,
-        owners: bool,
+        keep_owners: bool,
     },
     RestoreEndpoints(usize),
     NextWrite(WriteOutcome),
+    /// Delivers the next pending watch event.
     DeliverOne,
     ReconcileOne(usize),
-    Pause,
+    /// Lets the watches and the controllers catch up, and then checks the result.
+    SettleAndCheck,
     Relist,
     Restart,
 }
@@ -83,12 +85,12 @@ fn op() -> impl Strategy<Value = Op> {
         1 => (small_number(), name()).prop_map(|(choice, name)| Op::Relabel(choice, keys::SERVICE_NAME, name)),
         1 => (small_number(), manager).prop_map(|(choice, manager)| Op::Relabel(choice, keys::MANAGED_BY, manager)),
         1 => Just(Op::Backup),
-        3 => (small_number(), any::<bool>()).prop_map(|(choice, owners)| Op::RestoreSlice { choice, owners }),
+        3 => (small_number(), any::<bool>()).prop_map(|(choice, keep_owners)| Op::RestoreSlice { choice, keep_owners }),
         2 => small_number().prop_map(Op::RestoreEndpoints),
-        1 => select(vec![WriteOutcome::Lost, WriteOutcome::Timeout, WriteOutcome::Busy]).prop_map(Op::NextWrite),
+        1 => select(vec![WriteOutcome::ResponseLost, WriteOutcome::Timeout, WriteOutcome::Busy]).prop_map(Op::NextWrite),
         5 => Just(Op::DeliverOne),
         9 => small_number().prop_map(Op::ReconcileOne),
-        4 => Just(Op::Pause),
+        4 => Just(Op::SettleAndCheck),
         1 => Just(Op::Relist),
         1 => Just(Op::Restart),
     ]
@@ -106,16 +108,16 @@ fn pick<'a, T: Clone + 'a>(all: impl Iterator<Item = &'a T> + Clone, choice: usi
     all.cycle().nth(choice).cloned()
 }
 
-fn labelled(meta: &MetaWire, key: &str, value: &str) -> bool {
+fn has_label(meta: &MetaWire, key: &str, value: &str) -> bool {
     meta.labels.0.iter().any(|(k, v)| k == key && v == value)
 }
 
 impl History {
-    /// An empty cluster, with the backup of another cluster whose pods no longer exist.
+    /// Starts with an empty cluster. The backup comes from another cluster, so it refers to pods that do not exist.
     fn new() -> Self {
         let mut old = sim_with_two_pods();
         old.service(service_without_selector("db"));
-        old.foreign_endpoints(endpoints("db", &["10.1.0.9"]));
+        old.put_endpoints_as_other_client(endpoints("db", &["10.1.0.9"]));
         old.settle();
         let rename = |mut slice: SliceWire| {
             slice.metadata.name += "-old";
@@ -176,49 +178,49 @@ impl History {
             Op::UserEndpoints(name, host) => {
                 let mut new = endpoints(name, &[&format!("192.0.2.{host}")]);
                 new.metadata.uid = sim.endpoints.get(name).map_or(uid, |old| old.metadata.uid.clone());
-                sim.foreign_endpoints(new);
+                sim.put_endpoints_as_other_client(new);
             }
             Op::DeleteEndpoints(name) => {
                 sim.endpoints.get(name)?;
-                sim.foreign_delete_endpoints(name);
+                sim.delete_endpoints_as_other_client(name);
             }
-            Op::DeleteSlice(choice) => sim.foreign_delete_slice(&pick(sim.slices.keys(), choice)?),
+            Op::DeleteSlice(choice) => sim.delete_slice_as_other_client(&pick(sim.slices.keys(), choice)?),
             Op::StripOwners(choice) => {
                 let mut slice = pick(sim.slices.values(), choice)?;
                 slice.metadata.owner_references.clear();
-                sim.foreign_slice(slice);
+                sim.put_slice_as_other_client(slice);
             }
             Op::Relabel(choice, key, value) => {
                 let mut slice = pick(sim.slices.values(), choice)?;
                 slice.metadata.labels.0.iter_mut().find(|(k, _)| k == key)?.1 = value.into();
                 slice.metadata.generation += 1;
-                sim.foreign_slice(slice);
+                sim.put_slice_as_other_client(slice);
             }
             Op::Backup => {
                 self.slices = sim.slices.values().cloned().collect();
                 self.endpoints = sim.endpoints.values().cloned().collect();
             }
-            Op::RestoreSlice { choice, owners } => {
+            Op::RestoreSlice { choice, keep_owners } => {
                 let mut slice = pick(self.slices.iter(), choice)?;
                 if sim.slices.contains_key(&slice.metadata.name) {
-                    sim.foreign_delete_slice(&slice.metadata.name);
+                    sim.delete_slice_as_other_client(&slice.metadata.name);
                 }
                 slice.metadata.uid = uid;
-                slice.metadata.owner_references.retain(|_| owners);
-                sim.foreign_slice(slice);
+                slice.metadata.owner_references.retain(|_| keep_owners);
+                sim.put_slice_as_other_client(slice);
             }
             Op::RestoreEndpoints(choice) => {
                 let mut object = pick(self.endpoints.iter(), choice)?;
                 if sim.endpoints.contains_key(&object.metadata.name) {
-                    sim.foreign_delete_endpoints(&object.metadata.name);
+                    sim.delete_endpoints_as_other_client(&object.metadata.name);
                 }
                 object.metadata.uid = uid;
-                sim.foreign_endpoints(object);
+                sim.put_endpoints_as_other_client(object);
             }
             Op::NextWrite(outcome) => sim.write_outcomes.push(outcome),
             Op::DeliverOne => _ = sim.deliver_next(),
             Op::ReconcileOne(choice) => sim.reconcile_one(choice),
-            Op::Pause => self.settle_and_check(),
+            Op::SettleAndCheck => self.settle_and_check(),
             Op::Relist => sim.interrupt_watches(),
             Op::Restart => sim.restart(),
         }
@@ -239,8 +241,8 @@ impl History {
         fresh.pods.clone_from(&self.sim.pods);
         fresh.nodes.clone_from(&self.sim.nodes);
         fresh.restore(&self.sim.backup());
-        // As in upstream, Endpoints without a Service are deleted only at start-up, because a restore from a backup creates the Endpoints
-        // before the Service.
+        // Endpoints objects that have no Service are hidden from the fresh controller. It would delete them at start-up, as upstream does.
+        // A running controller keeps them, because a restore from a backup creates the Endpoints before the Service.
         fresh.endpoints.retain(|name, _| self.sim.services.contains_key(name));
         fresh.restart();
         assert_eq!(fresh.settle(), 0, "a fresh controller wrote {:?}", fresh.writes);
@@ -255,15 +257,15 @@ impl History {
             addresses
         };
         let managed_by = |manager: &str| {
-            let slices = sim.slices_of(name).filter(|s| labelled(&s.metadata, keys::MANAGED_BY, manager));
+            let slices = sim.slices_of(name).filter(|s| has_label(&s.metadata, keys::MANAGED_BY, manager));
             sorted(slices.flat_map(|s| &s.endpoints).map(|e| e.addresses[0].clone()).collect())
         };
-        let in_endpoints = sorted(sim.in_endpoints(name));
-        let mirrored = if service.spec.selector.is_none() { &in_endpoints[..] } else { &[] };
+        let endpoints_addresses = sorted(sim.endpoints_addresses(name));
+        let mirrored = if service.spec.selector.is_none() { &endpoints_addresses[..] } else { &[] };
         assert_eq!(managed_by(keys::MIRROR_MANAGER), mirrored, "mirror of {name}");
         if service.spec.r#type == "ExternalName" {
             let from_pods = |e: &EndpointsWire| {
-                labelled(&e.metadata, keys::ENDPOINTS_MANAGED_BY, keys::ENDPOINTS_MANAGER)
+                has_label(&e.metadata, keys::ENDPOINTS_MANAGED_BY, keys::ENDPOINTS_MANAGER)
             };
             assert!(!sim.endpoints.get(name).is_some_and(from_pods), "ExternalName {name} has Endpoints");
         } else if service.spec.selector.is_some() {
@@ -273,7 +275,7 @@ impl History {
                 .filter(|(pod, ..)| sim.nodes.contains_key(&sim.pods[pod].spec.node_name));
             let wanted = sorted(pods.map(|(_, ip, _)| ip).collect());
             assert_eq!(managed_by(keys::SLICE_MANAGER), wanted, "slices of {name}");
-            assert_eq!(in_endpoints, wanted, "Endpoints of {name}");
+            assert_eq!(endpoints_addresses, wanted, "Endpoints of {name}");
         }
     }
 }
@@ -309,11 +311,11 @@ const POD: Op = Op::Pod { id: 0, app: "web", node: 1, ready: true };
 const WEB: Op = Op::Service("web", ServiceVariant::Selector);
 
 #[rstest::rstest]
-#[case::slice_before_service(&[Op::RestoreSlice { choice: 1, owners: false }, Op::Pause, POD, WEB])]
-#[case::mirror_before_endpoints(&[Op::RestoreSlice { choice: 0, owners: false }])]
-#[case::endpoints_replaced_during_a_relist(&[POD, WEB, Op::Pause, Op::RestoreEndpoints(1), Op::Relist])]
-#[case::node_deleted(&[POD, WEB, Op::Pause, Op::DeleteNode(1)])]
-#[case::external_name_without_selector(&[POD, WEB, Op::Pause, Op::Service("web", ServiceVariant::ExternalName)])]
+#[case::slice_before_service(&[Op::RestoreSlice { choice: 1, keep_owners: false }, Op::SettleAndCheck, POD, WEB])]
+#[case::mirror_before_endpoints(&[Op::RestoreSlice { choice: 0, keep_owners: false }])]
+#[case::endpoints_replaced_during_a_relist(&[POD, WEB, Op::SettleAndCheck, Op::RestoreEndpoints(1), Op::Relist])]
+#[case::node_deleted(&[POD, WEB, Op::SettleAndCheck, Op::DeleteNode(1)])]
+#[case::external_name_without_selector(&[POD, WEB, Op::SettleAndCheck, Op::Service("web", ServiceVariant::ExternalName)])]
 fn selected_event_orders_converge_to_the_state_of_a_fresh_controller(#[case] ops: &[Op]) {
     run(ops);
 }
@@ -324,6 +326,6 @@ fn deleting_a_service_with_cascade_orphan_keeps_its_slice() {
     sim.change_service("web", |s| s.metadata.deletion_timestamp = Some("2031-01-01T00:00:00Z".into()));
     let mut slice = only_slice(&sim, "web").clone();
     slice.metadata.owner_references.clear();
-    sim.foreign_slice(slice);
+    sim.put_slice_as_other_client(slice);
     assert_eq!(sim.settle(), 0);
 }

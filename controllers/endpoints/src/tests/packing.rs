@@ -1,5 +1,7 @@
 //! Compares the number of writes and the sizes of the slices with a model of Kubernetes' packing, starting from random existing slices. The
 //! model covers only the choices that Kubernetes does not make arbitrarily.
+//!
+//! Packing is the assignment of endpoints to slices. A port group is a set of pods with the same ports, which can therefore share a slice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,33 +14,41 @@ use service_client::objects::{
 use super::server::{Sim, named_port, pod, service, with_ports};
 
 const MAX: usize = 4;
-/// The number of the port group that has no ports. Pods are in the groups 0 and 1, and group 2 has a port that no pod has.
+/// The ID of the port group that has no ports. Pods are in the groups 0 and 1, and group 2 has a port that no pod has.
 const PORTLESS_GROUP: u8 = 3;
 
-/// An existing slice. Each of its `members` is the number of a pod, and whether that pod's endpoint is up to date.
+/// An existing slice. Each entry of `members` has a pod's ID, and a flag that says whether the pod's endpoint is up to date.
 #[derive(Clone, Debug)]
 struct ExistingSlice {
     group: u8,
     members: Vec<(u8, bool)>,
-    labelled: bool,
+    /// Whether the slice's labels are up to date.
+    has_current_labels: bool,
+    /// Whether the Service owns the slice.
     owned: bool,
 }
 
 fn slice() -> impl Strategy<Value = ExistingSlice> {
     let members = prop::collection::vec((0..24_u8, prop::bool::weighted(0.8)), 0..7);
-    let (labelled, owned) = (prop::bool::weighted(0.75), prop::bool::weighted(0.8));
-    (0..=PORTLESS_GROUP, members, labelled, owned)
-        .prop_map(|(group, members, labelled, owned)| ExistingSlice { group, members, labelled, owned })
+    let (has_current_labels, owned) = (prop::bool::weighted(0.75), prop::bool::weighted(0.8));
+    (0..=PORTLESS_GROUP, members, has_current_labels, owned).prop_map(
+        |(group, members, has_current_labels, owned)| ExistingSlice {
+            group,
+            members,
+            has_current_labels,
+            owned,
+        },
+    )
 }
 
-/// Generates slices in which no pod appears twice, because it is arbitrary which of two copies is removed.
-fn existing_slices() -> impl Strategy<Value = Vec<ExistingSlice>> {
-    prop::collection::vec(slice(), 0..6).prop_map(|mut found| {
+/// Generates slices in which no pod appears twice, because Kubernetes would choose arbitrarily which copy to remove.
+fn slices_without_duplicates() -> impl Strategy<Value = Vec<ExistingSlice>> {
+    prop::collection::vec(slice(), 0..6).prop_map(|mut existing_slices| {
         let mut used = BTreeSet::new();
-        for slice in &mut found {
+        for slice in &mut existing_slices {
             slice.members.retain(|(pod, _)| used.insert(*pod));
         }
-        found
+        existing_slices
     })
 }
 
@@ -51,70 +61,70 @@ struct Outcome {
     sizes: BTreeMap<u8, Vec<usize>>,
 }
 
-fn fill(size: &mut usize, rest: &mut usize) {
-    let more = MAX.saturating_sub(*size).min(*rest);
+fn fill(size: &mut usize, unplaced: &mut usize) {
+    let more = MAX.saturating_sub(*size).min(*unplaced);
     *size += more;
-    *rest -= more;
+    *unplaced -= more;
 }
 
-/// The model of Kubernetes' packing. `wanted` has the pods of each port group, and `found` the existing slices.
-fn model(wanted: &BTreeMap<u8, BTreeSet<u8>>, found: &[ExistingSlice]) -> Outcome {
-    let mut out = Outcome::default();
-    let mut deleted: Vec<&ExistingSlice> = found.iter().filter(|s| !s.owned).collect();
+/// The model of Kubernetes' packing. `desired` has the pods of each port group.
+fn model(desired: &BTreeMap<u8, BTreeSet<u8>>, existing_slices: &[ExistingSlice]) -> Outcome {
+    let mut outcome = Outcome::default();
+    let mut deleted: Vec<&ExistingSlice> = existing_slices.iter().filter(|s| !s.owned).collect();
     let mut created: Vec<(u8, usize)> = Vec::new();
-    for (group, pods) in wanted {
-        let (mut written, mut unchanged, mut rest) = (Vec::new(), Vec::new(), pods.len());
-        for slice in found.iter().filter(|s| s.owned && s.group == *group) {
+    for (group, pods) in desired {
+        let (mut written, mut unchanged, mut unplaced) = (Vec::new(), Vec::new(), pods.len());
+        for slice in existing_slices.iter().filter(|s| s.owned && s.group == *group) {
             let kept: Vec<_> = slice.members.iter().filter(|(pod, _)| pods.contains(pod)).collect();
-            rest -= kept.len();
+            unplaced -= kept.len();
             let changed = kept.len() != slice.members.len() || kept.iter().any(|(_, is_current)| !is_current);
             match (changed, kept.len()) {
                 (true, 0) => deleted.push(slice),
-                (false, size) if slice.labelled => unchanged.push(size),
+                (false, size) if slice.has_current_labels => unchanged.push(size),
                 (_, size) => written.push(size),
             }
         }
         written.sort_unstable_by(|a, b| b.cmp(a));
         for size in &mut written {
-            fill(size, &mut rest);
+            fill(size, &mut unplaced);
         }
-        while rest > 0 {
-            let fits = |size: &&mut usize| rest < MAX && **size + rest <= MAX;
+        while unplaced > 0 {
+            let fits = |size: &&mut usize| unplaced < MAX && **size + unplaced <= MAX;
             if let Some(best) = unchanged.iter_mut().filter(fits).max() {
-                written.push(*best + rest);
+                written.push(*best + unplaced);
                 let taken = *best;
                 unchanged.remove(unchanged.iter().position(|size| *size == taken).unwrap());
-                rest = 0;
+                unplaced = 0;
             } else {
-                created.push((*group, rest.min(MAX)));
-                rest -= rest.min(MAX);
+                created.push((*group, unplaced.min(MAX)));
+                unplaced -= unplaced.min(MAX);
             }
         }
-        out.updates += written.len();
-        out.sizes.entry(*group).or_default().extend(written.into_iter().chain(unchanged));
+        outcome.updates += written.len();
+        outcome.sizes.entry(*group).or_default().extend(written.into_iter().chain(unchanged));
     }
-    deleted.extend(found.iter().filter(|s| s.owned && !wanted.contains_key(&s.group)));
-    if found.len() == deleted.len() && created.is_empty() {
+    deleted.extend(existing_slices.iter().filter(|s| s.owned && !desired.contains_key(&s.group)));
+    if existing_slices.len() == deleted.len() && created.is_empty() {
         match deleted[..] {
-            [one] if one.group == PORTLESS_GROUP && one.members.is_empty() && one.labelled => {
-                out.sizes.entry(PORTLESS_GROUP).or_default().push(0);
+            [only] if only.group == PORTLESS_GROUP && only.members.is_empty() && only.has_current_labels => {
+                outcome.sizes.entry(PORTLESS_GROUP).or_default().push(0);
                 deleted.clear();
             }
             _ => created.push((PORTLESS_GROUP, 0)),
         }
     }
-    let recycled = deleted.iter().filter(|s| s.owned).count().min(created.len());
-    out.updates += recycled;
-    out.creates = created.len() - recycled;
-    out.deletes = deleted.len() - recycled;
+    let reused = deleted.iter().filter(|s| s.owned).count().min(created.len());
+    outcome.updates += reused;
+    outcome.creates = created.len() - reused;
+    outcome.deletes = deleted.len() - reused;
     for (group, size) in created {
-        out.sizes.entry(group).or_default().push(size);
+        outcome.sizes.entry(group).or_default().push(size);
     }
-    for sizes in out.sizes.values_mut() {
+    for sizes in outcome.sizes.values_mut() {
         sizes.sort_unstable();
     }
-    out.sizes.retain(|_, sizes| !sizes.is_empty());
-    out
+    outcome.sizes.retain(|_, sizes| !sizes.is_empty());
+    outcome
 }
 
 fn port_number(group: u8) -> i32 {
@@ -144,7 +154,7 @@ fn slice_object(index: usize, existing: &ExistingSlice) -> SliceWire {
         (keys::MANAGED_BY.to_owned(), keys::SLICE_MANAGER.to_owned()),
         (keys::SERVICE_NAME.to_owned(), "web".to_owned()),
     ];
-    if !existing.labelled {
+    if !existing.has_current_labels {
         labels.push(("odd".into(), "label".into()));
     }
     labels.sort();
@@ -164,9 +174,9 @@ fn slice_object(index: usize, existing: &ExistingSlice) -> SliceWire {
     SliceWire {
         kind: service_client::objects::KindWire::default(),
         metadata: MetaWire {
-            name: format!("there-{index}"),
+            name: format!("existing-{index}"),
             namespace: "default".into(),
-            uid: format!("uid-there-{index}"),
+            uid: format!("uid-existing-{index}"),
             labels: Pairs(labels),
             owner_references: vec![owner],
             ..MetaWire::default()
@@ -177,21 +187,21 @@ fn slice_object(index: usize, existing: &ExistingSlice) -> SliceWire {
     }
 }
 
-fn actual_outcome(pods: &BTreeSet<u8>, found: &[ExistingSlice]) -> Outcome {
+fn actual_outcome(pods: &BTreeSet<u8>, existing_slices: &[ExistingSlice]) -> Outcome {
     let mut sim = Sim::new(MAX);
     for i in pods {
         let pod = pod(&format!("p{i}"), "web", &format!("10.1.0.{i}"));
         sim.pod(with_ports(pod, &[("http", port_number(i % 2), "TCP")]));
     }
-    for (index, existing) in found.iter().enumerate() {
-        sim.foreign_slice(slice_object(index, existing));
+    for (index, existing) in existing_slices.iter().enumerate() {
+        sim.put_slice_as_other_client(slice_object(index, existing));
     }
     let mut web = service("web", "web");
     web.spec.ports = vec![named_port("", 80, "http")];
     sim.service(web);
     sim.settle();
     let count = |verb| sim.writes.get(&("endpointslices", verb)).copied().unwrap_or_default();
-    let mut out = Outcome {
+    let mut outcome = Outcome {
         creates: count("create"),
         updates: count("update"),
         deletes: count("delete"),
@@ -200,21 +210,21 @@ fn actual_outcome(pods: &BTreeSet<u8>, found: &[ExistingSlice]) -> Outcome {
     for slice in sim.slices_of("web") {
         let group =
             slice.ports.first().map_or(PORTLESS_GROUP, |p| u8::try_from(p.port.unwrap() - 8080).unwrap());
-        out.sizes.entry(group).or_default().push(slice.endpoints.len());
+        outcome.sizes.entry(group).or_default().push(slice.endpoints.len());
     }
-    for sizes in out.sizes.values_mut() {
+    for sizes in outcome.sizes.values_mut() {
         sizes.sort_unstable();
     }
-    out
+    outcome
 }
 
 /// Applies the only intended difference from upstream. If all pods of a slice now have other ports, our controller updates the slice's
 /// ports, whereas upstream redistributes the pods.
-fn with_new_ports(wanted: &BTreeMap<u8, BTreeSet<u8>>, slice: &ExistingSlice) -> ExistingSlice {
-    let group_of = |pod: &u8| wanted.iter().find(|(_, pods)| pods.contains(pod)).map(|(group, _)| *group);
+fn with_new_ports(desired: &BTreeMap<u8, BTreeSet<u8>>, slice: &ExistingSlice) -> ExistingSlice {
+    let group_of = |pod: &u8| desired.iter().find(|(_, pods)| pods.contains(pod)).map(|(group, _)| *group);
     match slice.members.iter().find_map(|(pod, _)| group_of(pod)) {
         Some(group) if slice.members.iter().all(|(pod, _)| group_of(pod) != Some(slice.group)) => {
-            ExistingSlice { group, labelled: false, ..slice.clone() }
+            ExistingSlice { group, has_current_labels: false, ..slice.clone() }
         }
         _ => slice.clone(),
     }
@@ -226,13 +236,13 @@ proptest! {
     #[test]
     fn slices_are_packed_with_the_same_writes_as_upstream(
         pods in prop::collection::btree_set(0..20_u8, 0..14),
-        found in existing_slices(),
+        existing_slices in slices_without_duplicates(),
     ) {
-        let mut wanted: BTreeMap<u8, BTreeSet<u8>> = BTreeMap::new();
+        let mut desired: BTreeMap<u8, BTreeSet<u8>> = BTreeMap::new();
         for i in &pods {
-            wanted.entry(i % 2).or_default().insert(*i);
+            desired.entry(i % 2).or_default().insert(*i);
         }
-        let updated: Vec<ExistingSlice> = found.iter().map(|slice| with_new_ports(&wanted, slice)).collect();
-        prop_assert_eq!(actual_outcome(&pods, &found), model(&wanted, &updated));
+        let updated: Vec<ExistingSlice> = existing_slices.iter().map(|slice| with_new_ports(&desired, slice)).collect();
+        prop_assert_eq!(actual_outcome(&pods, &existing_slices), model(&desired, &updated));
     }
 }

@@ -18,9 +18,9 @@ use crate::context::Context;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteOutcome {
     /// It is stored, and the response arrives.
-    Done,
+    Stored,
     /// It is stored, but the response is lost.
-    Lost,
+    ResponseLost,
     /// It times out without being stored, so the client does not know the result.
     Timeout,
     /// It conflicts with a write of another client.
@@ -29,6 +29,7 @@ pub(crate) enum WriteOutcome {
     Busy,
 }
 
+/// A simulated cluster: the API server's objects, and one controller process.
 pub(crate) struct Sim {
     pub(crate) context: Arc<Context>,
     pub(super) outbox: Arc<Outbox>,
@@ -45,16 +46,19 @@ pub(crate) struct Sim {
     pub(crate) service_to_check_after_writes: Option<String>,
     /// Simulates admission. The function may change the metadata of a create or an update, or reject the write by returning false.
     pub(crate) admit: fn(Verb, &mut MetaWire) -> bool,
+    /// The outcomes of the next writes. Each write pops the last entry. If the list is empty, writes succeed.
     pub(crate) write_outcomes: Vec<WriteOutcome>,
-    /// Whether another client deletes the objects that a read returns, before the response arrives.
+    /// If true, another client deletes the objects of each read while the response is on its way.
     pub(crate) delete_during_read: bool,
     /// The number of rejected writes.
     pub(crate) rejected: usize,
+    /// The number of stored writes, by resource and verb.
     pub(crate) writes: BTreeMap<(&'static str, &'static str), usize>,
     pub(crate) events: Vec<Note>,
     version: u64,
 }
 
+/// The slices, the Endpoints and the server's resource version.
 pub(crate) type Backup = (BTreeMap<String, SliceWire>, BTreeMap<String, EndpointsWire>, u64);
 
 #[derive(Clone, Debug)]
@@ -110,7 +114,7 @@ pub(crate) fn with_ports(mut pod: PodWire, ports: &[(&str, i32, &str)]) -> PodWi
     pod
 }
 
-/// A Service that selects `app=APP` on port 80.
+/// A Service with port 80 and the selector `app=APP`.
 pub(crate) fn service(name: &str, app: &str) -> ServiceWire {
     ServiceWire {
         metadata: MetaWire {
@@ -205,18 +209,18 @@ impl Sim {
 
     pub(crate) fn remove_pod(&mut self, name: &str) {
         self.pods.remove(name).unwrap();
-        self.deleted(ObjectKind::Pods, name, "");
+        self.deliver_delete_event(ObjectKind::Pods, name, "");
     }
 
     pub(crate) fn service_deleted(&self, name: &str) {
-        self.deleted(ObjectKind::Services, name, "");
+        self.deliver_delete_event(ObjectKind::Services, name, "");
     }
 
     pub(crate) fn node_deleted(&self, name: &str) {
-        self.deleted(ObjectKind::Nodes, name, "");
+        self.deliver_delete_event(ObjectKind::Nodes, name, "");
     }
 
-    fn deleted(&self, kind: ObjectKind, name: &str, version: &str) {
+    fn deliver_delete_event(&self, kind: ObjectKind, name: &str, version: &str) {
         let (name, namespace, resource_version) = (name.to_owned(), "default".to_owned(), version.to_owned());
         let object = IdentityWire { name, namespace, resource_version, ..IdentityWire::default() };
         self.context.update(|state| state.delete(kind, &object));
@@ -234,7 +238,7 @@ impl Sim {
     }
 
     /// Writes a slice as another client.
-    pub(crate) fn foreign_slice(&mut self, mut slice: SliceWire) {
+    pub(crate) fn put_slice_as_other_client(&mut self, mut slice: SliceWire) {
         self.version += 1;
         slice.metadata.resource_version = self.version.to_string();
         self.slices.insert(slice.metadata.name.clone(), slice.clone());
@@ -242,7 +246,7 @@ impl Sim {
     }
 
     /// Writes an `Endpoints` object as another client.
-    pub(crate) fn foreign_endpoints(&mut self, mut endpoints: EndpointsWire) {
+    pub(crate) fn put_endpoints_as_other_client(&mut self, mut endpoints: EndpointsWire) {
         self.version += 1;
         endpoints.metadata.resource_version = self.version.to_string();
         self.endpoints.insert(endpoints.metadata.name.clone(), endpoints.clone());
@@ -250,13 +254,13 @@ impl Sim {
     }
 
     /// Deletes a slice as another client.
-    pub(crate) fn foreign_delete_slice(&mut self, name: &str) {
+    pub(crate) fn delete_slice_as_other_client(&mut self, name: &str) {
         let slice = self.slices.remove(name).unwrap();
         self.emit(PendingEvent::SliceGone(slice.metadata));
     }
 
     /// Deletes an `Endpoints` object as another client.
-    pub(crate) fn foreign_delete_endpoints(&mut self, name: &str) {
+    pub(crate) fn delete_endpoints_as_other_client(&mut self, name: &str) {
         let mut endpoints = self.endpoints.remove(name).unwrap();
         self.version += 1;
         endpoints.metadata.resource_version = self.version.to_string();
@@ -294,13 +298,13 @@ impl Sim {
         match self.delayed.remove(0) {
             PendingEvent::Slice(slice) => _ = self.context.update(|state| state.apply_slice(slice)),
             PendingEvent::SliceGone(meta) => {
-                self.deleted(ObjectKind::Slices, &meta.name, &meta.resource_version);
+                self.deliver_delete_event(ObjectKind::Slices, &meta.name, &meta.resource_version);
             }
             PendingEvent::Endpoints(endpoints) => {
                 _ = self.context.update(|state| state.apply_endpoints(endpoints));
             }
             PendingEvent::EndpointsGone(meta) => {
-                self.deleted(ObjectKind::Endpoints, &meta.name, &meta.resource_version);
+                self.deliver_delete_event(ObjectKind::Endpoints, &meta.name, &meta.resource_version);
             }
         }
         true
@@ -319,7 +323,7 @@ impl Sim {
         });
     }
 
-    /// Replaces the process by a new one.
+    /// Simulates a restart of the controller process.
     pub(crate) fn restart(&mut self) {
         self.restart_with_mirror_limit(self.context.max_per_subset);
     }
@@ -337,15 +341,15 @@ impl Sim {
     }
 
     pub(super) fn write(&mut self, write: &Write) -> Answer<MetaWire> {
-        let outcome = self.write_outcomes.pop().unwrap_or(WriteOutcome::Done);
+        let outcome = self.write_outcomes.pop().unwrap_or(WriteOutcome::Stored);
         match outcome {
-            WriteOutcome::Done | WriteOutcome::Lost => {}
+            WriteOutcome::Stored | WriteOutcome::ResponseLost => {}
             WriteOutcome::Timeout => return Err(RequestError::Unknown("timed out".into())),
             WriteOutcome::Conflict => return Err(RequestError::Conflict("another client was faster".into())),
             WriteOutcome::Busy => return Err(RequestError::Busy { message: "busy".into(), after: None }),
         }
         let stored = self.execute(write).inspect_err(|_| self.rejected += 1)?;
-        if outcome == WriteOutcome::Lost {
+        if outcome == WriteOutcome::ResponseLost {
             Err(RequestError::Unknown("connection reset".into()))
         } else {
             Ok(stored)
@@ -429,7 +433,7 @@ impl Sim {
         Ok(new.metadata)
     }
 
-    /// The pods in the slices of a Service with their addresses and readiness, sorted.
+    /// Returns the pod name, the address and the readiness of each endpoint in a Service's slices. The result is sorted.
     pub(crate) fn published_endpoints(&self, service: &str) -> Vec<(String, String, bool)> {
         let mut listed: Vec<_> = self
             .slices_of(service)
@@ -444,13 +448,13 @@ impl Sim {
     }
 
     /// The addresses in the slices of a Service, sorted by the name of the pod.
-    pub(crate) fn in_slices(&self, service: &str) -> Vec<String> {
+    pub(crate) fn slice_addresses(&self, service: &str) -> Vec<String> {
         self.published_endpoints(service).into_iter().map(|(_, ip, _)| ip).collect()
     }
 
     /// The addresses in the `Endpoints` of a Service, with the ready ones first in each subset. The result is empty if the object does not
     /// exist.
-    pub(crate) fn in_endpoints(&self, service: &str) -> Vec<String> {
+    pub(crate) fn endpoints_addresses(&self, service: &str) -> Vec<String> {
         let subsets = self.endpoints.get(service).into_iter().flat_map(|e| &e.subsets);
         let addresses = subsets.flat_map(|s| s.addresses.iter().chain(&s.not_ready_addresses));
         addresses.map(|a| a.ip.clone()).collect()

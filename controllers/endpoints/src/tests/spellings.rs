@@ -3,7 +3,7 @@
 use service_client::keys;
 use service_client::objects::AddressWire;
 
-use super::objects::{annotation, endpoints, ready_since, service_without_selector, touch, with_ip};
+use super::objects::{annotation, endpoints, service_without_selector, set_ready_condition, touch, with_ip};
 use super::server::{Sim, pod, service, with_ports};
 
 #[test]
@@ -12,18 +12,18 @@ fn addresses_are_truncated_in_lexicographic_order() {
     for i in 0..1000 {
         sim.pod(pod(&format!("p{i}"), "web", &format!("10.9.{}.{}", i / 250, i % 250)));
     }
-    sim.pod(pod("early", "web", "10.10.0.1"));
+    sim.pod(pod("sorts-first", "web", "10.10.0.1"));
     sim.service(service("web", "web"));
     sim.settle();
-    let kept = sim.in_endpoints("web");
+    let kept = sim.endpoints_addresses("web");
     assert_eq!((kept.len(), kept[0].as_str()), (1000, "10.10.0.1"));
-    assert!(!kept.contains(&"10.9.3.99".to_owned()), "the last in this order is left out");
+    assert!(!kept.contains(&"10.9.3.99".to_owned()), "the lexicographically last address is left out");
 
     sim.restart_with_mirror_limit(2);
     sim.service(service_without_selector("custom"));
-    sim.foreign_endpoints(endpoints("custom", &["192.0.2.9", "192.0.2.100", "192.0.2.10"]));
+    sim.put_endpoints_as_other_client(endpoints("custom", &["192.0.2.9", "192.0.2.100", "192.0.2.10"]));
     sim.settle();
-    assert_eq!(sim.in_slices("custom"), ["192.0.2.10", "192.0.2.100"]);
+    assert_eq!(sim.slice_addresses("custom"), ["192.0.2.10", "192.0.2.100"]);
 }
 
 #[test]
@@ -33,9 +33,9 @@ fn a_subset_that_truncation_empties_is_omitted() {
         let pod = pod(&format!("p{i}"), "web", &format!("10.9.{}.{}", i / 250, i % 250));
         sim.pod(with_ports(pod, &[("http", 8080, "TCP")]));
     }
-    let mut late = with_ports(pod("late", "web", "10.10.0.1"), &[("http", 9090, "TCP")]);
-    ready_since(&mut late, false, "2031-01-01T00:00:00Z");
-    sim.pod(late);
+    let mut unready = with_ports(pod("unready", "web", "10.10.0.1"), &[("http", 9090, "TCP")]);
+    set_ready_condition(&mut unready, false, "2031-01-01T00:00:00Z");
+    sim.pod(unready);
     let mut web = service("web", "web");
     web.spec.ports = vec![super::server::named_port("", 80, "http")];
     sim.service(web);
@@ -61,7 +61,7 @@ fn the_over_capacity_annotation_is_set_repaired_and_removed() {
     for (_, value) in edited.metadata.annotations.0.iter_mut().filter(|(k, _)| k == keys::OVER_CAPACITY) {
         "warning".clone_into(value);
     }
-    sim.foreign_endpoints(edited);
+    sim.put_endpoints_as_other_client(edited);
     touch(&mut sim, "web");
     assert_eq!(sim.settle(), 1);
     assert_eq!(over_capacity(&sim).as_deref(), Some("truncated"));
@@ -78,24 +78,24 @@ fn the_over_capacity_annotation_is_set_repaired_and_removed() {
 #[test]
 fn addresses_are_written_in_canonical_form() {
     let mut sim = Sim::new(100);
-    sim.pod(with_ip(pod("p1", "six", ""), "FD00:0::A"));
-    let mut six = service("six", "six");
-    six.spec.ip_families = vec!["IPv6".into()];
-    sim.service(six);
-    sim.pod(with_ip(pod("p2", "four", ""), "::ffff:10.1.0.2"));
-    sim.service(service("four", "four"));
+    sim.pod(with_ip(pod("p1", "ipv6", ""), "FD00:0::A"));
+    let mut ipv6 = service("ipv6", "ipv6");
+    ipv6.spec.ip_families = vec!["IPv6".into()];
+    sim.service(ipv6);
+    sim.pod(with_ip(pod("p2", "ipv4", ""), "::ffff:10.1.0.2"));
+    sim.service(service("ipv4", "ipv4"));
     sim.settle();
     assert_eq!(
-        (sim.in_slices("six"), sim.in_endpoints("six")),
+        (sim.slice_addresses("ipv6"), sim.endpoints_addresses("ipv6")),
         (vec!["fd00::a".into()], vec!["fd00::a".into()])
     );
-    assert_eq!(sim.in_slices("four"), ["10.1.0.2"]);
+    assert_eq!(sim.slice_addresses("ipv4"), ["10.1.0.2"]);
 
     sim.service(service_without_selector("custom"));
     let mut custom = endpoints("custom", &["2001:DB8::1", "2001:db8:0::1", "010.1.0.3"]);
     custom.subsets[0].not_ready_addresses =
         vec![AddressWire { ip: "2001:db8::1".into(), ..AddressWire::default() }];
-    sim.foreign_endpoints(custom);
+    sim.put_endpoints_as_other_client(custom);
     sim.settle();
     let mut listed = sim.published_endpoints("custom");
     listed.sort();

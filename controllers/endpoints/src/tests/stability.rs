@@ -1,4 +1,4 @@
-//! A pod stays in its slice, because some readers forget an endpoint that moves.
+//! A pod stays in its slice, because some consumers of EndpointSlices drop an endpoint that moves from one slice to another.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,9 +19,11 @@ fn reconcile(sim: &mut Sim) -> Option<Duration> {
 }
 
 fn slice_by_pod(sim: &Sim) -> BTreeMap<String, String> {
-    let of_pods = (keys::MANAGED_BY.to_owned(), keys::SLICE_MANAGER.to_owned());
-    let pairs =
-        sim.slices_of("web").filter(|slice| slice.metadata.labels.0.contains(&of_pods)).flat_map(|slice| {
+    let managed_by_label = (keys::MANAGED_BY.to_owned(), keys::SLICE_MANAGER.to_owned());
+    let pairs = sim
+        .slices_of("web")
+        .filter(|slice| slice.metadata.labels.0.contains(&managed_by_label))
+        .flat_map(|slice| {
             let pods =
                 slice.endpoints.iter().map(|endpoint| endpoint.target_ref.clone().unwrap().name.unwrap());
             pods.map(|pod| (pod, slice.metadata.name.clone()))
@@ -105,12 +107,12 @@ fn without_a_selector_a_pod_stays_in_its_slice_until_it_leaves_the_endpoints_obj
     endpoints.subsets[0]
         .addresses
         .retain(|address| !["10.0.0.0", "10.0.0.10"].contains(&address.ip.as_str()));
-    sim.foreign_endpoints(endpoints);
+    sim.put_endpoints_as_other_client(endpoints);
     sim.settle();
     expected.retain(|pod, _| pod != "p0" && pod != "p10");
     assert_eq!(slice_by_pod(&sim), expected);
 
-    sim.foreign_delete_endpoints("web");
+    sim.delete_endpoints_as_other_client("web");
     sim.settle();
     assert_eq!(sim.slices.len(), 0);
 }
@@ -145,7 +147,7 @@ fn a_new_ready_pod_is_stored_before_the_last_old_one_becomes_unready() {
 }
 
 #[test]
-fn a_leftover_slice_does_not_replace_the_mirror_when_the_selector_returns() {
+fn restoring_the_selector_keeps_the_mirrored_slice_until_the_pods_are_published_again() {
     let mut sim = sim_with_sparse_slices();
     sim.change_service("web", |service| service.spec.selector = None);
     sim.settle();

@@ -1,5 +1,6 @@
-//! The trigger time of every write is the earliest readiness transition that no earlier reconcile of the Service has seen. This test
-//! compares the controllers with a model of that Kubernetes rule, on random histories.
+//! Compares the annotation `last-change-trigger-time` with a model of Kubernetes' rule, on random sequences of changes.
+//!
+//! The rule: a reconcile considers the readiness transitions that are new since the Service's last reconcile, and writes the earliest time.
 
 use std::collections::BTreeMap;
 
@@ -21,17 +22,17 @@ enum Op {
     /// A pod's readiness changes at this time.
     ToggleReady(u8, i64),
     /// Only the transition time of a pod's Ready condition changes.
-    Time(u8, i64),
+    SetTransitionTime(u8, i64),
     /// The pod gets or loses its address.
-    Address(u8),
+    ToggleAddress(u8),
     /// The pod joins or leaves the Service.
-    Move(u8),
+    ToggleSelected(u8),
     /// The Service's labels change.
-    Label(u8),
+    LabelService(u8),
     /// The Service is updated in a way that does not affect its endpoints.
-    Touch,
+    TouchService,
     /// Another client edits the Endpoints object.
-    Edit,
+    EditEndpoints,
 }
 
 fn op() -> impl Strategy<Value = Op> {
@@ -40,12 +41,12 @@ fn op() -> impl Strategy<Value = Op> {
         4 => (0..5_u8).prop_map(Op::Add),
         2 => (0..5_u8).prop_map(Op::Remove),
         5 => (0..5_u8, time.clone()).prop_map(|(i, t)| Op::ToggleReady(i, t)),
-        3 => (0..5_u8, time).prop_map(|(i, t)| Op::Time(i, t)),
-        4 => (0..5_u8).prop_map(Op::Address),
-        2 => (0..5_u8).prop_map(Op::Move),
-        1 => (0..3_u8).prop_map(Op::Label),
-        2 => Just(Op::Touch),
-        1 => Just(Op::Edit),
+        3 => (0..5_u8, time).prop_map(|(i, t)| Op::SetTransitionTime(i, t)),
+        4 => (0..5_u8).prop_map(Op::ToggleAddress),
+        2 => (0..5_u8).prop_map(Op::ToggleSelected),
+        1 => (0..3_u8).prop_map(Op::LabelService),
+        2 => Just(Op::TouchService),
+        1 => Just(Op::EditEndpoints),
     ]
 }
 
@@ -60,10 +61,12 @@ struct ModelPod {
 /// The model of one controller: the content and the trigger time of its last write, and the transitions that it has seen.
 #[derive(Debug, Default)]
 struct ModelController {
+    /// The first element is the Service's label value plus one, or 0 before the first write. The second has the ID and the readiness of
+    /// each published pod.
     content: (u8, Vec<(u8, bool)>),
     trigger: Option<i64>,
     edited: bool,
-    known: bool,
+    has_reconciled: bool,
     seen: BTreeMap<u8, i64>,
 }
 
@@ -71,10 +74,11 @@ impl ModelController {
     fn reconcile(&mut self, pods: &BTreeMap<u8, ModelPod>, label: u8) {
         let selected: BTreeMap<u8, i64> =
             pods.iter().filter(|(_, p)| p.selected).filter_map(|(i, p)| Some((*i, p.time?))).collect();
-        let fresh = selected.iter().filter(|(i, time)| self.seen.get(i).is_none_or(|seen| time > &seen));
-        let fresh = fresh.map(|(_, time)| *time).min();
+        let unseen = selected.iter().filter(|(i, time)| self.seen.get(i).is_none_or(|seen| time > &seen));
+        let earliest = unseen.map(|(_, time)| *time).min();
         self.seen = selected;
-        let trigger = if std::mem::replace(&mut self.known, true) { fresh } else { Some(CREATED) };
+        let trigger =
+            if std::mem::replace(&mut self.has_reconciled, true) { earliest } else { Some(CREATED) };
         let published = pods.iter().filter(|(_, p)| p.selected && p.has_address).map(|(i, p)| (*i, p.ready));
         let content = (label + 1, published.collect::<Vec<_>>());
         if self.content != content || self.edited {
@@ -141,13 +145,13 @@ fn apply(op: &Op, sim: &mut Sim, model: &mut Model) {
             });
             model.pod(i, true, |p| (p.ready, p.time) = (!p.ready, Some(CREATED + time)));
         }
-        Op::Time(i, time) => {
+        Op::SetTransitionTime(i, time) => {
             change(sim, i, |p| {
                 p.status.conditions[0].last_transition_time = Some(rfc3339(CREATED + time));
             });
             model.pod(i, false, |p| p.time = Some(CREATED + time));
         }
-        Op::Address(i) => {
+        Op::ToggleAddress(i) => {
             change(sim, i, |p| {
                 let ips = if p.status.pod_ips.is_empty() { vec![format!("10.1.0.{i}")] } else { Vec::new() };
                 p.status.pod_ip = ips.first().cloned().unwrap_or_default();
@@ -155,28 +159,28 @@ fn apply(op: &Op, sim: &mut Sim, model: &mut Model) {
             });
             model.pod(i, true, |p| p.has_address = !p.has_address);
         }
-        Op::Move(i) => {
+        Op::ToggleSelected(i) => {
             change(sim, i, |p| {
                 let app = if p.metadata.labels.0[0].1 == "web" { "other" } else { "web" };
                 p.metadata.labels = Pairs(vec![("app".into(), app.into())]);
             });
             model.pod(i, true, |p| p.selected = !p.selected);
         }
-        Op::Label(value) => {
+        Op::LabelService(value) => {
             sim.change_service("web", |s| {
                 s.metadata.labels = Pairs(vec![("value".into(), value.to_string())]);
             });
             model.label = value;
             model.reconcile();
         }
-        Op::Touch => {
+        Op::TouchService => {
             sim.change_service("web", |s| s.metadata.annotations.0.push(("note".into(), "new".into())));
             model.reconcile();
         }
-        Op::Edit => {
+        Op::EditEndpoints => {
             let mut edited: EndpointsWire = sim.endpoints["web"].clone();
             edited.metadata.labels.0.push(("edited".into(), "by-hand".into()));
-            sim.foreign_endpoints(edited);
+            sim.put_endpoints_as_other_client(edited);
             model.endpoints.edited = true;
             model.endpoints.reconcile(&model.pods, model.label);
         }

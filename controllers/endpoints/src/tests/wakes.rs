@@ -4,7 +4,7 @@ use service_client::objects::{IgnoredValue, PortWire};
 use service_controllers_runtime::{controller::Controller, reconcile::pacing::Urgency};
 
 use super::objects::{
-    annotation, endpoints, only_slice, ready_since, service_without_selector, sim_with_two_pods,
+    annotation, endpoints, only_slice, service_without_selector, set_ready_condition, sim_with_two_pods,
     trigger_times,
 };
 use super::server::Sim;
@@ -13,11 +13,11 @@ use super::server::Sim;
 fn a_mirror_is_not_reconciled_when_the_labels_of_its_service_change() {
     let mut sim = Sim::new(100);
     sim.service(service_without_selector("custom"));
-    sim.foreign_endpoints(endpoints("custom", &["10.1.0.9"]));
+    sim.put_endpoints_as_other_client(endpoints("custom", &["10.1.0.9"]));
     sim.settle();
     let mut edited = only_slice(&sim, "custom").clone();
     edited.metadata.annotations.0.push(("note".into(), "mine".into()));
-    sim.foreign_slice(edited);
+    sim.put_slice_as_other_client(edited);
     assert_eq!(sim.settle(), 0);
     sim.change_service("custom", |s| s.metadata.labels.0.push(("tier".into(), "back".into())));
     assert_eq!(sim.settle(), 0);
@@ -25,18 +25,18 @@ fn a_mirror_is_not_reconciled_when_the_labels_of_its_service_change() {
 
     let mut changed = endpoints("custom", &["10.1.0.9"]);
     changed.subsets[0].ports = vec![PortWire { port: Some(81), ..PortWire::default() }];
-    sim.foreign_endpoints(changed);
+    sim.put_endpoints_as_other_client(changed);
     assert_eq!(sim.settle(), 1);
 }
 
 #[test]
 fn recreating_deleted_endpoints_is_debounced_in_case_the_service_was_deleted() {
     let mut sim = sim_with_two_pods();
-    sim.foreign_delete_endpoints("web");
+    sim.delete_endpoints_as_other_client("web");
     let work = sim.take_work();
     let urgency =
         work.iter().find(|(key, _)| key.controller == Controller::Endpoints).map(|(_, urgency)| *urgency);
-    assert_eq!(urgency, Some(Urgency::Settle));
+    assert_eq!(urgency, Some(Urgency::Settle), "the reconcile is debounced");
 }
 
 #[test]
@@ -44,16 +44,17 @@ fn any_update_of_a_terminating_pod_triggers_a_reconcile() {
     let mut sim = sim_with_two_pods();
     sim.change_pod("p1", |p| p.metadata.deletion_timestamp = Some(IgnoredValue));
     sim.settle();
-    sim.change_pod("p1", |p| ready_since(p, true, "2031-01-01T00:00:02Z"));
+    // This update causes no write. The only sign of its reconcile is that the next trigger time is 00:00:03 instead of 00:00:02.
+    sim.change_pod("p1", |p| set_ready_condition(p, true, "2031-01-01T00:00:02Z"));
     assert_eq!(sim.settle(), 0);
-    sim.change_pod("p2", |p| ready_since(p, false, "2031-01-01T00:00:03Z"));
+    sim.change_pod("p2", |p| set_ready_condition(p, false, "2031-01-01T00:00:03Z"));
     sim.settle();
-    let third = Some("2031-01-01T00:00:03Z".to_owned());
-    assert_eq!(trigger_times(&sim, "web"), [third.clone(), third]);
+    let expected = Some("2031-01-01T00:00:03Z".to_owned());
+    assert_eq!(trigger_times(&sim, "web"), [expected.clone(), expected]);
 }
 
 #[test]
-fn only_a_first_ready_endpoint_is_as_urgent_as_a_removal() {
+fn work_is_flagged_as_first_endpoint_only_if_the_service_had_no_ready_endpoint() {
     let mut sim = sim_with_two_pods();
     for name in ["p1", "p2"] {
         sim.set_ready(name, false);
@@ -61,6 +62,7 @@ fn only_a_first_ready_endpoint_is_as_urgent_as_a_removal() {
     sim.settle();
     for (name, is_first) in [("p1", true), ("p2", false)] {
         sim.set_ready(name, true);
+        // The EndpointSlice controller and the Endpoints controller each have one queued item.
         assert_eq!(sim.first_endpoint_flags(), [is_first; 2]);
         sim.settle();
     }

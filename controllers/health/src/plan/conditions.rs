@@ -1,8 +1,9 @@
-//! Plans the patches that set the conditions of a slice's endpoints, and that later restore the conditions that its author wrote.
+//! Plans the patches that override the conditions of a slice's endpoints, and the patches that later restore the original conditions.
 //!
-//! While an endpoint differs from what its author wrote, the annotation [`ORIGINAL_CONDITIONS`] records the author's conditions. When no
-//! endpoint differs any more, a second patch removes the annotation and our entry in the managed fields. `endpoints` is an atomic list, so
-//! that entry would make the author's next server-side apply conflict.
+//! The author is the user or tool that wrote the slice. While the controller overrides the conditions of an endpoint, the annotation
+//! [`ORIGINAL_CONDITIONS`] records the author's conditions. After the last override ends, a second patch removes the annotation and our
+//! entry in the managed fields. If that entry stayed, the author's next server-side apply would conflict, because `endpoints` is an
+//! atomic list.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,7 +13,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use service_controllers_runtime::controller::ControllerId;
-use service_controllers_runtime::report::words::few;
+use service_controllers_runtime::report::words::few as short_list;
 
 use super::coverage::{Check, CheckedSlice};
 use crate::annotation::ORIGINAL_CONDITIONS;
@@ -30,7 +31,7 @@ pub(crate) struct SlicePatch {
 
 /// The conditions that an endpoint should have.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Wanted {
+pub(super) enum DesiredConditions {
     Unchanged,
     /// The conditions that the slice's author wrote.
     Original,
@@ -62,32 +63,38 @@ impl Readiness {
         Self { ready: self.ready.or(Some(true)), serving: self.serving.or(Some(true)) }
     }
 
-    /// Whether the controller could have written these conditions in place of `original`. If not, the author has written them since
-    /// `original` was recorded.
-    fn could_replace(self, original: Self) -> bool {
+    /// Whether these conditions could be the controller's override of `original`. An override sets both conditions and differs from
+    /// `original`. Any other conditions come from a later edit by the author.
+    fn could_be_override_of(self, original: Self) -> bool {
         self == self.with_defaults() && self != original.with_defaults()
     }
 }
 
-pub(super) fn patch(checked: &CheckedSlice<'_>, wanted: impl Fn(IpAddr) -> Wanted) -> Option<SlicePatch> {
+pub(super) fn patch(
+    checked: &CheckedSlice<'_>,
+    desired: impl Fn(IpAddr) -> DesiredConditions,
+) -> Option<SlicePatch> {
     if matches!(checked.check, Check::Invalid(_)) {
         return None;
     }
     let slice = checked.object;
     let stored =
         annotation(slice, ORIGINAL_CONDITIONS).map(|text| serde_json::from_str(text).unwrap_or_default());
-    let known = stored.clone().unwrap_or_else(|| unrecorded_originals(checked));
+    let earlier_originals = stored.clone().unwrap_or_else(|| unrecorded_originals(checked));
     let mut originals = Originals::new();
     let mut updated = endpoints(slice).to_vec();
     let mut changes = Vec::new();
     for endpoint in &mut updated {
         let Some(address) = address(endpoint) else { continue };
         let current = Readiness::of(endpoint);
-        let recorded = known.get(&address).copied().filter(|original| current.could_replace(*original));
+        let recorded = earlier_originals
+            .get(&address)
+            .copied()
+            .filter(|original| current.could_be_override_of(*original));
         let original = recorded.unwrap_or(current);
-        let new = readiness_for(endpoint, original, wanted(address));
-        // If an endpoint was already marked as failed when it was first seen, that state is not recorded and so never restored. This
-        // controller may well have set the mark itself.
+        let new = readiness_for(endpoint, original, desired(address));
+        // If the original conditions already say that the endpoint has failed, this controller may have written them itself. They are
+        // therefore neither recorded nor restored.
         if new != original && original != Readiness::FAILED {
             originals.insert(address, original);
         }
@@ -105,7 +112,7 @@ pub(super) fn patch(checked: &CheckedSlice<'_>, wanted: impl Fn(IpAddr) -> Wante
         body["endpoints"] = json!(updated);
         let ready = updated.iter().filter(|endpoint| is_ready(endpoint)).count();
         let summary =
-            format!("{}; {ready} of {} ready in the slice", few(changes.into_iter()), updated.len());
+            format!("{}; {ready} of {} ready in the slice", short_list(changes.into_iter()), updated.len());
         return Some(SlicePatch { slice: Arc::clone(slice), body, summary });
     }
     if originals.is_empty() {
@@ -116,23 +123,23 @@ pub(super) fn patch(checked: &CheckedSlice<'_>, wanted: impl Fn(IpAddr) -> Wante
     (stored != Some(originals)).then(|| SlicePatch { slice: Arc::clone(slice), body, summary })
 }
 
-/// Returns the conditions to write. The author's conditions are kept as written if they mean the same. A terminating endpoint never becomes
-/// ready.
-fn readiness_for(endpoint: &Endpoint, original: Readiness, wanted: Wanted) -> Readiness {
-    let explicit = match wanted {
-        Wanted::Unchanged => return Readiness::of(endpoint),
-        Wanted::Original => return original,
-        Wanted::Serving(false) => Readiness::FAILED,
-        Wanted::Serving(true) if is_terminating(endpoint) => {
+/// Returns the conditions to write. If the author's conditions already have the desired meaning, they are kept as written. A terminating
+/// endpoint never becomes ready.
+fn readiness_for(endpoint: &Endpoint, original: Readiness, desired: DesiredConditions) -> Readiness {
+    let explicit = match desired {
+        DesiredConditions::Unchanged => return Readiness::of(endpoint),
+        DesiredConditions::Original => return original,
+        DesiredConditions::Serving(false) => Readiness::FAILED,
+        DesiredConditions::Serving(true) if is_terminating(endpoint) => {
             Readiness { ready: Some(false), serving: Some(true) }
         }
-        Wanted::Serving(true) => Readiness::PASSED,
+        DesiredConditions::Serving(true) => Readiness::PASSED,
     };
     if original.with_defaults() == explicit { original } else { explicit }
 }
 
-/// Reconstructs the original conditions of the endpoints that version 0.2.0 marked as failed. That version did not record them, so only the
-/// controller's entry in the managed fields shows that it changed the endpoints.
+/// Reconstructs the original conditions of the endpoints that version 0.2.0 marked as failed. That version did not record the original
+/// conditions, so the only trace of its changes is the controller's entry in the managed fields.
 fn unrecorded_originals(checked: &CheckedSlice<'_>) -> Originals {
     if !owns_endpoints(checked.object) {
         return Originals::new();

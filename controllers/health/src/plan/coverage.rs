@@ -12,15 +12,15 @@ use crate::annotation::{HealthCheck, InvalidCheck};
 use crate::health::{Failure, Health};
 use crate::slice::{Slice, address, endpoints, takes_traffic};
 
-/// The maximum load of a namespace. A checked endpoint counts once for each of its probes in 10 s, and at least once.
+/// The maximum load of a namespace. The load is the number of probes in 10 s. If an endpoint's period exceeds 10 s, its load is still 1.
 pub(super) const NAMESPACE_LIMIT: usize = 10_000;
 
-/// A slice that has a health check, or has leftovers of a removed check.
+/// A slice that has a health check, or still has this controller's metadata from a removed check.
 pub(super) struct CheckedSlice<'a> {
     pub(super) slice: &'a Slice,
     pub(super) object: &'a Arc<EndpointSlice>,
     pub(super) check: Check,
-    /// The endpoints that have a prober, and their state.
+    /// The endpoints that have a prober (a task that probes the endpoint periodically), and their state.
     pub(super) endpoints: BTreeMap<IpAddr, Health>,
     /// The addresses that must not be probed.
     pub(super) refused: BTreeMap<IpAddr, Refusal>,

@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use service_client::text::Text;
 
+use self::conditions::DesiredConditions;
 pub(crate) use self::conditions::SlicePatch;
-use self::conditions::Wanted;
 use self::coverage::{Check, CheckedSlice};
 pub(crate) use self::warnings::{EventContent, Kind, Reference, resolved};
 use crate::addresses::Addresses;
@@ -25,12 +25,12 @@ use crate::slice::Slice;
 pub(crate) struct Input<'a> {
     /// All slices of the Service.
     pub(crate) slices: Vec<&'a Slice>,
-    /// The Service, if the Service object itself has the health check annotation, where it has no effect.
+    /// Set if the Service has the health check annotation by mistake. The annotation works only on slices.
     pub(crate) annotated_service: Option<&'a Reference>,
     pub(crate) addresses: &'a Addresses,
     /// The state of the endpoints that are already being probed.
     pub(crate) health: BTreeMap<ProbeKey, Health>,
-    /// How much of the namespace's limit on probes the other Services in the namespace use.
+    /// The load (probes in 10 s) of the other Services in the namespace. Each namespace has a limit on its total load.
     pub(crate) load_of_others: usize,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct Plan {
     /// The warnings that apply now, whether or not they have been emitted before.
     pub(crate) warnings: BTreeSet<EventContent>,
     pub(crate) unhealthy: Vec<(IpAddr, Failure)>,
-    /// The slices that have a health check, or have leftovers of a removed check.
+    /// The slices that have a health check, or still have this controller's metadata from a removed check.
     slices: Vec<Reference>,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct ProbeKey {
 #[derive(Debug)]
 pub(crate) struct Probe {
     pub(crate) check: Arc<HealthCheck>,
-    /// The state with which a new prober starts.
+    /// The initial state, in case a new task has to be started for this probe.
     pub(crate) health: Health,
 }
 
@@ -72,7 +72,9 @@ pub(crate) fn plan(input: &Input<'_>) -> Plan {
         plan.probes.extend(checked.probes());
         plan.load += checked.load();
         plan.is_limited |= matches!(checked.check, Check::Limited);
-        plan.patches.extend(conditions::patch(checked, |address| wanted(checked, address, family_health)));
+        plan.patches.extend(conditions::patch(checked, |address| {
+            desired_conditions(checked, address, family_health)
+        }));
         plan.warnings.extend(warnings::of_slice(checked, family_health, &input.slices, &checked_slices));
         plan.unhealthy.extend(checked.failures());
         plan.slices.push(Reference::new(Kind::EndpointSlice, &checked.object.metadata));
@@ -82,17 +84,22 @@ pub(crate) fn plan(input: &Input<'_>) -> Plan {
 }
 
 /// The conditions that an endpoint should have.
-fn wanted(checked: &CheckedSlice<'_>, address: IpAddr, family_health: FamilyHealth) -> Wanted {
+fn desired_conditions(
+    checked: &CheckedSlice<'_>,
+    address: IpAddr,
+    family_health: FamilyHealth,
+) -> DesiredConditions {
     let (check, health) = match (&checked.check, checked.health(address)) {
         (Check::Running(check), Some(health)) => (check, health),
         // A typo in the annotation must not send traffic to endpoints that are known to be dead.
-        (Check::Invalid(_), _) => return Wanted::Unchanged,
-        _ => return Wanted::Original,
+        (Check::Invalid(_), _) => return DesiredConditions::Unchanged,
+        _ => return DesiredConditions::Original,
     };
+    // `fails_open` means that if all endpoints fail, they all stay in service.
     match family_health {
-        FamilyHealth::AllFail if check.fails_open => Wanted::Serving(true),
-        FamilyHealth::Undecided if check.fails_open => Wanted::Unchanged,
-        _ => Wanted::Serving(health.is_healthy),
+        FamilyHealth::AllFail if check.fails_open => DesiredConditions::Serving(true),
+        FamilyHealth::Undecided if check.fails_open => DesiredConditions::Unchanged,
+        _ => DesiredConditions::Serving(health.is_healthy),
     }
 }
 
@@ -104,7 +111,7 @@ fn families_with_unchecked_endpoints<'a>(
     let probed: BTreeSet<IpAddr> =
         checked_slices.iter().flat_map(CheckedSlice::probed).map(|(address, _)| address).collect();
     let has_unchecked = |slice: &Slice| {
-        slice.has_ready_outside || slice.ready_inside.iter().any(|address| !probed.contains(address))
+        slice.has_ready_outside_cidrs || slice.ready_in_cidrs.iter().any(|address| !probed.contains(address))
     };
     slices.iter().filter(|slice| has_unchecked(slice)).map(|slice| &*slice.address_type).collect()
 }
@@ -112,9 +119,12 @@ fn families_with_unchecked_endpoints<'a>(
 /// The state of all of a Service's endpoints of one IP family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum FamilyHealth {
+    /// Every probed endpoint has failed its check.
     AllFail,
-    /// No healthy endpoint has passed its last probe, but not all are known to fail. A change now could be undone a moment later.
+    /// More probes are needed to choose between the other two states. Conditions that are written in this state might have to be
+    /// reverted a moment later.
     Undecided,
+    /// A healthy endpoint has passed its last probe, or a ready endpoint is unchecked.
     SomeHealthy,
 }
 

@@ -1,4 +1,6 @@
-//! Tests the plans for a Service whose slices are stored in memory, and whose probe results the tests choose.
+//! Tests the plans for one Service. Its slices are stored in memory, and each test chooses the results of the probes.
+//!
+//! A slice's author is the user or tool that wrote it. To fail open is to keep all endpoints ready when all of them fail.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -13,7 +15,8 @@ struct Cluster {
     slices: Vec<Value>,
     allowed: &'static str,
     load_of_others: usize,
-    last: Plan,
+    /// The latest plan, which also has the state of each probed endpoint. Resetting it simulates a new leader.
+    last_plan: Plan,
 }
 
 impl Cluster {
@@ -21,8 +24,12 @@ impl Cluster {
         let mut slice = slice("db");
         slice["metadata"]["annotations"] =
             json!({HEALTH_CHECK: format!("{{tcpSocket: {{port: 1}}, {settings}}}")});
-        let mut cluster =
-            Self { slices: vec![slice], allowed: "192.0.2.0/24", load_of_others: 0, last: Plan::default() };
+        let mut cluster = Self {
+            slices: vec![slice],
+            allowed: "192.0.2.0/24",
+            load_of_others: 0,
+            last_plan: Plan::default(),
+        };
         cluster.settle();
         cluster
     }
@@ -36,23 +43,30 @@ impl Cluster {
                 .iter()
                 .map(|slice| Slice::new(serde_json::from_value(slice.clone()).unwrap(), &allowed))
                 .collect();
-            self.last = plan(&Input {
+            self.last_plan = plan(&Input {
                 slices: cached.iter().collect(),
                 annotated_service: None,
                 addresses: &Addresses::new(allowed),
-                health: self.last.probes.iter().map(|(key, probe)| (key.clone(), probe.health)).collect(),
+                health: self
+                    .last_plan
+                    .probes
+                    .iter()
+                    .map(|(key, probe)| (key.clone(), probe.health))
+                    .collect(),
                 load_of_others: self.load_of_others,
             });
-            let Some(patch) = self.last.patches.first() else { return round };
+            let Some(patch) = self.last_plan.patches.first() else { return round };
             merge(&mut self.slices[0], &patch.body);
             if patch.body.get("endpoints").is_some() {
                 self.slices[0]["metadata"]["managedFields"] = managed_by_us();
             }
         }
-        panic!("the plan never settles: {:?}", self.last);
+        panic!("the fourth plan still has a patch: {:?}", self.last_plan);
     }
 
-    /// Probes the two endpoints in turn: `+` passes, `-` fails and `?` cannot be sent. Returns the readiness after each change.
+    /// Probes the two endpoints in turn: `+` passes, `-` fails and `?` cannot be sent. Spaces are ignored.
+    ///
+    /// Returns one string for each change of the slice's readiness, with `+` for each ready endpoint and `-` for each unready endpoint.
     fn probe(&mut self, results: &str) -> Vec<String> {
         let mut states = Vec::new();
         for (turn, sign) in results.chars().filter(|sign| *sign != ' ').enumerate() {
@@ -62,7 +76,7 @@ impl Cluster {
                 _ => ProbeResult::NotSent(LocalError::NoSourceAddress),
             };
             let before = self.readiness();
-            let probe = self.last.probes.values_mut().nth(turn % 2).unwrap();
+            let probe = self.last_plan.probes.values_mut().nth(turn % 2).unwrap();
             if probe.health.record(result, &probe.check) {
                 self.settle();
             }
@@ -85,7 +99,7 @@ impl Cluster {
     }
 
     fn reasons(&self) -> Vec<&str> {
-        self.last.warnings.iter().map(|warning| warning.reason).collect()
+        self.last_plan.warnings.iter().map(|warning| warning.reason).collect()
     }
 }
 
@@ -116,16 +130,16 @@ fn only_consecutive_results_reach_a_threshold() {
 }
 
 #[test]
-fn endpoints_that_fail_together_stay_ready_unless_the_user_chose_otherwise() {
+fn endpoints_that_fail_together_stay_ready_unless_fail_open_is_false() {
     assert_eq!(Cluster::new("failureThreshold: 2").probe("++ -- -- --"), [""; 0]);
     assert_eq!(Cluster::new("failureThreshold: 2").probe("-+ -+ -- -- +-"), ["-+", "++", "+-"]);
     assert_eq!(Cluster::new("failureThreshold: 2, failOpen: false").probe("++ -- -- --"), ["-+", "--"]);
 }
 
 #[test]
-fn endpoints_that_their_author_wrote_as_unready_wait_for_their_probes() {
+fn an_endpoint_that_starts_unready_stays_unready_until_its_probe_passes() {
     let mut cluster = Cluster::new("failureThreshold: 1");
-    cluster.last = Plan::default();
+    cluster.last_plan = Plan::default();
     *cluster.conditions(0) = json!({"ready": false});
     *cluster.conditions(1) = json!({"ready": false});
     assert_eq!(cluster.settle(), 0);
@@ -198,14 +212,14 @@ fn an_invalid_annotation_keeps_the_conditions() {
     cluster.probe("+-");
     cluster.annotate(&json!("{tcpSocket: {port: 1}, timeoutSecond: 1}"));
     assert_eq!(cluster.settle(), 0);
-    let message = &cluster.last.warnings.first().unwrap().message;
+    let message = &cluster.last_plan.warnings.first().unwrap().message;
     assert!(message.ends_with("stay unready: 192.0.2.2"), "{message}");
 }
 
 #[test]
 fn an_endpoint_that_the_previous_release_marked_as_failed_is_restored() {
     let mut cluster = Cluster::new("failureThreshold: 1");
-    cluster.last = Plan::default();
+    cluster.last_plan = Plan::default();
     *cluster.conditions(1) = json!({"ready": false, "serving": false});
     cluster.slices[0]["metadata"]["managedFields"] = managed_by_us();
     assert_eq!(cluster.settle(), 1);
@@ -232,8 +246,8 @@ fn an_event_reports_when_a_warning_no_longer_applies() {
     let mut cluster = Cluster::new("failureThreshold: 2");
     cluster.probe("+? +?");
     assert_eq!(cluster.reasons(), ["HealthCheckImpossible"]);
-    let before = cluster.last.warnings.clone();
-    assert!(resolved(&before, &cluster.last).is_empty());
+    let before = cluster.last_plan.warnings.clone();
+    assert!(resolved(&before, &cluster.last_plan).is_empty());
     cluster.probe("++");
-    assert_eq!(resolved(&before, &cluster.last)[0].reason, "HealthCheckResumed");
+    assert_eq!(resolved(&before, &cluster.last_plan)[0].reason, "HealthCheckResumed");
 }

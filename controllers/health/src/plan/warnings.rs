@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use service_controllers_runtime::report::words::few;
+use service_controllers_runtime::report::words::few as short_list;
 
 use super::coverage::{Check, CheckedSlice, NAMESPACE_LIMIT};
 use super::{FamilyHealth, Plan};
@@ -19,7 +19,7 @@ const NOT_ALLOWED: &str = "HealthCheckAddressNotAllowed";
 const LIMITED: &str = "HealthCheckLimited";
 const IMPOSSIBLE: &str = "HealthCheckImpossible";
 
-/// The Event that is emitted when none of these `warnings` applies to a slice any more.
+/// An Event that reports the end of a problem. It is emitted once a slice is free of all the listed `warnings`.
 struct Resolution {
     warnings: &'static [&'static str],
     reason: &'static str,
@@ -79,7 +79,8 @@ pub(super) fn of_annotated_service(service: &Reference) -> EventContent {
     EventContent { object: service.clone(), reason: INVALID, message }
 }
 
-/// `slices` are all slices of the Service, and `checked_slices` are the slices that have a health check or leftovers of a removed check.
+/// Returns the warnings about the slice `checked`. `slices` are all slices of the Service. `checked_slices` are the slices that have a
+/// health check, or still have this controller's metadata from a removed check.
 pub(super) fn of_slice(
     checked: &CheckedSlice<'_>,
     family_health: FamilyHealth,
@@ -126,8 +127,8 @@ fn invalid_check_warnings(checked: &CheckedSlice<'_>, error: &InvalidCheck) -> V
         String::new()
     } else {
         format!(
-            "; until it is corrected or removed, these endpoints stay unready: {}",
-            few(unready.into_iter())
+            "; until the annotation is corrected or removed, these endpoints stay unready: {}",
+            short_list(unready.into_iter())
         )
     };
     warnings.push(on_slice(checked, INVALID, format!("{message}{effect}")));
@@ -137,13 +138,13 @@ fn invalid_check_warnings(checked: &CheckedSlice<'_>, error: &InvalidCheck) -> V
 fn refusal_warning(checked: &CheckedSlice<'_>) -> Option<EventContent> {
     let descriptions = checked.refused.iter().map(|(address, refusal)| format!("{address} {refusal}"));
     (!checked.refused.is_empty())
-        .then(|| on_slice(checked, NOT_ALLOWED, format!("not probed: {}", few(descriptions))))
+        .then(|| on_slice(checked, NOT_ALLOWED, format!("not probed: {}", short_list(descriptions))))
 }
 
 fn limit_warning(checked: &CheckedSlice<'_>) -> EventContent {
     let message = format!(
-        "not probed: the namespace would exceed {NAMESPACE_LIMIT} endpoints or probes in 10 s; raise periodSeconds, or \
-         check fewer endpoints"
+        "not probed: the namespace would exceed {NAMESPACE_LIMIT} checked endpoints or {NAMESPACE_LIMIT} probes in 10 s; \
+         raise periodSeconds, or check fewer endpoints"
     );
     on_slice(checked, LIMITED, message)
 }
@@ -155,7 +156,7 @@ fn unsent_warning(checked: &CheckedSlice<'_>) -> Option<EventContent> {
     Some(on_slice(
         checked,
         IMPOSSIBLE,
-        format!("not probed, because {error}: {}", few(descriptions.into_iter())),
+        format!("not probed, because {error}: {}", short_list(descriptions.into_iter())),
     ))
 }
 
@@ -174,10 +175,11 @@ fn failure_warning(
         _ => (SOME_FAIL, "the health check failed"),
     };
     (!descriptions.is_empty())
-        .then(|| on_slice(checked, reason, format!("{effect}: {}", few(descriptions.into_iter()))))
+        .then(|| on_slice(checked, reason, format!("{effect}: {}", short_list(descriptions.into_iter()))))
 }
 
-/// Proxies use an address if any slice lists it as ready, so an unchecked copy in `other` keeps a failed endpoint in use.
+/// Warns if `other` has no health check and lists a failed endpoint of `checked` as ready. That endpoint still gets traffic, because
+/// proxies use an address if any slice lists it as ready.
 fn unchecked_copy_warning(
     checked: &CheckedSlice<'_>,
     other: &Slice,
@@ -186,30 +188,34 @@ fn unchecked_copy_warning(
     let shares_port = other.port_names.iter().any(|name| checked.slice.port_names.contains(name));
     let is_checked = checked_slices
         .iter()
-        .any(|one| one.slice.name == other.name && matches!(one.check, Check::Running(_)));
+        .any(|candidate| candidate.slice.name == other.name && matches!(candidate.check, Check::Running(_)));
     if !shares_port || is_checked {
         return None;
     }
     let has_failed = |address| checked.health(address).is_some_and(|health| health.failure.is_some());
-    let kept: Vec<String> =
-        other.ready_inside.iter().filter(|address| has_failed(**address)).map(ToString::to_string).collect();
-    if kept.is_empty() {
+    let still_ready: Vec<String> = other
+        .ready_in_cidrs
+        .iter()
+        .filter(|address| has_failed(**address))
+        .map(ToString::to_string)
+        .collect();
+    if still_ready.is_empty() {
         return None;
     }
     let remedy = if other.is_mirror {
         "delete the Service's Endpoints object, which that slice mirrors"
     } else {
-        "remove them from that slice, or give it a health check too"
+        "remove those endpoints from that slice, or add a health check to that slice"
     };
     let message = format!(
         "failed endpoints still get traffic, because EndpointSlice {} lists them as ready: {}; {remedy}",
         other.name,
-        few(kept.into_iter())
+        short_list(still_ready.into_iter())
     );
     Some(on_slice(checked, INEFFECTIVE, message))
 }
 
-/// The Events of type `Normal` for the slices whose warnings have ended since `before`.
+/// Returns Events of type `Normal` for the slices whose warnings have ended. `before` has the warnings of the previous plan.
 pub(crate) fn resolved(before: &BTreeSet<EventContent>, plan: &Plan) -> Vec<EventContent> {
     let mut notices = Vec::new();
     for slice in &plan.slices {

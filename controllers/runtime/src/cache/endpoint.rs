@@ -51,21 +51,21 @@ pub struct Endpoint {
 
 impl Endpoint {
     /// Converts a decoded endpoint of a slice in `namespace`.
-    pub fn read(wire: EndpointWire, namespace: &str, shared: &mut Interners) -> Self {
+    pub fn read(wire: EndpointWire, namespace: &str, interners: &mut Interners) -> Self {
         let hints = wire.hints.map(|h| Hints {
-            zones: h.for_zones.iter().map(|z| shared.texts.text(&z.name)).collect(),
-            nodes: h.for_nodes.iter().map(|n| shared.texts.text(&n.name)).collect(),
+            zones: h.for_zones.iter().map(|z| interners.texts.text(&z.name)).collect(),
+            nodes: h.for_nodes.iter().map(|n| interners.texts.text(&n.name)).collect(),
         });
         Self {
             addresses: wire.addresses.iter().map(|a| a.as_str().into()).collect(),
             ready: wire.conditions.ready,
             serving: wire.conditions.serving,
             terminating: wire.conditions.terminating,
-            hostname: wire.hostname.as_deref().map(|h| shared.texts.text(h)),
-            target: wire.target_ref.map(|t| Target::read(t, namespace, shared)),
-            node: wire.node_name.as_deref().map(|n| shared.texts.text(n)),
-            zone: wire.zone.as_deref().map(|z| shared.texts.text(z)),
-            hints: hints.map(|h| shared.hints(h)),
+            hostname: wire.hostname.as_deref().map(|h| interners.texts.text(h)),
+            target: wire.target_ref.map(|t| Target::read(t, namespace, interners)),
+            node: wire.node_name.as_deref().map(|n| interners.texts.text(n)),
+            zone: wire.zone.as_deref().map(|z| interners.texts.text(z)),
+            hints: hints.map(|h| interners.hints(h)),
         }
     }
 

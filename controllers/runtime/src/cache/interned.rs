@@ -29,11 +29,11 @@ impl<T> Default for Table<T> {
 impl<T: Shared> Table<T> {
     /// Returns the shared copy of `value`.
     pub(super) fn intern(&mut self, value: T) -> T {
-        if let Some(known) = self.0.get(&value) {
-            return known.clone();
+        if let Some(stored) = self.0.get(&value) {
+            return stored.clone();
         }
         if self.0.len() == self.0.capacity() {
-            self.0.retain(|known| known.references() > 1);
+            self.0.retain(|stored| stored.references() > 1);
             // Without spare room, a table that is nearly full of used values would be scanned for every new value.
             self.0.reserve(self.0.len());
         }

@@ -1,6 +1,6 @@
 //! The cached form of each Kubernetes object: only the fields that the controllers read, with interned strings.
 //!
-//! Each type's `read` converts a decoded API object, which is a `*Wire` type. The module `index` stores and finds the results.
+//! Each type has a function `read` that builds it from a decoded API object (a `*Wire` type). The module `index` stores the cached objects.
 
 mod endpoint;
 mod interned;
@@ -38,7 +38,7 @@ pub struct Interners {
 }
 
 impl Interners {
-    pub(super) fn optional(&mut self, text: &str) -> Option<Text> {
+    pub(super) fn non_empty_text(&mut self, text: &str) -> Option<Text> {
         (!text.is_empty()).then(|| self.texts.text(text))
     }
 
@@ -61,7 +61,7 @@ pub fn seconds(text: Option<&String>) -> Option<Seconds> {
     text.and_then(|t| t.parse::<jiff::Timestamp>().ok()).map(jiff::Timestamp::as_second)
 }
 
-/// Formats a timestamp as in the API. One that is out of range becomes the Unix epoch.
+/// Formats a timestamp as RFC 3339. A timestamp that is out of range becomes the Unix epoch.
 #[must_use]
 pub fn rfc3339(time: Seconds) -> String {
     jiff::Timestamp::from_second(time).unwrap_or(jiff::Timestamp::UNIX_EPOCH).to_string()
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_is_small() {
+    fn a_cached_endpoint_or_pod_takes_at_most_200_bytes() {
         assert!(size_of::<Endpoint>() <= 200, "{} bytes", size_of::<Endpoint>());
         assert!(size_of::<Pod>() <= 200, "{} bytes", size_of::<Pod>());
     }

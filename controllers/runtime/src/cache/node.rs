@@ -18,26 +18,26 @@ pub struct Node {
     pub cpu: i64,
     /// Whether the Ready condition is True.
     pub ready: bool,
-    /// Whether it has a control plane role label. Its CPU then does not count for `topology-mode: Auto`.
+    /// Whether the Node has a control plane role label. The CPU of such a Node does not count for `topology-mode: Auto`.
     pub control_plane: bool,
-    /// The hints of the Node's endpoints for `PreferSameZone`, or `None` if the Node has no zone.
+    /// The hints that endpoints on this Node get under `PreferSameZone`, or `None` if the Node has no zone.
     pub zone_hints: Option<Arc<Hints>>,
-    /// The hints of the Node's endpoints for `PreferSameNode`: the Node, and its zone if it has one.
+    /// The hints that endpoints on this Node get under `PreferSameNode`. They name the Node, and its zone if it has one.
     pub node_hints: Arc<Hints>,
 }
 
 impl Node {
     /// Converts a decoded Node.
-    pub fn read(wire: &NodeWire, shared: &mut Interners) -> Self {
+    pub fn read(wire: &NodeWire, interners: &mut Interners) -> Self {
         let label =
             |key: &str| wire.metadata.labels.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str());
-        let zone = label(keys::ZONE).and_then(|zone| shared.optional(zone));
+        let zone = label(keys::ZONE).and_then(|zone| interners.non_empty_text(zone));
         let zones: SmallVec<[Text; 1]> = zone.iter().cloned().collect();
-        let name = shared.texts.text(&wire.metadata.name);
+        let name = interners.texts.text(&wire.metadata.name);
         let node_hints = Hints { zones: zones.clone(), nodes: [name].into_iter().collect() };
         Self {
-            zone_hints: zone.as_ref().map(|_| shared.hints(Hints { zones, ..Hints::default() })),
-            node_hints: shared.hints(node_hints),
+            zone_hints: zone.as_ref().map(|_| interners.hints(Hints { zones, ..Hints::default() })),
+            node_hints: interners.hints(node_hints),
             zone,
             cpu: wire.status.allocatable.cpu.as_deref().map_or(0, milli),
             ready: wire.status.conditions.iter().any(|c| c.r#type == "Ready" && c.status == "True"),
@@ -71,7 +71,7 @@ pub fn milli(quantity: &str) -> i64 {
         .find_map(|(suffix, factor)| quantity.strip_suffix(suffix).map(|number| (number, *factor)))
         .unwrap_or((quantity, 1.0));
     let value = number.parse::<f64>().unwrap_or(0.0) * factor * 1000.0;
-    #[allow(clippy::cast_possible_truncation)] // the cast saturates, as a quantity should
+    #[allow(clippy::cast_possible_truncation)] // a quantity that is too large saturates at `i64::MAX`
     {
         (value - 1e-6).ceil().max(0.0) as i64
     }

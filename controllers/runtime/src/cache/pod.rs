@@ -32,7 +32,7 @@ pub struct Pod {
     pub ips: SmallVec<[Address; 1]>,
     /// `spec.hostname`.
     pub hostname: Option<Text>,
-    /// `spec.subdomain`. Only the Service of this name publishes the hostname.
+    /// `spec.subdomain`. A Service publishes the pod's hostname only if the Service's name equals this subdomain.
     pub subdomain: Option<Text>,
     /// The named ports of its containers, followed by the named ports of its sidecars.
     pub named_ports: Arc<[NamedPort]>,
@@ -58,11 +58,11 @@ impl Pod {
             && addresses(wire).eq(self.ips.iter().cloned())
     }
 
-    /// Whether `wire` has the same UID and the same cached fields of `spec`, which do not change while a pod runs.
+    /// Whether `wire` has the same UID, Node, hostname, subdomain and named ports as this pod. These do not change while a pod runs.
     #[must_use]
     pub fn has_same_spec(&self, wire: &PodWire) -> bool {
         let spec = &wire.spec;
-        let equals = |known: &Option<Text>, text: &str| known.as_deref().unwrap_or_default() == text;
+        let equals = |cached: &Option<Text>, text: &str| cached.as_deref().unwrap_or_default() == text;
         self.uid == Uid::from(wire.metadata.uid.as_str())
             && equals(&self.node, &spec.node_name)
             && equals(&self.hostname, &spec.hostname)
@@ -85,22 +85,22 @@ impl Pod {
     }
 
     /// Converts a decoded pod. Its labels are returned separately, because the index groups pods by their labels.
-    pub fn read(wire: &PodWire, shared: &mut Interners) -> (Self, Labels) {
+    pub fn read(wire: &PodWire, interners: &mut Interners) -> (Self, Labels) {
         let (ready, ready_since) = readiness(wire);
         let pod = Self {
-            name: shared.texts.text(&wire.metadata.name),
+            name: interners.texts.text(&wire.metadata.name),
             uid: wire.metadata.uid.as_str().into(),
-            node: shared.optional(&wire.spec.node_name),
+            node: interners.non_empty_text(&wire.spec.node_name),
             ips: addresses(wire).collect(),
-            hostname: shared.optional(&wire.spec.hostname),
-            subdomain: shared.optional(&wire.spec.subdomain),
-            named_ports: named_ports(wire, shared),
+            hostname: interners.non_empty_text(&wire.spec.hostname),
+            subdomain: interners.non_empty_text(&wire.spec.subdomain),
+            named_ports: named_ports(wire, interners),
             ready_since,
             ready,
             terminating: wire.metadata.deletion_timestamp.is_some(),
             finished: is_finished(&wire.status.phase),
         };
-        (pod, shared.texts.labels(&wire.metadata.labels.0))
+        (pod, interners.texts.labels(&wire.metadata.labels.0))
     }
 
     /// Whether the pod has an address and is not in a terminal phase. A pod must meet both conditions to be an endpoint.
@@ -123,9 +123,9 @@ fn is_finished(phase: &str) -> bool {
 /// `status.podIPs` in canonical form, or `status.podIP` if that list is empty.
 fn addresses(wire: &PodWire) -> impl Iterator<Item = Address> {
     let listed = wire.status.pod_ips.iter().map(|ip| ip.ip.as_str()).filter(|ip| !ip.is_empty());
-    let first =
+    let fallback =
         Some(wire.status.pod_ip.as_str()).filter(|ip| !ip.is_empty() && listed.clone().next().is_none());
-    listed.chain(first).map(|ip| Address::from(ip).canonical())
+    listed.chain(fallback).map(|ip| Address::from(ip).canonical())
 }
 
 /// The named ports of the containers, followed by the named ports of the sidecars.
@@ -137,9 +137,9 @@ fn ports_with_names(wire: &PodWire) -> impl Iterator<Item = (&str, Protocol, i32
         .map(|p| (p.name.as_str(), p.protocol.as_deref().into(), p.container_port))
 }
 
-fn named_ports(wire: &PodWire, shared: &mut Interners) -> Arc<[NamedPort]> {
+fn named_ports(wire: &PodWire, interners: &mut Interners) -> Arc<[NamedPort]> {
     let ports: Vec<NamedPort> = ports_with_names(wire)
-        .map(|(name, protocol, number)| NamedPort { name: shared.texts.text(name), protocol, number })
+        .map(|(name, protocol, number)| NamedPort { name: interners.texts.text(name), protocol, number })
         .collect();
-    shared.named_ports.intern(ports.into())
+    interners.named_ports.intern(ports.into())
 }

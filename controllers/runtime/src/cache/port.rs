@@ -118,16 +118,16 @@ impl Ports {
         self.0.is_empty()
     }
 
-    pub(super) fn read(wire: &[PortWire], shared: &mut Interners) -> Self {
+    pub(super) fn read(wire: &[PortWire], interners: &mut Interners) -> Self {
         let ports = wire
             .iter()
             .map(|p| Port {
-                name: shared.texts.text(p.name.as_deref().unwrap_or_default()),
+                name: interners.texts.text(p.name.as_deref().unwrap_or_default()),
                 protocol: p.protocol.as_deref().into(),
                 port: p.port,
-                app_protocol: p.app_protocol.as_deref().map(|a| shared.texts.text(a)),
+                app_protocol: p.app_protocol.as_deref().map(|a| interners.texts.text(a)),
             })
             .collect();
-        shared.ports(ports)
+        interners.ports(ports)
     }
 }

@@ -86,9 +86,9 @@ pub struct Service {
     pub selector: Option<Labels>,
     /// `spec.ports`.
     pub ports: Vec<ServicePort>,
-    /// Its IP families. A headless Service that was stored before dual stack has none.
+    /// Its IP families. The list is empty for a headless Service that predates dual-stack support.
     pub families: SmallVec<[AddressType; 2]>,
-    /// Whether `spec.clusterIP` is `None`. A Service that still waits for its cluster IP is not headless.
+    /// Whether `spec.clusterIP` is the string `"None"`. A Service that still waits for its cluster IP is not headless.
     pub headless: bool,
     /// Whether it is of type `ExternalName`.
     pub external_name: bool,
@@ -108,36 +108,36 @@ impl Service {
     }
 
     /// Converts a decoded Service.
-    pub fn read(wire: &ServiceWire, shared: &mut Interners) -> Self {
+    pub fn read(wire: &ServiceWire, interners: &mut Interners) -> Self {
         let annotation =
             |key: &str| wire.metadata.annotations.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str());
         let mode = annotation(keys::TOPOLOGY_HINTS).or_else(|| annotation(keys::TOPOLOGY_MODE));
         Self {
-            namespace: shared.texts.text(&wire.metadata.namespace),
-            name: shared.texts.text(&wire.metadata.name),
+            namespace: interners.texts.text(&wire.metadata.namespace),
+            name: interners.texts.text(&wire.metadata.name),
             uid: wire.metadata.uid.as_str().into(),
             created: seconds(wire.metadata.creation_timestamp.as_ref()).unwrap_or_default(),
             deleting: wire.metadata.deletion_timestamp.is_some(),
-            labels: shared.texts.labels(&wire.metadata.labels.0),
+            labels: interners.texts.labels(&wire.metadata.labels.0),
             selector: wire
                 .spec
                 .selector
                 .as_ref()
                 .filter(|s| !s.0.is_empty())
-                .map(|s| shared.texts.labels(&s.0)),
+                .map(|s| interners.texts.labels(&s.0)),
             ports: wire
                 .spec
                 .ports
                 .iter()
                 .map(|p| ServicePort {
-                    name: shared.texts.text(&p.name),
+                    name: interners.texts.text(&p.name),
                     protocol: p.protocol.as_deref().into(),
                     target: match &p.target_port {
                         None => TargetPort::Number(p.port),
                         Some(IntOrText::Int(number)) => TargetPort::Number(*number),
-                        Some(IntOrText::Text(name)) => TargetPort::Name(shared.texts.text(name)),
+                        Some(IntOrText::Text(name)) => TargetPort::Name(interners.texts.text(name)),
                     },
-                    app_protocol: p.app_protocol.as_deref().map(|a| shared.texts.text(a)),
+                    app_protocol: p.app_protocol.as_deref().map(|a| interners.texts.text(a)),
                 })
                 .collect(),
             families: families(wire),
@@ -170,9 +170,9 @@ impl Service {
     }
 }
 
-/// The IP families of a Service. For a Service that was stored before dual stack, this is the family of its cluster IP.
+/// The IP families of a Service. For a Service that was created before Kubernetes had dual stack, this is the family of its cluster IP.
 fn families(wire: &ServiceWire) -> SmallVec<[AddressType; 2]> {
-    let stated: SmallVec<[AddressType; 2]> = wire
+    let declared: SmallVec<[AddressType; 2]> = wire
         .spec
         .ip_families
         .iter()
@@ -182,8 +182,8 @@ fn families(wire: &ServiceWire) -> SmallVec<[AddressType; 2]> {
             _ => None,
         })
         .collect();
-    if !stated.is_empty() {
-        return stated;
+    if !declared.is_empty() {
+        return declared;
     }
     match Address::from(wire.spec.cluster_ip.as_str()).is_ipv6() {
         Some(true) => [AddressType::IPv6].into_iter().collect(),

@@ -40,7 +40,7 @@ impl AddressType {
     }
 }
 
-/// The controller that a slice's label `endpointslice.kubernetes.io/managed-by` names.
+/// The controller that manages a slice, according to the label `endpointslice.kubernetes.io/managed-by`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SliceManager {
     /// The EndpointSlice controller.
@@ -116,11 +116,11 @@ impl Serialize for Owner {
 
 impl Owner {
     /// Converts a decoded owner reference.
-    pub fn read(wire: &OwnerWire, shared: &mut Interners) -> Self {
+    pub fn read(wire: &OwnerWire, interners: &mut Interners) -> Self {
         Self {
-            api_version: shared.texts.text(&wire.api_version),
-            kind: shared.texts.text(&wire.kind),
-            name: shared.texts.text(&wire.name),
+            api_version: interners.texts.text(&wire.api_version),
+            kind: interners.texts.text(&wire.kind),
+            name: interners.texts.text(&wire.name),
             uid: wire.uid.as_str().into(),
             controller: wire.controller,
             block: wire.block_owner_deletion,
@@ -153,36 +153,36 @@ pub fn manager(meta: &MetaWire) -> Option<SliceManager> {
 
 impl Slice {
     /// Converts a decoded slice.
-    pub fn read(mut wire: SliceWire, shared: &mut Interners) -> Self {
+    pub fn read(mut wire: SliceWire, interners: &mut Interners) -> Self {
         let meta = &wire.metadata;
         Self {
-            name: shared.texts.text(&meta.name),
+            name: interners.texts.text(&meta.name),
             uid: meta.uid.as_str().into(),
             version: version(meta),
             generation: meta.generation,
-            generate_name: meta.generate_name.as_deref().map(|g| shared.texts.text(g)),
-            labels: shared.texts.labels(&meta.labels.0),
-            annotations: shared.texts.labels(&meta.annotations.0),
-            owners: meta.owner_references.iter().map(|o| Owner::read(o, shared)).collect(),
-            finalizers: meta.finalizers.iter().map(|f| shared.texts.text(f)).collect(),
+            generate_name: meta.generate_name.as_deref().map(|g| interners.texts.text(g)),
+            labels: interners.texts.labels(&meta.labels.0),
+            annotations: interners.texts.labels(&meta.annotations.0),
+            owners: meta.owner_references.iter().map(|o| Owner::read(o, interners)).collect(),
+            finalizers: meta.finalizers.iter().map(|f| interners.texts.text(f)).collect(),
             deleting: meta.deletion_timestamp.is_some(),
             family: match wire.address_type.as_str() {
                 "IPv4" => AddressType::IPv4,
                 "IPv6" => AddressType::IPv6,
                 _ => AddressType::Fqdn,
             },
-            ports: Ports::read(&wire.ports, shared),
+            ports: Ports::read(&wire.ports, interners),
             // `into_iter` would keep the decoder's allocation, which is several times larger.
             endpoints: Arc::new(
                 wire.endpoints
                     .drain(..)
-                    .map(|e| Endpoint::read(e, &wire.metadata.namespace, shared))
+                    .map(|e| Endpoint::read(e, &wire.metadata.namespace, interners))
                     .collect(),
             ),
         }
     }
 
-    /// Whether the slice has an owner reference to this object of the core API group.
+    /// Whether one of the slice's owners is in the core API group and has the given `kind` and `uid`.
     #[must_use]
     pub fn is_owned_by(&self, kind: &str, uid: &Uid) -> bool {
         self.owners.iter().any(|o| &*o.kind == kind && &*o.api_version == "v1" && o.uid == *uid)

@@ -25,7 +25,7 @@ pub enum Target {
     Other(Box<RefWire>),
 }
 
-/// A reference to a pod in the slice's own namespace that includes a `resourceVersion`.
+/// A reference to a pod at a specific `resourceVersion`. The pod is in the slice's own namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PodAt {
     /// Its name.
@@ -37,8 +37,8 @@ pub struct PodAt {
 }
 
 impl Target {
-    /// Converts a decoded reference of an object in `namespace`.
-    pub fn read(wire: RefWire, namespace: &str, shared: &mut Interners) -> Self {
+    /// Converts a decoded `targetRef`. `namespace` is the namespace of the object that contains the reference.
+    pub fn read(wire: RefWire, namespace: &str, interners: &mut Interners) -> Self {
         match &wire {
             RefWire {
                 kind: Some(kind),
@@ -49,7 +49,7 @@ impl Target {
                 resource_version,
                 field_path: None,
             } if kind == "Pod" && ns == namespace => {
-                let (name, uid) = (shared.texts.text(name), uid.as_deref().unwrap_or_default().into());
+                let (name, uid) = (interners.texts.text(name), uid.as_deref().unwrap_or_default().into());
                 match resource_version {
                     None => Self::Pod { name, uid },
                     Some(version) => {
@@ -123,7 +123,7 @@ impl<'a> RefBody<'a> {
 
     /// Writes the fields of an `ObjectReference`.
     #[deprecated(note = "encode a `RefWire`")]
-    #[allow(deprecated, reason = "its released signature")]
+    #[allow(deprecated, reason = "the released signature uses the deprecated `Writer`")]
     pub fn write(&self, out: &mut service_client::protobuf::Writer) {
         let Self { kind, namespace, name, uid, api_version, resource_version, field_path } = self;
         out.optional(1, *kind);

@@ -22,16 +22,16 @@ impl Pacing {
     /// A time, or the end of the key's delay if that is later.
     #[must_use]
     pub fn rested(&self, key: &Key, at: Instant) -> Instant {
-        self.0.get(&key.controller).map_or(at, |history| history.rested(&key.clone().into(), at))
+        self.0.get(&key.controller).map_or(at, |history| history.defer_past_pause(&key.clone().into(), at))
     }
 
     /// Records writes of a key.
     pub fn wrote(&mut self, key: &Key, writes: usize, now: Instant) {
-        self.0.entry(key.controller).or_default().wrote(&key.clone().into(), writes, now);
+        self.0.entry(key.controller).or_default().record_writes(&key.clone().into(), writes, now);
     }
 
     /// Delays a key.
     pub fn rest(&mut self, key: &Key, rest: Duration, now: Instant) {
-        self.0.entry(key.controller).or_default().rest(&key.clone().into(), rest, now);
+        self.0.entry(key.controller).or_default().pause(&key.clone().into(), rest, now);
     }
 }

@@ -27,7 +27,7 @@ pub fn service_address(wire: &IpAddressWire) -> Option<IpAddr> {
 }
 
 impl Index {
-    /// Adds or updates an `IPAddress`. Returns its address if the address was added to or removed from the Services' addresses.
+    /// Adds or updates an `IPAddress`. Returns its address if the call added that address to `self.addresses` or removed it.
     pub fn apply_address(&mut self, wire: &IpAddressWire) -> Option<IpAddr> {
         let name = self.shared.texts.text(&wire.metadata.name);
         self.listings.addresses.see("", &name);

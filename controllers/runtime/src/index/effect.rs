@@ -6,17 +6,19 @@ use super::pods::PodChange;
 use crate::cache::Pod;
 
 /// How a change of a pod affects a Service that selects it.
+///
+/// `Out` means that an endpoint goes out of service, and `In` covers every other change of an endpoint. `Look` means "only reconcile".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// The Service is not affected.
     None,
     /// Only the transition time of the pod's Ready condition changed. That needs no reconcile.
     Times,
-    /// No endpoint changes, but the Service is reconciled to update its trigger time.
+    /// No endpoint changes, but the Service is reconciled anyway, to update its trigger time (when it or one of its pods last changed).
     Look,
-    /// The pod's endpoint is added, becomes ready, or changes in another way.
+    /// An endpoint changes in a way that is not urgent. For example, it is added, becomes ready, or is removed while it is unready.
     In,
-    /// A usable endpoint is removed, becomes unready, or starts to terminate.
+    /// An endpoint that receives traffic is removed, becomes unready, or starts to terminate. Such a change is urgent.
     Out,
 }
 
@@ -26,7 +28,9 @@ impl Effect {
     pub fn of(change: &PodChange) -> Self {
         match (&change.old, &change.new) {
             (None, None) => Self::None,
-            (Some(old), Some(new)) if old == new && !change.services.iter().any(|(_, moved)| *moved) => {
+            (Some(old), Some(new))
+                if old == new && !change.services.iter().any(|(_, joined_or_left)| *joined_or_left) =>
+            {
                 Self::None
             }
             (Some(old), Some(new)) => Self::between(old, new),
@@ -54,26 +58,30 @@ impl Effect {
         match (pod.can_be_endpoint(), pod.ready) {
             (false, _) => Self::Look,
             (true, true) => Self::Out,
-            // The pod gets no traffic, so its removal is not urgent.
+            // The pod gets no traffic, so its removal is not urgent and does not count as `Out`.
             (true, false) => Self::In,
         }
     }
 
     fn between(old: &Pod, new: &Pod) -> Self {
-        let moved = old.terminating != new.terminating || old.ips != new.ips;
-        // Every update of a terminating pod counts as a change.
+        let deletion_or_ips_changed = old.terminating != new.terminating || old.ips != new.ips;
+        // A terminating pod triggers a reconcile even if only the transition time changed.
         let effect_of_time_change = if new.terminating { Self::Look } else { Self::Times };
         if !old.can_be_endpoint() && !new.can_be_endpoint() {
-            return if moved || old.ready != new.ready { Self::Look } else { effect_of_time_change };
+            return if deletion_or_ips_changed || old.ready != new.ready {
+                Self::Look
+            } else {
+                effect_of_time_change
+            };
         }
-        let times_only = Pod { ready_since: old.ready_since, ..new.clone() } == *old;
-        if times_only {
+        let only_time_changed = Pod { ready_since: old.ready_since, ..new.clone() } == *old;
+        if only_time_changed {
             return effect_of_time_change;
         }
-        let was_used = old.can_be_endpoint() && old.ready;
+        let was_serving = old.can_be_endpoint() && old.ready;
         let stays_ready = new.can_be_endpoint() && new.ready && new.ips == old.ips;
         let stops_serving = !stays_ready || (new.terminating && !old.terminating);
-        if was_used && stops_serving { Self::Out } else { Self::In }
+        if was_serving && stops_serving { Self::Out } else { Self::In }
     }
 }
 
@@ -114,7 +122,7 @@ mod tests {
         let terminating = Pod { terminating: true, ..ready.clone() };
         let unready_terminating = Pod { terminating: true, ..unready.clone() };
         let finished = Pod { finished: true, ..ready.clone() };
-        let moved =
+        let with_new_ip =
             Pod { ips: [crate::text::Address::from("10.0.0.2")].into_iter().collect(), ..ready.clone() };
         for (old, new, expected) in [
             (None, Some(&ready), Effect::In),
@@ -127,7 +135,7 @@ mod tests {
             (Some(&terminating), Some(&unready_terminating), Effect::Out),
             (Some(&unready), Some(&unready_terminating), Effect::In),
             (Some(&ready), Some(&finished), Effect::Out),
-            (Some(&ready), Some(&moved), Effect::Out),
+            (Some(&ready), Some(&with_new_ip), Effect::Out),
             (Some(&terminating), None, Effect::Out),
             (Some(&unready_terminating), None, Effect::In),
             (Some(&ready), Some(&ready), Effect::None),

@@ -30,30 +30,30 @@ pub struct EndpointsObject {
     pub digest: Option<u64>,
     /// The number of ready addresses, or 0 if the subsets have not been read.
     pub ready: usize,
-    /// The subsets, or `None` if the Endpoints controller wrote the object or they have not been read.
+    /// The subsets. This is `None` if they have not been read, or if the Endpoints controller wrote the object.
     pub subsets: Option<Arc<Vec<Subset>>>,
 }
 
 impl EndpointsObject {
     /// Converts a decoded object, with its addresses.
-    pub fn read(wire: EndpointsWire, shared: &mut Interners) -> Self {
+    pub fn read(wire: EndpointsWire, interners: &mut Interners) -> Self {
         let namespace = &wire.metadata.namespace;
         let subsets: Vec<Subset> =
-            wire.subsets.into_iter().map(|s| Subset::read(s, namespace, shared)).collect();
-        let object = Self::read_metadata(&wire.metadata, shared);
+            wire.subsets.into_iter().map(|s| Subset::read(s, namespace, interners)).collect();
+        let object = Self::read_metadata(&wire.metadata, interners);
         let ready = subsets.iter().map(|subset| subset.ready.len()).sum();
         Self { digest: Some(digest(&subsets)), ready, subsets: Some(Arc::new(subsets)), ..object }
     }
 
     /// Converts the metadata of an object. Its addresses are unknown.
-    pub fn read_metadata(meta: &MetaWire, shared: &mut Interners) -> Self {
+    pub fn read_metadata(meta: &MetaWire, interners: &mut Interners) -> Self {
         Self {
             uid: meta.uid.as_str().into(),
             version: version(meta),
-            labels: shared.texts.labels(&meta.labels.0),
-            annotations: shared.texts.labels(&meta.annotations.0),
-            owners: meta.owner_references.iter().map(|o| Owner::read(o, shared)).collect(),
-            finalizers: meta.finalizers.iter().map(|f| shared.texts.text(f)).collect(),
+            labels: interners.texts.labels(&meta.labels.0),
+            annotations: interners.texts.labels(&meta.annotations.0),
+            owners: meta.owner_references.iter().map(|o| Owner::read(o, interners)).collect(),
+            finalizers: meta.finalizers.iter().map(|f| interners.texts.text(f)).collect(),
             deleting: meta.deletion_timestamp.is_some(),
             digest: None,
             ready: 0,
@@ -86,7 +86,7 @@ pub struct EndpointsChange {
     pub namespace: Text,
     /// The name of the object.
     pub name: Text,
-    /// Whether no object of this name was cached before.
+    /// Whether the name is new to the cache.
     pub first: bool,
     /// Whether its addresses or labels changed. Addresses that have not been read count as changed.
     pub edited: bool,
@@ -113,7 +113,7 @@ impl Index {
         Some(self.put_endpoints(namespace, name, object))
     }
 
-    /// Stores an object that no watch will deliver, as in a simulation.
+    /// Caches an object that the caller has just written. This is for callers that have no watch, such as a simulation.
     pub fn endpoints_written(&mut self, namespace: &Text, name: &Text, object: EndpointsObject) {
         self.listings.endpoints.see(namespace, name);
         self.put_endpoints(namespace.clone(), name.clone(), object);
@@ -125,18 +125,19 @@ impl Index {
         name: Text,
         object: EndpointsObject,
     ) -> EndpointsChange {
-        let (_, space) = self.open_namespace(&namespace);
+        let (_, ns_cache) = self.open_namespace(&namespace);
         let (uid, digest, labels) = (object.uid.clone(), object.digest, object.labels.clone());
-        let known = space.endpoints.insert(Arc::clone(&name), object);
-        let same = known.as_ref().filter(|known| known.uid == uid);
-        let edited = same.is_some_and(|k| digest.is_none() || k.digest != digest || k.labels != labels);
-        EndpointsChange { namespace, name, first: known.is_none(), edited, gone: false }
+        let old = ns_cache.endpoints.insert(Arc::clone(&name), object);
+        let with_same_uid = old.as_ref().filter(|old| old.uid == uid);
+        let edited =
+            with_same_uid.is_some_and(|old| digest.is_none() || old.digest != digest || old.labels != labels);
+        EndpointsChange { namespace, name, first: old.is_none(), edited, gone: false }
     }
 
     /// Removes a deleted object. Returns `None` if it was not cached.
     pub fn endpoints_gone(&mut self, namespace: &str, name: &str) -> Option<EndpointsChange> {
-        let (namespace, space) = self.open_namespace(namespace);
-        let (name, _) = space.endpoints.remove_entry(name)?;
+        let (namespace, ns_cache) = self.open_namespace(namespace);
+        let (name, _) = ns_cache.endpoints.remove_entry(name)?;
         Some(EndpointsChange { namespace, name, first: false, edited: true, gone: true })
     }
 }

@@ -1,6 +1,6 @@
 //! Detects the objects that were deleted while a watch was down: a cached object that is missing from a relist counts as deleted.
 //!
-//! This module tracks only the names that the current list has returned, not the objects.
+//! While a list request is in progress, this module records the names of the returned objects. It does not store the objects themselves.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::Index;
 use crate::objects::ObjectKind;
 use crate::text::Text;
 
-/// The progress of the current list of one kind, if a list is in progress.
+/// The names that the current list request for one kind has returned so far. Between lists, nothing is recorded.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     seen: Option<HashSet<(Text, Text)>>,
@@ -29,10 +29,10 @@ impl Listing {
         }
     }
 
-    /// Ends the list, and returns the `known` objects that it did not contain.
-    fn missing(&mut self, known: impl Iterator<Item = (Text, Text)>) -> Vec<(Text, Text)> {
+    /// Ends the list, and returns the `cached` objects that it did not contain.
+    fn finish(&mut self, cached: impl Iterator<Item = (Text, Text)>) -> Vec<(Text, Text)> {
         let Some(seen) = self.seen.take() else { return Vec::new() };
-        known.filter(|key| !seen.contains(key)).collect()
+        cached.filter(|key| !seen.contains(key)).collect()
     }
 }
 
@@ -51,12 +51,12 @@ pub(crate) struct Listings {
     pub endpoints: Listing,
     /// IPAddresses.
     pub addresses: Listing,
-    /// The objects that still exist and that failed to decode in at least one version.
+    /// The objects that have failed to decode at least once and have not been deleted since.
     undecodable: HashSet<(ObjectKind, (Text, Text))>,
 }
 
 impl Listings {
-    /// Returns the list of a kind.
+    /// Returns the progress of the current list of a kind.
     fn of(&mut self, kind: ObjectKind) -> &mut Listing {
         match kind {
             ObjectKind::Nodes => &mut self.nodes,
@@ -75,11 +75,11 @@ pub(crate) type Missing = Vec<(Text, Text)>;
 
 impl Index {
     /// Records that a list of this kind has begun.
-    #[allow(deprecated, reason = "the deprecated write records follow the lists")]
+    #[allow(deprecated, reason = "the deprecated `write_records` must be notified of each list")]
     pub fn list_begins(&mut self, kind: ObjectKind) {
         // If no pod is cached, no cached pod can be missing from the list. Tracking the listed names would only raise the peak memory.
         if kind == ObjectKind::Pods
-            && self.namespaces.values().all(|space| space.pods.names().next().is_none())
+            && self.namespaces.values().all(|ns_cache| ns_cache.pods.names().next().is_none())
         {
             self.listings.pods = Listing::default();
             return;
@@ -94,7 +94,7 @@ impl Index {
         self.listings.of(kind).see(namespace, &name);
     }
 
-    /// Records an object that exists but failed to decode, until it is deleted.
+    /// Marks an object that exists but failed to decode. The mark stays until the object is deleted.
     pub fn mark_undecodable(&mut self, kind: ObjectKind, namespace: &str, name: &str) {
         self.is_there(kind, namespace, name);
         let key = self.names(namespace, name);
@@ -108,8 +108,8 @@ impl Index {
         }
     }
 
-    /// Whether an object is marked as undecodable. It exists even if it is not cached, so the objects that depend on it must not be
-    /// deleted.
+    /// Whether an object is marked as undecodable. Such an object exists in the cluster even if it is missing from the cache, so its
+    /// dependents must not be deleted.
     #[must_use]
     pub fn is_undecodable(&self, kind: ObjectKind, namespace: &Text, name: &Text) -> bool {
         self.listings.undecodable.contains(&(kind, (Arc::clone(namespace), Arc::clone(name))))
@@ -117,9 +117,9 @@ impl Index {
 
     /// Completes the list of this kind. Returns the cached objects that the list did not contain. Those objects have been deleted.
     #[must_use = "the missing objects have to be removed from the cache"]
-    #[allow(deprecated, reason = "the deprecated write records follow the lists")]
+    #[allow(deprecated, reason = "the deprecated `write_records` must be notified of each list")]
     pub fn list_ends(&mut self, kind: ObjectKind) -> Missing {
-        let spaces = &self.namespaces;
+        let namespaces = &self.namespaces;
         let listing = match kind {
             ObjectKind::Nodes => &mut self.listings.nodes,
             ObjectKind::Services => &mut self.listings.services,
@@ -129,28 +129,30 @@ impl Index {
             _ => &mut self.listings.addresses,
         };
         if let Some(seen) = &listing.seen {
-            self.listings.undecodable.retain(|(of, key)| *of != kind || seen.contains(key));
+            self.listings.undecodable.retain(|(object_kind, key)| *object_kind != kind || seen.contains(key));
         }
         let missing = match kind {
-            ObjectKind::Nodes => listing.missing(self.nodes.keys().map(|name| ("".into(), Arc::clone(name)))),
+            ObjectKind::Nodes => listing.finish(self.nodes.keys().map(|name| ("".into(), Arc::clone(name)))),
             ObjectKind::Services => {
-                listing.missing(spaces.iter().flat_map(|(ns, s)| pairs(ns, s.services.keys())))
+                listing.finish(namespaces.iter().flat_map(|(ns, s)| with_namespace(ns, s.services.keys())))
             }
-            ObjectKind::Pods => listing.missing(spaces.iter().flat_map(|(ns, s)| pairs(ns, s.pods.names()))),
+            ObjectKind::Pods => {
+                listing.finish(namespaces.iter().flat_map(|(ns, s)| with_namespace(ns, s.pods.names())))
+            }
             ObjectKind::Slices => {
-                listing.missing(spaces.iter().flat_map(|(ns, s)| pairs(ns, s.homes.keys())))
+                listing.finish(namespaces.iter().flat_map(|(ns, s)| with_namespace(ns, s.homes.keys())))
             }
             ObjectKind::Endpoints => {
-                listing.missing(spaces.iter().flat_map(|(ns, s)| pairs(ns, s.endpoints.keys())))
+                listing.finish(namespaces.iter().flat_map(|(ns, s)| with_namespace(ns, s.endpoints.keys())))
             }
-            _ => listing.missing(self.addresses.keys().map(|ip| ("".into(), ip.to_string().into()))),
+            _ => listing.finish(self.addresses.keys().map(|ip| ("".into(), ip.to_string().into()))),
         };
         self.write_records.list_ends(kind);
         missing
     }
 }
 
-fn pairs<'a>(
+fn with_namespace<'a>(
     namespace: &'a Text,
     names: impl Iterator<Item = &'a Text> + 'a,
 ) -> impl Iterator<Item = (Text, Text)> + 'a {

@@ -1,4 +1,4 @@
-//! The endpoint controllers' cache: compact objects, and the indexes that the planners read. This module does no I/O.
+//! The endpoint controllers' cache: compact objects and their indexes, from which the controllers plan writes. This module does no I/O.
 //!
 //! Applying an event returns the change and the Services that it affects. The controllers decide how to react.
 
@@ -38,8 +38,8 @@ use crate::text::{Labels, Text};
 pub struct Namespace {
     /// Pods and selectors.
     pub pods: PodIndex,
-    /// The status details that explain why a pod is not ready, by pod name, for the pods that have any. Only the controllers' watch fills
-    /// this map, so it is empty in the diagnostics.
+    /// The status details that explain why a pod is not ready, by pod name. A pod without such details has no entry. Only the controllers'
+    /// pod watch fills this map, so the map is empty when a diagnostic command builds the index.
     pub pod_details: HashMap<Text, PodDetails>,
     /// Services by name.
     pub services: HashMap<Text, Arc<Service>>,
@@ -94,13 +94,13 @@ pub struct ServiceChange {
 pub struct NodeChange {
     /// Its name.
     pub name: Text,
-    /// The namespace and name of each Service with a pod on the Node, if the Node was added, was deleted or changed its zone.
+    /// The namespace and name of each Service with a pod on the Node. Filled only if the Node was added, was deleted or changed its zone.
     pub services: Vec<(Text, Text)>,
     /// Whether the Node was deleted.
     pub gone: bool,
     /// Whether an existing Node was updated, rather than added or deleted.
     pub moved: bool,
-    /// The namespace and name of each Service with `topology-mode: Auto`, if the zones' shares of the CPU changed.
+    /// The namespace and name of each Service with `topology-mode: Auto`. Filled only if a zone's share of the cluster's CPU changed.
     pub shares: Vec<(Text, Text)>,
 }
 
@@ -123,7 +123,7 @@ pub struct Index {
     /// Nodes by name.
     pub nodes: HashMap<Text, Node>,
     /// The number of Nodes without a zone.
-    zoneless: usize,
+    nodes_without_zone: usize,
     /// The Nodes whose `Ready` condition is `False` or `Unknown`.
     unready_nodes: BTreeSet<Text>,
     /// The IP addresses that are allocated to Services, each with its Service.
@@ -136,6 +136,7 @@ pub struct Index {
     /// Empty, unless a program calls the deprecated methods that record its writes.
     #[allow(deprecated)]
     pub(crate) write_records: crate::compat::WriteRecords,
+    /// The namespace and name of each Service with `topology-mode: Auto`.
     topology_services: BTreeSet<(Text, Text)>,
 }
 
@@ -160,24 +161,24 @@ impl Index {
     /// How many pods a Service selects.
     #[must_use]
     pub fn pods_of(&self, namespace: &str, service: &str) -> u32 {
-        let pods = self.namespaces.get(namespace).map_or(0, |space| space.pods.count(service));
+        let pods = self.namespaces.get(namespace).map_or(0, |ns_cache| ns_cache.pods.count(service));
         u32::try_from(pods).unwrap_or(u32::MAX)
     }
 
     /// The cache of a namespace, created if it is missing.
     pub fn open_namespace(&mut self, namespace: &str) -> (Text, &mut Namespace) {
         let namespace = self.shared.texts.text(namespace);
-        let space = self.namespaces.entry(Arc::clone(&namespace)).or_default();
-        (namespace, space)
+        let ns_cache = self.namespaces.entry(Arc::clone(&namespace)).or_default();
+        (namespace, ns_cache)
     }
 
     /// Drops the cache of a namespace that has no objects left.
     pub fn close_if_empty(&mut self, namespace: &str) {
-        let is_empty = |space: &Namespace| {
-            space.services.is_empty()
-                && space.homes.is_empty()
-                && space.endpoints.is_empty()
-                && space.pods.names().next().is_none()
+        let is_empty = |ns_cache: &Namespace| {
+            ns_cache.services.is_empty()
+                && ns_cache.homes.is_empty()
+                && ns_cache.endpoints.is_empty()
+                && ns_cache.pods.names().next().is_none()
         };
         if self.namespaces.get(namespace).is_some_and(is_empty) {
             self.namespaces.remove(namespace);
@@ -190,46 +191,46 @@ impl Index {
         self.listings.nodes.see("", &name);
         self.record_node_readiness(&name, wire);
         let node = Node::read(wire, &mut self.shared);
-        self.zoneless += usize::from(node.zone.is_none());
+        self.nodes_without_zone += usize::from(node.zone.is_none());
         let old = self.nodes.insert(Arc::clone(&name), node);
-        self.zoneless -= usize::from(old.as_ref().is_some_and(|old| old.zone.is_none()));
+        self.nodes_without_zone -= usize::from(old.as_ref().is_some_and(|old| old.zone.is_none()));
         let node = &self.nodes[&name];
         if old.as_ref() == Some(node) {
             return NodeChange::default();
         }
-        let moved = old.is_some();
+        let is_update = old.is_some();
         let has_new_zone = old.is_none_or(|old| old.zone != node.zone);
-        let services = if has_new_zone { self.services_on(&name) } else { Vec::new() };
-        NodeChange { name, services, gone: false, moved, shares: self.shares_changed() }
+        let services = if has_new_zone { self.services_with_pod_on(&name) } else { Vec::new() };
+        NodeChange { name, services, gone: false, moved: is_update, shares: self.update_zone_shares() }
     }
 
     /// Removes a node.
     pub fn delete_node(&mut self, name: &str) -> NodeChange {
         let Some((name, old)) = self.nodes.remove_entry(name) else { return NodeChange::default() };
-        self.zoneless -= usize::from(old.zone.is_none());
+        self.nodes_without_zone -= usize::from(old.zone.is_none());
         self.unready_nodes.remove(&name);
-        let services = self.services_on(&name);
-        NodeChange { name, services, gone: true, moved: false, shares: self.shares_changed() }
+        let services = self.services_with_pod_on(&name);
+        NodeChange { name, services, gone: true, moved: false, shares: self.update_zone_shares() }
     }
 
     /// Whether every node is in some zone.
     #[must_use]
     pub fn all_nodes_have_zones(&self) -> bool {
-        self.zoneless == 0
+        self.nodes_without_zone == 0
     }
 
     /// The Services with a pod on a node.
-    fn services_on(&self, node: &Text) -> Vec<(Text, Text)> {
+    fn services_with_pod_on(&self, node: &Text) -> Vec<(Text, Text)> {
         let mut found = Vec::new();
-        for (namespace, space) in &self.namespaces {
-            let services = space.pods.services_with(|pod| pod.node.as_ref() == Some(node));
+        for (namespace, ns_cache) in &self.namespaces {
+            let services = ns_cache.pods.services_with(|pod| pod.node.as_ref() == Some(node));
             found.extend(services.into_iter().map(|service| (Arc::clone(namespace), service)));
         }
         found
     }
 
     /// Recomputes each zone's share of the CPU. If the shares changed, returns the Services that use them.
-    fn shares_changed(&mut self) -> Vec<(Text, Text)> {
+    fn update_zone_shares(&mut self) -> Vec<(Text, Text)> {
         if self.topology_services.is_empty() {
             return Vec::new();
         }
@@ -245,10 +246,10 @@ impl Index {
     pub fn apply_service(&mut self, wire: &ServiceWire) -> ServiceChange {
         let new = Arc::new(Service::read(wire, &mut self.shared));
         let name = Arc::clone(&new.name);
-        let (namespace, space) = self.open_namespace(&wire.metadata.namespace);
-        let old = space.services.insert(Arc::clone(&name), Arc::clone(&new));
+        let (namespace, ns_cache) = self.open_namespace(&wire.metadata.namespace);
+        let old = ns_cache.services.insert(Arc::clone(&name), Arc::clone(&new));
         let selector = new.selector.as_ref().filter(|_| new.selects_pods());
-        space.pods.select(&name, selector);
+        ns_cache.pods.select(&name, selector);
         self.listings.services.see(&namespace, &name);
         let key = (Arc::clone(&namespace), Arc::clone(&name));
         if !new.topology_auto {
@@ -261,21 +262,21 @@ impl Index {
 
     /// Removes a Service. Returns `None` if it was not cached.
     pub fn delete_service(&mut self, namespace: &str, name: &str) -> Option<ServiceChange> {
-        let (namespace, space) = self.open_namespace(namespace);
-        let (name, old) = space.services.remove_entry(name)?;
-        space.pods.select(&name, None);
+        let (namespace, ns_cache) = self.open_namespace(namespace);
+        let (name, old) = ns_cache.services.remove_entry(name)?;
+        ns_cache.pods.select(&name, None);
         self.topology_services.remove(&(Arc::clone(&namespace), Arc::clone(&name)));
         Some(ServiceChange { namespace, name, old: Some(old), new: None })
     }
 
     /// Stores a pod. Returns `None` if the update changes no field that an endpoint depends on.
     pub fn apply_pod(&mut self, wire: &PodWire) -> Option<PodFact> {
-        let known = self.namespaces.get_key_value(wire.metadata.namespace.as_str());
-        let known = known.and_then(|(namespace, space)| {
-            let (pod, labels) = space.pods.get(&wire.metadata.name)?;
+        let cached_namespace = self.namespaces.get_key_value(wire.metadata.namespace.as_str());
+        let cached_with_same_labels = cached_namespace.and_then(|(namespace, ns_cache)| {
+            let (pod, labels) = ns_cache.pods.get(&wire.metadata.name)?;
             labels.are(&wire.metadata.labels.0).then_some((namespace, pod, labels))
         });
-        if let Some((namespace, pod, labels)) = known
+        if let Some((namespace, pod, labels)) = cached_with_same_labels
             && pod.has_same_spec(wire)
         {
             if pod.has_same_status(wire) {
@@ -291,7 +292,7 @@ impl Index {
         self.put_pod(namespace, pod, &labels)
     }
 
-    /// Stores the details of a cached pod.
+    /// Stores the status details that explain why a cached pod is not ready.
     pub fn apply_pod_details(&mut self, WatchedPod { pod, details, .. }: &WatchedPod) {
         let Some(namespace) = self.namespaces.get_mut(pod.metadata.namespace.as_str()) else { return };
         if *details == PodDetails::default() {
@@ -302,9 +303,9 @@ impl Index {
     }
 
     fn put_pod(&mut self, namespace: Text, pod: Pod, labels: &Labels) -> Option<PodFact> {
-        let space = self.namespaces.get_mut(&namespace)?;
+        let ns_cache = self.namespaces.get_mut(&namespace)?;
         let name = Arc::clone(&pod.name);
-        let change = space.pods.apply(pod, labels);
+        let change = ns_cache.pods.apply(pod, labels);
         self.listings.pods.see(&namespace, &name);
         Some(PodFact { namespace, name, change })
     }
@@ -312,9 +313,9 @@ impl Index {
     /// Removes a pod.
     pub fn delete_pod(&mut self, namespace: &str, name: &str) -> PodFact {
         let name = self.shared.texts.text(name);
-        let (namespace, space) = self.open_namespace(namespace);
-        space.pod_details.remove(&name);
-        let change = space.pods.remove(&name);
+        let (namespace, ns_cache) = self.open_namespace(namespace);
+        ns_cache.pod_details.remove(&name);
+        let change = ns_cache.pods.remove(&name);
         PodFact { namespace, name, change }
     }
 }

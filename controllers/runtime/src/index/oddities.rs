@@ -1,11 +1,11 @@
-//! Counts anomalies on demand: pods that are not endpoints, and Services whose slices and Endpoints disagree.
+//! Counts oddities on demand. An oddity is a selected pod that is not an endpoint, or a Service whose slices and Endpoints disagree.
 
 use super::{Index, Namespace};
 use crate::cache::{Service, SliceManager};
 use crate::keys;
 use crate::verdict::{self, LeftOut};
 
-/// The numbers of anomalies.
+/// The number of oddities of each kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Oddities {
     /// The number of selected pods that are not endpoints, for each reason in [`LeftOut::OF_SLICES`]. A pod counts once for each Service
@@ -16,34 +16,36 @@ pub struct Oddities {
 }
 
 impl Index {
-    /// Adds the anomalies of a namespace to `all`.
-    pub fn count_oddities(&self, namespace: &str, all: &mut Oddities) {
-        let Some(space) = self.namespace(namespace) else { return };
-        for service in space.services.values().filter(|service| service.selects_pods()) {
-            for pod in space.pods.pods_of(&service.name) {
+    /// Adds the oddities of a namespace to `totals`.
+    pub fn count_oddities(&self, namespace: &str, totals: &mut Oddities) {
+        let Some(ns_cache) = self.namespace(namespace) else { return };
+        for service in ns_cache.services.values().filter(|service| service.selects_pods()) {
+            for pod in ns_cache.pods.pods_of(&service.name) {
                 let node_exists = pod.node.as_ref().is_some_and(|node| self.nodes.contains_key(node));
-                let why = verdict::left_out(service, pod, node_exists);
-                if let Some(at) = LeftOut::OF_SLICES.iter().position(|reason| Some(*reason) == why) {
-                    all.left_out[at] += 1;
+                let pod_reason = verdict::left_out(service, pod, node_exists);
+                if let Some(index) = LeftOut::OF_SLICES.iter().position(|reason| Some(*reason) == pod_reason)
+                {
+                    totals.left_out[index] += 1;
                 }
             }
-            all.disagreements += usize::from(disagree(space, service));
+            totals.disagreements += usize::from(ready_counts_differ(ns_cache, service));
         }
     }
 }
 
 /// Whether a Service's `Endpoints` object and its slices have different numbers of ready addresses.
 ///
-/// The `Endpoints` object has only the primary IP family and omits pods that have none of the target ports, so only the matching slices
-/// count. A truncated object is not compared.
-fn disagree(space: &Namespace, service: &Service) -> bool {
-    let Some(object) = space.endpoints.get(&service.name) else { return false };
+/// The `Endpoints` object has only the primary IP family, and omits pods that have none of the target ports. The comparison therefore
+/// skips the slices of the secondary family and the slices of such pods. A truncated `Endpoints` object is not compared.
+fn ready_counts_differ(ns_cache: &Namespace, service: &Service) -> bool {
+    let Some(object) = ns_cache.endpoints.get(&service.name) else { return false };
+    // The object must come from the Endpoints controller, and its addresses must have been read.
     let is_comparable = object.is_made_here() && object.digest.is_some();
     if !is_comparable || object.annotations.get(keys::OVER_CAPACITY).is_some() {
         return false;
     }
     let Some(family) = service.families.first() else { return false };
-    let slices = space.slices_of(SliceManager::Slices, &service.name).iter();
+    let slices = ns_cache.slices_of(SliceManager::Slices, &service.name).iter();
     let of_primary_family = slices.filter(|slice| slice.family == *family && !slice.deleting);
     let with_ports = of_primary_family.filter(|slice| !slice.ports.is_empty() || service.ports.is_empty());
     let ready: usize = with_ports.map(|slice| slice.endpoints.iter().filter(|e| e.is_ready()).count()).sum();

@@ -40,7 +40,7 @@ pub struct PodChange {
     pub old: Option<Arc<Pod>>,
     /// The pod after the change, or `None` if it was deleted.
     pub new: Option<Arc<Pod>>,
-    /// The Services that selected the pod before or select it now. The flag is true if the pod joined or left that Service.
+    /// The Services that selected the pod before or select it now. The `bool` is true if the pod joined or left that Service.
     pub services: SmallVec<[(Text, bool); 2]>,
 }
 
@@ -48,8 +48,8 @@ impl PodIndex {
     /// Adds or updates a pod.
     pub fn apply(&mut self, pod: Pod, labels: &Labels) -> PodChange {
         let name = Arc::clone(&pod.name);
-        let before = self.labels_by_pod.get(&name).filter(|old| *old != labels).cloned();
-        let mut change = match before {
+        let outdated_labels = self.labels_by_pod.get(&name).filter(|old| *old != labels).cloned();
+        let mut change = match outdated_labels {
             Some(_) => self.remove(&name),
             None => PodChange { old: None, new: None, services: SmallVec::new() },
         };
@@ -64,8 +64,8 @@ impl PodIndex {
             change.old = Some(old);
         } else {
             for service in &set.services {
-                match change.services.iter_mut().find(|(known, _)| known == service) {
-                    Some(known) => known.1 = false,
+                match change.services.iter_mut().find(|(selected_before, _)| selected_before == service) {
+                    Some((_, has_joined_or_left)) => *has_joined_or_left = false,
                     None => change.services.push((Arc::clone(service), true)),
                 }
             }
@@ -180,7 +180,7 @@ impl PodIndex {
         sets.filter_map(|labels| self.sets.get(labels)).map(|set| set.pods.len()).sum()
     }
 
-    /// The Services that select a pod for which `test` returns true.
+    /// The Services that have at least one pod for which `test` returns true.
     #[must_use]
     pub fn services_with(&self, test: impl Fn(&Pod) -> bool) -> Vec<Text> {
         let matching =

@@ -1,4 +1,4 @@
-//! Describes for the log why a pod gets no traffic. No plan depends on this.
+//! Explains why a pod gets no traffic. The explanations are only logged, and do not affect what the controllers write.
 
 use service_client::objects::{NodeWire, PodDetails};
 
@@ -7,11 +7,11 @@ use crate::cache::{Endpoint, Pod, Service, Target};
 use crate::controller::{Controller, Key};
 use crate::text::Text;
 
-/// The reason that is logged for a pod that runs, but fails its readiness probe or has not passed it yet.
+/// The reason that is logged if a running pod fails its readiness probe or has not passed it yet.
 pub const NOT_READY: &str = "not ready";
 
 impl Index {
-    /// Records whether a Node has failed. A Node without a `Ready` condition, as in the lab, does not count as failed.
+    /// Records whether a Node has failed. A Node without a `Ready` condition, as in a simulated cluster, does not count as failed.
     pub(super) fn record_node_readiness(&mut self, name: &Text, node: &NodeWire) {
         if node
             .status
@@ -25,7 +25,7 @@ impl Index {
         }
     }
 
-    /// Why a pod is not a ready endpoint of a Service, according to the cache.
+    /// Why the pod of `endpoint` is no longer a ready endpoint of the Service `key`, according to the cache.
     #[must_use]
     pub fn why_left(&self, key: &Key, endpoint: &Endpoint) -> Option<String> {
         let service =
@@ -57,7 +57,7 @@ impl Index {
             _ if pod.can_be_endpoint() && !has_family => {
                 Some("no address in the Service's IP family".to_owned())
             }
-            why => why.filter(|why| why != NOT_READY && why != "completed"),
+            reason => reason.filter(|reason| reason != NOT_READY && reason != "completed"),
         }
     }
 
@@ -65,23 +65,24 @@ impl Index {
     fn why_unavailable(&self, namespace: &str, pod: &Pod) -> Option<String> {
         let no_details = PodDetails::default();
         let details = self.namespace(namespace)?.pod_details.get(&pod.name).unwrap_or(&no_details);
-        // The containers' reason is not used if the pod was deleted or its Node was lost, because it explains neither.
-        let (of_pod, of_containers) = (details.reason.as_deref(), details.unready_reason.as_deref());
+        // Each state below has a test, a description, and an optional reason from the containers. The containers' reason is omitted
+        // if the pod was deleted or its Node was lost, because the containers did not cause those states.
+        let (pod_reason, container_reason) = (details.reason.as_deref(), details.unready_reason.as_deref());
         let node = pod.node.as_ref();
         let is_node_unready = node.is_some_and(|node| self.unready_nodes.contains(node));
         let states = [
-            // A deleted pod also gets a final phase, which only shows how its containers handled the signal.
+            // A deleted pod also gets a final phase, which only shows how its containers handled the termination signal.
             (pod.finished && pod.terminating, "terminated", None),
-            (details.has_failed, "failed", of_containers),
+            (details.has_failed, "failed", container_reason),
             (pod.finished, "completed", None),
             (node.is_some_and(|node| !self.nodes.contains_key(node)), "its Node is gone", None),
             (pod.terminating, "terminating", None),
             (!pod.ready && is_node_unready, "its Node is not ready", None),
-            (pod.ips.is_empty(), "no address", of_containers),
-            (!pod.ready, NOT_READY, of_containers),
+            (pod.ips.is_empty(), "no address", container_reason),
+            (!pod.ready, NOT_READY, container_reason),
         ];
         let (_, state, reason) = states.into_iter().find(|(applies, ..)| *applies)?;
-        Some(of_pod.or(reason).map_or_else(|| state.to_owned(), |reason| format!("{state}: {reason}")))
+        Some(pod_reason.or(reason).map_or_else(|| state.to_owned(), |reason| format!("{state}: {reason}")))
     }
 }
 
@@ -92,7 +93,7 @@ mod tests {
 
     use super::*;
 
-    fn apply(index: &mut Index, is_deleted: bool, status: &Value) -> Option<String> {
+    fn reason_after_update(index: &mut Index, is_deleted: bool, status: &Value) -> Option<String> {
         let metadata = json!({"namespace": "shop", "name": "web", "deletionTimestamp": is_deleted.then_some("2026-01-01T00:00:00Z")});
         let mut status = status.clone();
         status["podIP"] = status.get("podIP").cloned().unwrap_or_else(|| json!("10.1.0.5"));
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reason_follows_the_status_and_is_dropped_with_the_pod() {
+    fn why_unavailable_describes_the_pod_status_and_deleting_the_pod_drops_its_details() {
         let mut index = Index::default();
         set_node(&mut index, &json!({}));
         for (is_deleted, status, expected) in [
@@ -125,7 +126,11 @@ mod tests {
             (true, condition("DisruptionTarget", "False"), "terminating"),
             (true, json!({"phase": "Failed"}), "terminated"),
         ] {
-            assert_eq!(apply(&mut index, is_deleted, &status).as_deref(), Some(expected), "{status}");
+            assert_eq!(
+                reason_after_update(&mut index, is_deleted, &status).as_deref(),
+                Some(expected),
+                "{status}"
+            );
         }
         index.delete_pod("shop", "web");
         assert!(index.namespace("shop").unwrap().pod_details.is_empty());
@@ -137,8 +142,8 @@ mod tests {
         let in_state = |kind: &str, reason: &str| json!({"state": state(kind, reason)});
         let killed = |now: Value| json!({"state": now, "lastState": state("terminated", "OOMKilled")});
         let restarted = |time: &str| killed(json!({"running": {"startedAt": format!("2026-01-01T{time}Z")}}));
-        let is_false = |kind: &str, reason: &str| json!({"type": kind, "status": "False", "reason": reason, "lastTransitionTime": "2026-01-01T10:00:00Z"});
-        let unready = is_false("Ready", "ContainersNotReady");
+        let false_condition = |kind: &str, reason: &str| json!({"type": kind, "status": "False", "reason": reason, "lastTransitionTime": "2026-01-01T10:00:00Z"});
+        let unready = false_condition("Ready", "ContainersNotReady");
         let running = |containers: Value| json!({"conditions": [unready], "containerStatuses": containers});
         let with_init = |condition: &Value, init: Value| {
             let done = json!({"ready": true, "state": state("terminated", "Completed")});
@@ -164,15 +169,15 @@ mod tests {
             (running(json!([restarted("09:59:50")])), "not ready"),
             (with_init(&unready, in_state("terminated", "OOMKilled")), "not ready: OOMKilled"),
             (
-                with_init(&is_false("Initialized", ""), in_state("terminated", "Error")),
+                with_init(&false_condition("Initialized", ""), in_state("terminated", "Error")),
                 "not ready: Error in an init container",
             ),
             (
-                json!({"conditions": [is_false("Ready", "ReadinessGatesNotReady")]}),
+                json!({"conditions": [false_condition("Ready", "ReadinessGatesNotReady")]}),
                 "not ready: ReadinessGatesNotReady",
             ),
             (
-                json!({"podIP": "", "conditions": [is_false("PodScheduled", "Unschedulable")]}),
+                json!({"podIP": "", "conditions": [false_condition("PodScheduled", "Unschedulable")]}),
                 "no address: Unschedulable",
             ),
             (
@@ -184,13 +189,17 @@ mod tests {
                 "failed: Evicted",
             ),
         ] {
-            assert_eq!(apply(&mut index, false, &status).as_deref(), Some(expected), "{status}");
+            assert_eq!(
+                reason_after_update(&mut index, false, &status).as_deref(),
+                Some(expected),
+                "{status}"
+            );
         }
         let stopped = running(json!([in_state("terminated", "Error")]));
-        assert_eq!(apply(&mut index, true, &stopped).as_deref(), Some("terminating"));
+        assert_eq!(reason_after_update(&mut index, true, &stopped).as_deref(), Some("terminating"));
 
         let ready = json!({"conditions": [{"type": "Ready", "status": "True"}], "containerStatuses": [restarted("10:00:01")]});
-        assert_eq!(apply(&mut index, false, &ready), None);
+        assert_eq!(reason_after_update(&mut index, false, &ready), None);
         assert!(index.namespace("shop").unwrap().pod_details.is_empty());
     }
 
@@ -203,10 +212,10 @@ mod tests {
             ("False", "True", None),
         ] {
             set_node(&mut index, &condition("Ready", node));
-            assert_eq!(apply(&mut index, false, &condition("Ready", pod)).as_deref(), expected);
+            assert_eq!(reason_after_update(&mut index, false, &condition("Ready", pod)).as_deref(), expected);
         }
         index.delete_node("n");
-        assert_eq!(apply(&mut index, false, &json!({})).as_deref(), Some("its Node is gone"));
+        assert_eq!(reason_after_update(&mut index, false, &json!({})).as_deref(), Some("its Node is gone"));
         assert!(index.unready_nodes.is_empty());
     }
 }

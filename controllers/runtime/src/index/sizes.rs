@@ -7,22 +7,22 @@ use super::slice_set::SliceSet;
 use crate::cache::{AddressType, Hinting, Ports, Service, Traffic};
 
 impl Index {
-    /// Counts the cached objects, and the slices that perfect packing would need. A slice holds at most `max_per_slice` endpoints, or
-    /// `max_mirrored` if it is mirrored.
+    /// Counts the cached objects, and computes the minimum number of slices that could hold the endpoints. A slice holds at most
+    /// `max_per_slice` endpoints, or `max_mirrored` if it is mirrored.
     #[must_use]
     pub fn sizes(&self, max_per_slice: usize, max_mirrored: usize) -> Sizes {
         let mut sizes =
             Sizes { nodes: self.nodes.len(), strings: self.shared.texts.len(), ..Sizes::default() };
-        for space in self.namespaces.values() {
-            sizes.pods += space.pods.names().count();
-            sizes.services += space.services.len();
-            for service in space.services.values() {
+        for ns_cache in self.namespaces.values() {
+            sizes.pods += ns_cache.pods.names().count();
+            sizes.services += ns_cache.services.len();
+            for service in ns_cache.services.values() {
                 count_by_traffic(service, &mut sizes.by_traffic);
             }
-            for set in space.slices.values() {
+            for set in ns_cache.slices.values() {
                 sizes.slices.add(set, max_per_slice);
             }
-            for set in space.mirrors.values() {
+            for set in ns_cache.mirrors.values() {
                 sizes.mirrors.add(set, max_mirrored);
             }
         }
@@ -64,7 +64,7 @@ pub struct Sizes {
     pub pods: usize,
     /// Services.
     pub services: usize,
-    /// Services whose hints come from their field `trafficDistribution`, in the order of [`Traffic::ALL`].
+    /// For each value in [`Traffic::ALL`], the number of Services whose hints come from that value of `trafficDistribution`.
     pub by_traffic: [usize; Traffic::ALL.len()],
     /// The slices that are generated from pods.
     pub slices: Slices,
@@ -79,7 +79,7 @@ pub struct Sizes {
 pub struct Slices {
     /// The number of existing slices.
     pub slices: usize,
-    /// The number of slices that perfect packing would need.
+    /// The minimum number of slices that could hold the endpoints.
     pub desired: usize,
     /// The number of endpoints in the slices.
     pub endpoints: usize,

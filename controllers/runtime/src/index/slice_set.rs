@@ -1,6 +1,6 @@
 //! The slices that one controller manages for one Service, with an index from each pod to the slice that has its endpoint.
 //!
-//! Each watch event updates the index. The index is rebuilt from scratch only while a pod is in several slices.
+//! Each watch event updates the index. The index is rebuilt from scratch only if a pod is in several slices of the same IP family.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use crate::text::Text;
 #[derive(Debug, Default)]
 pub struct SliceSet {
     pub(crate) slices: Vec<Arc<Slice>>,
+    /// For IPv4 and for IPv6, maps the name of a pod to the position of its slice in `slices`.
     by_pod: [HashMap<Text, u32>; 2],
     has_duplicates: bool,
     /// Whether the pods are indexed. The mirroring controller does not need the index.

@@ -1,4 +1,4 @@
-//! The cached slices, by the controller that manages them and by their Service.
+//! The cached slices, grouped by [`Home`]. The home of a slice consists of the controller that manages it and the Service it belongs to.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::keys;
 use crate::objects::{MetaWire, SliceWire};
 use crate::text::Text;
 
-/// A slice that still exists, but whose labels no longer name the same controller and Service.
+/// A slice that has left its home: it still exists, but its labels no longer name the same controller and Service.
 #[derive(Debug)]
 pub struct SliceLeft {
     /// Its previous controller and Service.
@@ -19,7 +19,7 @@ pub struct SliceLeft {
     pub still_kept: bool,
 }
 
-/// A new or updated slice that one of our controllers manages for a Service.
+/// A new or updated slice that one of our controllers manages ("keeps") for a Service.
 #[derive(Debug)]
 pub struct SliceKept {
     /// Its controller and Service.
@@ -56,46 +56,49 @@ impl Index {
 
     /// Replaces the cached slice of this name, whatever its resource version.
     pub fn apply_slice(&mut self, wire: SliceWire) -> SliceChange {
-        let Some((left, now)) = self.slice_moves(&wire.metadata) else { return SliceChange::default() };
-        let kept = now.map(|home| self.put_slice(home, wire));
+        let Some((left, current_home)) = self.slice_moves(&wire.metadata) else {
+            return SliceChange::default();
+        };
+        let kept = current_home.map(|home| self.put_slice(home, wire));
         SliceChange { left, kept }
     }
 
-    /// Removes a slice from its previous controller and Service if its labels now name another controller or Service. Returns the removed
-    /// slice, and the current controller and Service. Returns `None` if none of our controllers manages the slice, either before or now.
+    /// If the labels of a slice now name a different home, removes the slice from its previous home.
+    ///
+    /// Returns the removed slice and the current home. Returns `None` if the slice had no home before and has no home now.
     pub(crate) fn slice_moves(&mut self, meta: &MetaWire) -> Option<(Option<SliceLeft>, Option<Home>)> {
-        let before = self.home_of(&meta.namespace, &meta.name);
-        let now = home(meta);
-        if before.is_none() && now.is_none() {
+        let old_home = self.home_of(&meta.namespace, &meta.name);
+        let new_home = home(meta);
+        if old_home.is_none() && new_home.is_none() {
             return None;
         }
         let (namespace, name) = self.names(&meta.namespace, &meta.name);
         self.listings.slices.see(&namespace, &name);
-        let now = now.map(|(manager, service)| (manager, self.shared.texts.text(service)));
-        let left = before.filter(|before| now.as_ref() != Some(before)).map(|home| {
+        let new_home = new_home.map(|(manager, service)| (manager, self.shared.texts.text(service)));
+        let left = old_home.filter(|old_home| new_home.as_ref() != Some(old_home)).map(|home| {
             // If only the Service label was changed or removed, the slice has not been handed over to another controller.
-            let still_kept = cache::manager(meta) == Some(home.0);
+            let has_same_manager = cache::manager(meta) == Some(home.0);
             let old = self.forget_slice(&namespace, &name, &home);
-            SliceLeft { home, old, still_kept }
+            SliceLeft { home, old, still_kept: has_same_manager }
         });
-        Some((left, now))
+        Some((left, new_home))
     }
 
     fn put_slice(&mut self, home: Home, wire: SliceWire) -> SliceKept {
         let namespace = self.shared.texts.text(&wire.metadata.namespace);
         let slice = Arc::new(Slice::read(wire, &mut self.shared));
-        let space = self.namespaces.entry(namespace).or_default();
-        space.homes.insert(Arc::clone(&slice.name), home.clone());
-        let set = space.set(home.0, &home.1);
+        let ns_cache = self.namespaces.entry(namespace).or_default();
+        ns_cache.homes.insert(Arc::clone(&slice.name), home.clone());
+        let set = ns_cache.set(home.0, &home.1);
         let old = set.put(Arc::clone(&slice)).filter(|old| old.uid == slice.uid);
         set.settle();
         SliceKept { home, name: Arc::clone(&slice.name), old, new: Some(slice) }
     }
 
     pub(crate) fn forget_slice(&mut self, namespace: &str, name: &str, home: &Home) -> Option<Arc<Slice>> {
-        let space = self.namespaces.get_mut(namespace)?;
-        space.homes.remove(name);
-        let sets = if home.0 == SliceManager::Slices { &mut space.slices } else { &mut space.mirrors };
+        let ns_cache = self.namespaces.get_mut(namespace)?;
+        ns_cache.homes.remove(name);
+        let sets = if home.0 == SliceManager::Slices { &mut ns_cache.slices } else { &mut ns_cache.mirrors };
         let set = sets.get_mut(&home.1)?;
         let old = set.remove(name);
         set.settle();

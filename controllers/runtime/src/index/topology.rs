@@ -10,8 +10,8 @@ use foldhash::HashMap;
 use crate::cache::Node;
 use crate::text::Text;
 
-/// The prefix of every reason that blames one Node. [`Topology::Unknown`] is part of the released API, so it cannot gain a field to mark
-/// such reasons.
+/// The prefix of every reason that names a specific Node. Such reasons are recognized by this prefix, because [`Topology::Unknown`] is
+/// part of the released API and cannot gain a field.
 const NODE_REASON_PREFIX: &str = "node ";
 
 /// The zones' shares of the allocatable CPU of the ready Nodes. Control plane Nodes do not count.
@@ -21,7 +21,7 @@ pub enum Topology {
     Shares(BTreeMap<Text, f64>),
     /// The shares cannot be computed.
     Unknown {
-        /// The reason, with the name of the Node that causes it, if any.
+        /// The reason. If a specific Node is the cause, the reason names that Node.
         why: String,
     },
 }

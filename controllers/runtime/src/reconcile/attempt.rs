@@ -23,7 +23,7 @@ use crate::report::reconcile::{Decision, EndpointChanges, Listeners, Report, Wri
 use crate::report::trigger::{Event, Trigger};
 use crate::report::words;
 
-/// How many times a reconcile is retried after 429 or a server error before its object gets an Event.
+/// If the API server keeps responding with 429 or a server error, the object gets an Event after this many retries.
 const RETRIES_BEFORE_EVENT: u32 = 8;
 
 /// A reconcile in progress.
@@ -48,7 +48,7 @@ struct Record {
     planning: Option<Duration>,
     /// The description of each decision, with the number of writes that were stored before that decision.
     decisions: Vec<(usize, String)>,
-    /// The decision of an endpoint controller.
+    /// An endpoint controller's summary of its writes. If it is set, the report uses it instead of `decisions`.
     summary: Option<Decision<'static>>,
     endpoints: EndpointChanges,
     writes_sent: usize,
@@ -148,7 +148,7 @@ impl<K> Attempt<K> {
         self.record.lock().trigger.event()
     }
 
-    /// How many reconciles of this key in a row have failed or were postponed.
+    /// How many consecutive reconciles of this key have failed or were postponed.
     pub const fn retries(&self) -> u32 {
         self.retries
     }
@@ -168,8 +168,7 @@ impl<K> Attempt<K> {
         self.record.lock().trigger = Trigger::of(event);
     }
 
-    /// Records a description of the writes that follow. The new description replaces an earlier description if none of the writes of that
-    /// earlier decision was stored.
+    /// Records a description of the writes that follow. The previous description is dropped unless a write was stored after it.
     pub fn decided(&self, describe: impl FnOnce() -> String) {
         if self.is_reported() {
             let (description, record) = (describe(), &mut *self.record.lock());
@@ -179,8 +178,12 @@ impl<K> Attempt<K> {
         }
     }
 
-    /// Records what the report says about the stored slices: the endpoint changes, the capacity of a slice, an optional remark (`ports`)
-    /// such as a change of ports, and the pods that left the slices.
+    /// Describes the stored slices for the report.
+    ///
+    /// * `endpoints` counts the changed endpoints.
+    /// * `capacity` is the maximum number of endpoints in a slice.
+    /// * `ports` is an optional remark, for example about a change of ports.
+    /// * `left` names the pods that left the slices.
     pub fn wrote_slices(
         &self,
         endpoints: Planned,
@@ -199,7 +202,7 @@ impl<K> Attempt<K> {
         }
     }
 
-    /// Records, for the log, the endpoints that the stored writes changed.
+    /// Records for the log which endpoints were changed by the successful writes.
     pub fn changed_endpoints(&self, changes: EndpointChanges) {
         self.record.lock().endpoints = changes;
     }
@@ -219,8 +222,10 @@ impl<K> Attempt<K> {
         self.record.lock().object_events.push(event);
     }
 
-    /// Sets an Event to emit if this reconcile fails. The Event is emitted if the API server rejects a request for a cause that has not
-    /// been reported recently, or if the server keeps failing the retries.
+    /// Sets an Event to emit if this reconcile fails in one of two ways:
+    ///
+    /// * The API server rejects a request, and the cause has not been reported recently.
+    /// * The API server still responds with 429 or a server error after several retries.
     pub fn emit_on_failure(&self, event: Note) {
         self.record.lock().failure_event = Some(event);
     }
@@ -235,7 +240,7 @@ impl<K> Attempt<K> {
         self.record.lock().hold_back = delay;
     }
 
-    /// Sends a read, and records its verb and resource for the log in case it fails.
+    /// Sends a read request. If the request fails, records its verb and resource for the log.
     pub async fn read<T>(
         &self,
         verb: &'static str,
@@ -260,19 +265,28 @@ impl<K> Attempt<K> {
     ) -> Answer<T> {
         let WriteTarget { verb, resource, name, version: before } = target;
         let sent = self.clock.begun.elapsed();
-        let place = {
+        let write_index = {
             let record = &mut *self.record.lock();
             record.planning.get_or_insert(sent);
             record.writes_sent += 1;
             record.writes_sent as u64 - 1
         };
-        let response = self.clock.trace(WRITES + place, Box::pin(request)).await;
+        let response = self.clock.trace(WRITES + write_index, Box::pin(request)).await;
         match &response {
             Ok(stored) => {
                 self.metrics.write_stored(self.controller, verb);
                 let (name, took) = (name.to_owned(), self.clock.begun.elapsed().saturating_sub(sent));
-                let mut written =
-                    Written { verb, resource, name, before, after: None, endpoints: None, place, sent, took };
+                let mut written = Written {
+                    verb,
+                    resource,
+                    name,
+                    before,
+                    after: None,
+                    endpoints: None,
+                    place: write_index,
+                    sent,
+                    took,
+                };
                 complete(stored, &mut written);
                 self.record.lock().written.push(written);
             }
@@ -303,10 +317,10 @@ impl<K> Attempt<K> {
     pub(super) fn record_pacing(&self, pacing: &mut WriteHistory, now: Instant) {
         let record = self.record.lock();
         if let Some(planning) = record.planning {
-            pacing.wrote(&self.object, record.writes_sent, self.clock.begun + planning);
+            pacing.record_writes(&self.object, record.writes_sent, self.clock.begun + planning);
         }
         if !record.hold_back.is_zero() {
-            pacing.rest(&self.object, record.hold_back, now);
+            pacing.pause(&self.object, record.hold_back, now);
         }
     }
 

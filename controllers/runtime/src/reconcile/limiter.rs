@@ -1,8 +1,10 @@
-//! Decides which due key of a controller is reconciled next. This module does no I/O.
+//! Decides which key a controller reconciles next when several keys are due. This module does no I/O.
 //!
-//! * Keys that remove an endpoint, and keys that give a Service its first ready endpoint, go first and take turns. After three turns for
-//!   each of these two groups, one of the remaining keys gets a turn, so that no key starves.
-//! * Namespaces take turns, and the keys of one namespace keep their order.
+//! A key needs a permit to be reconciled, so the number of permits limits the concurrency. Permits are granted by these rules:
+//!
+//! * Two groups of keys have priority, and are served alternately: keys that remove an endpoint, and keys that give a Service its first
+//!   ready endpoint. After three keys of each group, one key without priority is served, so that no key starves.
+//! * Namespaces are served round-robin, and the keys of one namespace keep their order.
 //! * A namespace that already holds a permit cannot take the last free permit, so slow writes in one namespace do not delay other
 //!   namespaces.
 
@@ -13,7 +15,8 @@ use service_client::text::Text;
 
 use crate::controller::ObjectName;
 
-/// Selects the queue (a [`FairQueue`]) in which a key waits. If a key has several events, the variant that is declared first applies.
+/// Selects the queue (a [`FairQueue`]) in which a key waits. The variants are ordered from the highest priority to the lowest. A key with
+/// several events gets the highest of their priorities.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Priority {
     Removal,
@@ -51,7 +54,7 @@ pub(super) struct Limiter {
 /// Waiting keys of one priority.
 #[derive(Debug, Default)]
 struct FairQueue {
-    /// The namespaces of `keys`, in the order of their turns.
+    /// The namespaces of `keys`, in the order in which they are served.
     turns: VecDeque<Text>,
     keys: HashMap<Text, BTreeMap<u64, ObjectName>>,
 }
@@ -93,7 +96,7 @@ impl Limiter {
         let mut turns = (*turn..*turn + TURNS.len()).map(|turn| turn % TURNS.len());
         let (served, key) =
             turns.find_map(|turn| Some((turn, queues[TURNS[turn] as usize].pop(may_run)?)))?;
-        // The turn advances only if keys are waiting in another queue.
+        // The position in `TURNS` advances only if keys are waiting in another queue. Otherwise it returns to the start.
         let is_contended = queues
             .iter()
             .enumerate()
@@ -134,7 +137,7 @@ impl FairQueue {
             } else {
                 self.turns.push_back(namespace);
             }
-            // A namespace can still have a turn but no key, if `Limiter::remove` has removed all of its keys.
+            // A namespace stays in `turns` even after `Limiter::remove` has removed all of its keys, so `oldest` can be `None`.
             if let Some((_, key)) = oldest {
                 return Some(key);
             }

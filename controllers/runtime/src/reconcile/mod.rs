@@ -1,11 +1,11 @@
-//! How a controller runs: on kube-runtime's `Controller`, with pacing, a fair limiter and reports.
+//! Runs a controller on kube-runtime's `Controller`, and adds paced writes, a fair concurrency limit and a report of each reconcile.
 //!
 //! ```text
 //! WorkQueue::enqueue -> kube's Controller -> due? -> permit? -> Reconciler::reconcile -> report -> Action
 //! ```
 //!
-//! `run` connects these steps. `schedule` decides when a key is due, and `limiter` decides which due key goes next. Neither of the two does
-//! any I/O.
+//! `run` connects these steps. `schedule` decides when a key is due. `limiter` limits the concurrency, and decides which due key gets the
+//! next permit to run. `pacing` spreads the writes of a key over time. `schedule`, `limiter` and `pacing` do no I/O.
 
 mod attempt;
 mod limiter;

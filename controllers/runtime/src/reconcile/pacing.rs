@@ -2,9 +2,9 @@
 //!
 //! Every write of a slice reaches every node, so the cost of a rollout is its number of writes. For each key:
 //!
-//! * A removal is written as soon as possible, but no sooner than [`BURST`] after the last write.
-//! * An addition is written immediately if the key was idle. Otherwise it waits for one [`STEP`] for each write of the last second, up to a
-//!   total of [`STEPS`] steps.
+//! * The removal of an endpoint ([`Urgency::Out`]) is written as soon as [`BURST`] has passed since the last write.
+//! * An addition ([`Urgency::In`]) is written immediately if the key was idle. Otherwise, each write of the last second delays it by one
+//!   [`STEP`], up to [`STEPS`] steps.
 //! * Each write includes all pending changes.
 
 use std::collections::VecDeque;
@@ -26,7 +26,7 @@ pub const STEPS: usize = 4;
 /// How long a write counts towards the delay of later writes.
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// How urgent a key is.
+/// How urgent a key is. `Out` and `In` refer to an endpoint that goes out of service (a removal) or into service (an addition).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
     /// Immediately: the Service or one of its Nodes changed.
@@ -35,7 +35,7 @@ pub enum Urgency {
     Out,
     /// An addition, or any other change of an endpoint.
     In,
-    /// Debounced: another client is editing the objects, or their owner may have been deleted.
+    /// After a delay that lets the changes settle: another client is editing the objects, or their owner may have been deleted.
     Settle,
 }
 
@@ -68,7 +68,7 @@ impl WriteHistory {
     #[must_use]
     pub(crate) fn due(&self, key: &ObjectName, urgency: Urgency, now: Instant) -> Instant {
         let Some(recent) = self.recent.get(key) else { return now };
-        let Some(last) = recent.writes[0] else { return self.rested(key, now) };
+        let Some(last) = recent.writes[0] else { return self.defer_past_pause(key, now) };
         let due = match urgency {
             Urgency::Now | Urgency::Settle => now,
             Urgency::Out => last + BURST,
@@ -78,18 +78,18 @@ impl WriteHistory {
                 last + STEP * u32::try_from(recent_writes.count()).unwrap_or_default()
             }
         };
-        self.rested(key, due.max(now))
+        self.defer_past_pause(key, due.max(now))
     }
 
-    /// The later of `at` and the end of the key's pause.
+    /// Returns `at`, or the end of the key's pause if that is later.
     #[must_use]
-    pub(crate) fn rested(&self, key: &ObjectName, at: Instant) -> Instant {
+    pub(crate) fn defer_past_pause(&self, key: &ObjectName, at: Instant) -> Instant {
         let until = self.recent.get(key).and_then(|recent| recent.paused_until);
         until.map_or(at, |until| until.max(at))
     }
 
     /// Records that `writes` writes were sent for a key.
-    pub(crate) fn wrote(&mut self, key: &ObjectName, writes: usize, now: Instant) {
+    pub(crate) fn record_writes(&mut self, key: &ObjectName, writes: usize, now: Instant) {
         self.remove_expired(now);
         let recent = self.recent.entry(key.clone()).or_default();
         for _ in 0..writes.min(STEPS) {
@@ -99,11 +99,11 @@ impl WriteHistory {
         self.expiry_order.push_back((now + WINDOW, key.clone()));
     }
 
-    /// Pauses a key.
-    pub(crate) fn rest(&mut self, key: &ObjectName, rest: Duration, now: Instant) {
+    /// Pauses a key, so that it is not reconciled for `duration`.
+    pub(crate) fn pause(&mut self, key: &ObjectName, duration: Duration, now: Instant) {
         self.remove_expired(now);
-        self.recent.entry(key.clone()).or_default().paused_until = Some(now + rest);
-        self.expiry_order.push_back((now + rest.max(WINDOW), key.clone()));
+        self.recent.entry(key.clone()).or_default().paused_until = Some(now + duration);
+        self.expiry_order.push_back((now + duration.max(WINDOW), key.clone()));
     }
 
     /// Drops the keys that are no longer delayed.
@@ -142,7 +142,7 @@ mod tests {
                 since.get_or_insert(now);
             }
             if due.is_some_and(|due| due <= now) {
-                pacing.wrote(&key(), 1, now);
+                pacing.record_writes(&key(), 1, now);
                 longest = longest.max(since.map_or(Duration::ZERO, |since| now.duration_since(since)));
                 (due, since, writes) = (None, None, writes + 1);
             }
@@ -178,7 +178,7 @@ mod tests {
         let (mut pacing, begun) = (WriteHistory::default(), Instant::now());
         for n in 0..1000_u64 {
             let key = ObjectName::new("ns", n.to_string());
-            pacing.wrote(&key, 3, begun + ms(n * 10));
+            pacing.record_writes(&key, 3, begun + ms(n * 10));
         }
         assert!(pacing.recent.len() <= 101 && pacing.expiry_order.len() <= 101, "{}", pacing.recent.len());
     }
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn a_pause_applies_to_every_urgency() {
         let (mut pacing, now) = (WriteHistory::default(), Instant::now());
-        pacing.rest(&key(), ms(300), now);
+        pacing.pause(&key(), ms(300), now);
         for urgency in [Urgency::Now, Urgency::Out, Urgency::In] {
             assert_eq!(pacing.due(&key(), urgency, now), now + ms(300));
         }

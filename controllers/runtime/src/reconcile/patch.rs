@@ -1,4 +1,4 @@
-//! Merge patches that apply only to the version of the object on which they were planned.
+//! Sends merge patches with a precondition: a patch applies only if the object has not changed since the controller read it.
 
 use kube::api::{Patch, PatchParams};
 use kube::core::Request;

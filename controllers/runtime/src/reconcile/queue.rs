@@ -1,4 +1,4 @@
-//! The work queue of a controller. It holds the lock around the schedule, and feeds keys to kube's `Controller`.
+//! The work queue of a controller. It guards the `Schedule` with a mutex, and feeds keys to kube's `Controller`.
 
 use std::time::Duration;
 
@@ -14,8 +14,10 @@ use tokio::time::Instant;
 use super::schedule::{Schedule, WorkItem};
 use crate::controller::{ControllerId, ObjectName};
 
-/// A key as kube's `Controller` sees it, whichever kind of object the key names. The `Controller` reconciles only objects that are in its
-/// store, so the store holds the pending keys instead of the objects. A deleted object can then still be reconciled.
+/// A placeholder object that represents a key in the store of kube's `Controller`. Its type is `Service` for keys of every kind.
+///
+/// The `Controller` reconciles only objects that are in its store. The store holds a placeholder for each pending key instead of the real
+/// objects, so that a deleted object can still be reconciled.
 pub(super) type StoredKey = PartialObjectMeta<Service>;
 
 /// The keys of one controller that need a reconcile. The queue ignores keys while the controller is not running, for example on a standby
@@ -35,7 +37,7 @@ struct Input {
 }
 
 impl WorkQueue {
-    /// A queue that reconciles up to `concurrency` keys at a time, and delays the reconciles for pod changes by the batch period `batch`.
+    /// A queue that reconciles up to `concurrency` keys at a time. If a pod change triggers a reconcile, it is delayed by `batch`.
     pub(crate) fn new(controller: ControllerId, concurrency: usize, batch: Duration) -> Self {
         let state = Mutex::new((Schedule::new(concurrency, batch), None));
         Self { controller, state, enqueued: Notify::new() }
@@ -67,15 +69,15 @@ impl WorkQueue {
         (schedule.depth(Instant::now()), schedule.added)
     }
 
-    /// The keys that still wait for a reconcile that was requested at or before `time`.
+    /// The keys that have been waiting for a reconcile since `time` or earlier. A key waits from when it is enqueued or its retry is due.
     #[must_use]
     pub fn waiting(&self, time: Instant) -> Vec<ObjectName> {
         self.state.lock().0.waiting(time)
     }
 
     /// Ends the backoffs that began because the API server was unreachable or rejected the credentials.
-    pub(crate) fn server_returned(&self) {
-        self.update(Schedule::server_returned);
+    pub(crate) fn end_outage_backoffs(&self) {
+        self.update(Schedule::end_outage_backoffs);
     }
 
     /// Starts to accept keys. Returns the store and the triggers for kube's `Controller`.

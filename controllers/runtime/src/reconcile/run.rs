@@ -1,4 +1,4 @@
-//! The one function that runs a controller, on kube-runtime's `Controller`.
+//! Runs a [`Reconciler`] on kube-runtime's `Controller`. Every controller is run by the same function, `run`.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,13 +21,12 @@ use crate::report::log::FailureLog;
 use crate::report::metrics::{Metrics, SyncResult};
 use crate::report::reconcile::Listeners;
 
-/// After a patch, the key is reconciled again after this time, even if the watch delivers no change.
+/// The time from a patch to the next reconcile of its key, if the watch delivers no change before then.
 const RECHECK: Duration = Duration::from_secs(30);
 
 /// The logic of a controller. The runtime schedules the reconciles, limits their concurrency, retries them and reports on them.
 ///
-/// The key `K` is an [`ObjectName`], except in the original controllers (the variants of this crate's `Controller` enum), which share
-/// caches and so need a [`Key`].
+/// The key `K` is usually an [`ObjectName`]. Controllers that share caches use a [`Key`] instead, which also names the controller.
 pub trait Reconciler<K = Key>: Send + Sync + 'static {
     /// Enqueues every key. It is called once, when this replica starts to lead.
     fn enqueue_all(&self);
@@ -74,7 +73,7 @@ pub trait Shadow: Send + Sync {
     /// Called when a controller has enqueued all of its keys.
     fn started(&self, controller: ControllerId, queue: &Arc<WorkQueue>);
 
-    /// Runs a reconcile, and keeps its withheld writes as the plan of the key.
+    /// Runs a reconcile, and records the writes that it would have sent for `key`.
     fn plan<'a>(&'a self, key: String, reconcile: BoxFuture<'a, Outcome>) -> BoxFuture<'a, Outcome>;
 }
 
@@ -126,8 +125,8 @@ pub(crate) async fn run<K: Send + Sync + 'static>(
         }
     };
     tokio::select! {
-        // Each reconcile reports its own result. kube's only error is a timer that fires for a key which has already been reconciled and
-        // removed from the store.
+        // Each reconcile reports its own result. kube returns an error only if a timer fires for a key that has already been reconciled
+        // and removed from the store, so its errors can be ignored.
         () = reconciles.for_each(|_| future::ready(())) => {}
         () = warnings => {}
     }

@@ -1,12 +1,14 @@
-//! Tracks the keys of a controller that need a reconcile: why they need it, when they are due, and whether they hold a permit. This module
-//! does no I/O.
+//! Tracks the keys of a controller that need a reconcile: why they need it, when they are due, and whether they hold a permit to run.
+//! This module does no I/O.
 //!
 //! kube's `Controller` wakes each key. A key that is not due yet is requeued. A due key without a permit waits in the
 //! limiter, not in a task, because kube's runner polls all of its tasks whenever one of them finishes.
 //!
-//! Two kinds of pause limit the load on a failing server, whatever the number of keys. First, a key keeps its permit during a
-//! `Retry-After`, just as a client-go worker sleeps. Second, the retries after other errors share a few separate permits. A retry that
-//! fails again keeps its permit for a moment, or until its key has a new event.
+//! Two rules limit the load on a failing API server, whatever the number of keys:
+//!
+//! * After a response with `Retry-After`, the key keeps its permit while it waits, just as a client-go worker sleeps.
+//! * Retries after other errors share a small, separate pool of permits. A retry that fails again keeps its permit for `RETRY_PAUSE`, or
+//!   until its key has a new event.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,18 +26,19 @@ use crate::report::delay::Delay;
 use crate::report::look::Times;
 use crate::report::trigger::{Event, Trigger};
 
-/// [`Urgency::Settle`] waits until there has been no event for this long.
+/// A key with the debounced urgency, [`Urgency::Settle`], waits until there has been no event for this long.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// The longest that [`Urgency::Settle`] waits.
+/// The longest time that a key with [`Urgency::Settle`] waits, even if events keep arriving.
 const LONGEST_DEBOUNCE: Duration = Duration::from_secs(1);
 /// The longest backoff of a postponed reconcile. An event usually ends the wait sooner.
 const LONGEST_POSTPONEMENT: Duration = Duration::from_secs(5);
 
-/// The longest backoff after a server error. A rejected request rarely succeeds when it is repeated, so its backoff may be longer.
+/// The longest backoff after 429 or a server error. A rejected request, such as an invalid one, may back off for longer, because its retry
+/// rarely succeeds.
 const LONGEST_SERVER_BACKOFF: Duration = Duration::from_secs(8);
 /// How many retries of a controller run at a time.
 const RETRY_PERMITS: usize = 4;
-/// How long a failed retry keeps its permit. That allows ten failed retries a second, as upstream's work queues do.
+/// How long a failed retry keeps its permit. With `RETRY_PERMITS`, this allows ten failed retries a second, as in upstream.
 const RETRY_PAUSE: Duration = Duration::from_millis(400);
 
 /// A request to reconcile a key.
@@ -77,7 +80,7 @@ pub(super) struct Schedule {
     /// The permits, by [`PermitPool`].
     limiters: [Limiter; 2],
     pub(super) pacing: WriteHistory,
-    /// `--…-batch-period`: how long the reconcile for a pod change is delayed.
+    /// How long the reconcile for a pod change is delayed. It is the value of the controller's `--*-batch-period` flag.
     batch_period: Duration,
     /// The total number of enqueues, for all keys.
     pub(super) added: u64,
@@ -128,7 +131,7 @@ struct Events {
     last: Instant,
 }
 
-/// What a key that was woken may do.
+/// The next step for a key that kube's `Controller` has woken.
 #[derive(Debug)]
 pub(super) enum WakeAction {
     /// The key must wait. It is woken again when it gets a permit or an event.
@@ -188,17 +191,18 @@ impl Schedule {
         let entry = self.entries.entry(key.clone()).or_default();
         entry.trigger.note(event, object.as_ref());
         entry.trigger.describe(detail);
-        let is_sooner = entry.events.is_none_or(|events| urgency < events.urgency);
+        let is_more_urgent = entry.events.is_none_or(|events| urgency < events.urgency);
         let events = entry.events.get_or_insert(Events { urgency, first: now, last: now });
         events.urgency = events.urgency.min(urgency);
         events.last = now;
+        // `Urgency::Out` is the removal of an endpoint. `Urgency::In` is any other change of an endpoint.
         if urgency == Urgency::Out || event == Event::NodeDeleted {
             entry.priority = Priority::Removal;
         } else if is_first_endpoint {
             entry.priority = entry.priority.min(Priority::FirstEndpoint);
         }
         match entry.phase {
-            Phase::Scheduled if is_sooner => self.wakeups.push(key),
+            Phase::Scheduled if is_more_urgent => self.wakeups.push(key),
             Phase::Waiting(ticket)
                 if entry.priority < ticket.priority || entry.permit_pool == PermitPool::Retries =>
             {
@@ -217,7 +221,7 @@ impl Schedule {
         self.entries.get(key).is_some_and(|entry| entry.events.is_some())
     }
 
-    /// When a key is due: for its events or for its retry, whichever is sooner.
+    /// When a key is due. If it has both new events and a pending retry, the earlier of their due times applies.
     fn due(&self, key: &ObjectName, entry: &Entry) -> Option<Instant> {
         let for_events = entry.events.map(|Events { urgency, first, last }| match urgency {
             Urgency::Settle if self.batch_period < DEBOUNCE => {
@@ -228,7 +232,7 @@ impl Schedule {
             }
             _ => self.pacing.due(key, urgency, first),
         });
-        for_events.into_iter().chain(entry.retry_at).min().map(|due| self.pacing.rested(key, due))
+        for_events.into_iter().chain(entry.retry_at).min().map(|due| self.pacing.defer_past_pause(key, due))
     }
 
     /// Decides whether a key that was woken may be reconciled now.
@@ -293,7 +297,7 @@ impl Schedule {
         }
     }
 
-    /// Records that a reconcile failed or, if `error` is `None`, that it was postponed. The retry keeps the priority of that reconcile.
+    /// Records that a reconcile failed, or that it was postponed if `error` is `None`. The retry keeps the priority of that reconcile.
     pub(super) fn failed(
         &mut self,
         key: &ObjectName,
@@ -320,6 +324,7 @@ impl Schedule {
         entry.needs_retry_permit = error.is_some() && !has_retry_after;
         entry.awaits_server =
             matches!(error, Some(RequestError::Unreachable(_) | RequestError::Rejected { code: 401, .. }));
+        // The retry's trigger includes the events of the failed reconcile.
         entry.trigger.again(work.trigger);
         let pause = match entry.permit_pool {
             _ if has_retry_after => Pause::Fixed(backoff),
@@ -341,7 +346,7 @@ impl Schedule {
     }
 
     /// Ends the backoffs that began because the API server was unreachable or rejected the credentials.
-    pub(super) fn server_returned(&mut self, now: Instant) {
+    pub(super) fn end_outage_backoffs(&mut self, now: Instant) {
         for (key, entry) in &mut self.entries {
             if std::mem::take(&mut entry.awaits_server) {
                 entry.retry_at = Some(now);

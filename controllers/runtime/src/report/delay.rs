@@ -1,5 +1,7 @@
-//! The failed reconciles that delay a write. A failure is logged only once for all objects, so the log line of each delayed write repeats
-//! the cause.
+//! Tracks the failed reconciles that delay a write.
+//!
+//! A failure that affects many objects is logged only once. When a delayed write finally succeeds, its log line repeats the cause, so
+//! that the reader can see why that write was late.
 
 use service_client::api::RequestError;
 use tokio::time::Instant;

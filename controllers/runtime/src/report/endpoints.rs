@@ -1,4 +1,4 @@
-//! The endpoints that a log line names. The module `format` defines the format of each field.
+//! Lists the changed endpoints in the fields of a log line. The module `format` defines the format of each field.
 
 use std::collections::{BTreeSet, btree_set};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::controller::{ControllerId, Key};
 /// How many endpoints one log field names.
 const NAMES_PER_LINE: usize = 20;
 
-/// The endpoints that a reconcile changed, each as an [`entry`](Self::entry).
+/// The endpoints that a reconcile changed. Each is stored as text, in the format of [`entry`](Self::entry).
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct EndpointChanges {
@@ -28,11 +28,11 @@ pub struct EndpointChanges {
     pub unready: BTreeSet<String>,
     /// The endpoints whose state changed, each with its old and new state.
     pub transitions: BTreeSet<String>,
-    /// If the Service has no ready endpoint, the pods that it is waiting for, each with the reason.
+    /// The pods that the Service is waiting for, each with the reason. This is set only if the Service has no ready endpoint.
     pub waiting: Option<String>,
     /// The highest resource version of the Service's slices before and after the reconcile.
     pub newest: Option<String>,
-    /// For how long the changes may have been stored already, if they were found after a failed write.
+    /// Set if the changes were discovered after a write that appeared to fail. They may have been stored up to this long ago.
     pub unconfirmed: Option<Duration>,
     /// Whether the writes only copied metadata, in which case they are logged at DEBUG.
     pub is_only_metadata: bool,
@@ -54,14 +54,14 @@ impl EndpointChanges {
         describe(endpoint, Some(states), None)
     }
 
-    /// Splits the endpoints over as many log lines as are needed to name them all, and yields the list fields of each line.
+    /// Splits the endpoints over as many log lines as are needed to name them all. Yields the [`Lists`] of each line.
     pub(super) fn lines(&self) -> impl Iterator<Item = Lists> {
         let mut lists = [&self.joined, &self.left, &self.unready, &self.transitions].map(BTreeSet::iter);
         std::iter::repeat_with(move || lists.each_mut().map(take_field))
             .take_while(|fields| fields.iter().any(Option::is_some))
     }
 
-    /// Logs these endpoints on a line of their own, for cases in which no log line about a write names them.
+    /// Logs these endpoints on a separate line. This is for changes that do not appear in the log line of any write.
     pub fn log(&self, key: &Key, id: Option<ReconcileId>, message: &str) {
         let mut lines = self.lines();
         let [joined, left, unready, transitions] = lines.next().unwrap_or_default();
@@ -118,7 +118,7 @@ fn describe(endpoint: &Endpoint, why: Option<&str>, node: Option<&str>) -> Optio
     Some(Entry::new(pod.or(address.as_deref())?, why, pod.and(address.as_deref()), node).to_string())
 }
 
-/// Takes the names for one field, and counts the names that remain.
+/// Formats one field from the next `NAMES_PER_LINE` names. The field also says how many names remain.
 fn take_field(remaining: &mut btree_set::Iter<'_, String>) -> Option<String> {
     let named: Vec<&str> = remaining.take(NAMES_PER_LINE).map(String::as_str).collect();
     (!named.is_empty()).then(|| print_entries(&named, remaining.len()))

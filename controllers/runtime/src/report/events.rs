@@ -30,9 +30,9 @@ pub const REPEAT_WARNINGS: Duration = Duration::from_mins(30);
 const ATTEMPTS: u32 = 12;
 /// The longest time between those attempts, as in client-go.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
-/// How many bytes of an object's name fit into an Event's name before the timestamp.
+/// An Event's name consists of the object's name and a timestamp. The object's name is truncated to this many bytes.
 const MAX_NAME_PREFIX_LEN: usize = 230;
-/// How many Events with the same reason an object gets in a [`PERIOD`] before further Events are combined.
+/// The limit on Events for one object and reason in a [`PERIOD`]. Further Events are combined into one.
 const MAX_EVENTS_PER_PERIOD: u32 = 10;
 const PERIOD: Duration = Duration::from_mins(1);
 
@@ -58,7 +58,7 @@ impl Series {
     }
 }
 
-/// The budgets of the current period, by the namespace, name and UID of the object, and by reason.
+/// Limits how many Events are sent in the current [`PERIOD`]. There is one budget for each object (namespace, name, UID) and reason.
 ///
 /// Excess Events are combined instead of dropped, because the `check` command and users assume that the latest Event describes the current
 /// state.
@@ -87,7 +87,8 @@ impl Budgets {
         None
     }
 
-    /// Returns the combined Events. A budget is renewed only after a period without any excess.
+    /// Returns one combined Event for each budget that was exceeded in this period. An exceeded budget is not refilled for the next period.
+    /// All other budgets are reset.
     fn end_period(&mut self) -> Vec<Series> {
         self.0.retain(|_, budget| budget.excess.is_some());
         self.0.values_mut().filter_map(|budget| budget.excess.take()).collect()
@@ -123,7 +124,7 @@ impl Reporter {
                     due.extend(budgets.end_period());
                 }
                 for event in due {
-                    deliver(&*api, &failures, &create_request(&event), event.note.reason).await;
+                    create_with_retries(&*api, &failures, &create_request(&event), event.note.reason).await;
                 }
             }
         };
@@ -140,13 +141,13 @@ impl Reporter {
         self.emit(note.controller.into(), note.into(), reconcile_id, None);
     }
 
-    /// Sends an Event, and logs it if it is a warning. For an Event of a slice, `reconciled` is the name of the slice's Service.
+    /// Queues an Event, and logs it if it is a warning. For an Event about a slice, `service_name` is the name of the slice's Service.
     pub(crate) fn emit(
         &self,
         controller: ControllerId,
         note: ObjectEvent,
         reconcile_id: Option<ReconcileId>,
-        reconciled: Option<&str>,
+        service_name: Option<&str>,
     ) {
         if note.warning {
             let name_if_kind = |kind: &str| (note.kind == kind).then_some(&*note.name);
@@ -158,7 +159,7 @@ impl Reporter {
                 namespace,
                 service = name_if_kind("Service")
                     .or(name_if_kind("Endpoints"))
-                    .or(name_if_kind("EndpointSlice").and(reconciled)),
+                    .or(name_if_kind("EndpointSlice").and(service_name)),
                 servicecidr = name_if_kind("ServiceCIDR"),
                 nodeportrange = name_if_kind("NodePortRange"),
                 servicepool = name_if_kind("ServicePool"),
@@ -190,15 +191,17 @@ impl Reporter {
 }
 
 /// Creates an Event, retrying while the server is unreachable or overloaded.
-async fn deliver(api: &dyn ApiServer, failures: &FailureLog, write: &Write, reason: &str) {
+async fn create_with_retries(api: &dyn ApiServer, failures: &FailureLog, write: &Write, reason: &str) {
     for attempt in 1..=ATTEMPTS {
         let error = match api.write(write).await {
-            // The name is fixed, so an attempt whose response was lost leaves no duplicate.
+            // Every attempt uses the same Event name, so `Exists` means that an earlier attempt was stored and its response was lost.
             Ok(_) | Err(RequestError::Exists(_)) => return failures.works(&Subject::Events),
             Err(error) => error,
         };
         let cause = Cause::of(&error);
-        let transient = cause.is_silence() || matches!(cause, Cause::Unwell(_) | Cause::Unauthorized);
+        let has_no_response = cause.is_silence();
+        // `Cause::Unwell` is an overloaded or failing server.
+        let transient = has_no_response || matches!(cause, Cause::Unwell(_) | Cause::Unauthorized);
         let retry_after =
             (transient && attempt < ATTEMPTS).then(|| MAX_RETRY_DELAY.mul_f64(rand::random_range(0.5..1.0)));
         let about = About { verb: Some(write.verb.name()), object: Some("events"), trigger: Some(reason) };
@@ -278,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn excess_events_are_combined_until_their_object_is_quiet() {
+    fn excess_events_are_combined_until_a_period_passes_without_any() {
         let mut budgets = Budgets::default();
         assert_eq!(
             (0..60).filter_map(|second| budgets.admit(occurrence("web", "Flaps", second))).count(),

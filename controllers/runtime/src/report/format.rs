@@ -1,4 +1,5 @@
-//! The log messages and fields that have a fixed format. The controllers print them with this module, and the timeline parses them with it.
+//! The log messages and fields that have a fixed format. The controllers use this module to print them, and the web UI's timeline
+//! uses it to parse them.
 //!
 //! | Field | Example |
 //! | --- | --- |
@@ -15,9 +16,9 @@ use std::fmt;
 pub const STARTED: &str = "started to publish pods";
 /// The message of a reconcile that wrote slices.
 pub const WROTE_SLICES: &str = "wrote slices";
-/// The message of a line that continues the lists of the line with the same `id`.
+/// The message of a continuation line. It lists the endpoints that did not fit on an earlier line with the same `id`.
 pub const MORE_ENDPOINTS: &str = "more endpoints changed";
-/// The message of a line that names the pods that a Service is waiting for, when nothing was written.
+/// The message of a reconcile that wrote nothing while the Service has no ready endpoint. The line lists the pods that are not ready yet.
 pub const NO_READY_ENDPOINT: &str = "no ready endpoint";
 /// The message for changes that the controller finds after a failed write. The API server may have stored that write despite the error.
 pub const FOUND_CHANGES: &str = "the slices changed during a failed write";
@@ -43,19 +44,19 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Creates an entry. The API does not validate the name in a `targetRef`, so characters that the parser could take for the end of the
-    /// name are replaced.
+    /// Creates an entry. The API does not validate the name in a `targetRef`, so any character that would confuse the parser is replaced
+    /// with `?`.
     #[must_use]
     pub fn new(name: &str, why: Option<&str>, address: Option<&str>, node: Option<&str>) -> Self {
-        let word = |text: &str| match text {
+        let sanitize = |text: &str| match text {
             "" => "?".to_owned(),
             text => text.replace(|character| !is_name_character(character), "?"),
         };
         Self {
-            name: word(name),
+            name: sanitize(name),
             why: why.map(str::to_owned),
-            address: address.map(word),
-            node: node.map(word),
+            address: address.map(sanitize),
+            node: node.map(sanitize),
         }
     }
 
@@ -91,14 +92,14 @@ fn split_suffix<'a>(text: &'a str, separator: &str) -> (&'a str, Option<&'a str>
     text.rsplit_once(separator).map_or((text, None), |(start, suffix)| (start, Some(suffix)))
 }
 
-/// Joins printed entries. `more` is the number of entries that later lines name.
+/// Joins printed entries. `more` is the number of further entries, which follow on continuation lines.
 #[must_use]
 pub fn print_entries(entries: &[&str], more: usize) -> String {
     let named = entries.join(SEPARATOR);
     if more == 0 { named } else { format!("{named} and {more} more") }
 }
 
-/// Returns the entries of a list, and the number of entries that later lines name. Returns `None` if the list is malformed.
+/// Returns the entries of a list, and the number of further entries on continuation lines. Returns `None` if the list is malformed.
 #[must_use]
 pub fn parse_entries(text: &str) -> Option<(Vec<Entry>, usize)> {
     let (named, more) = split_remaining_count(text);
@@ -161,7 +162,7 @@ pub struct Readiness {
     pub ready: usize,
     /// All endpoints.
     pub total: usize,
-    /// The ready endpoints that lack a named `targetPort`.
+    /// The ready endpoints that lack a port, because a named `targetPort` of the Service matches no container port of their pod.
     pub lacking: usize,
     /// Whether only the mirrored slices were counted. The Service may also have other slices.
     pub is_mirrored: bool,
@@ -215,7 +216,8 @@ pub fn print_newest(before: u64, after: u64) -> String {
     format!("{before}->{after}")
 }
 
-/// Returns the highest resource versions before and after the writes in `versions` or `newest`. A missing object counts as 0.
+/// Parses the field `versions` or `newest`. Returns the highest resource version before the writes and the highest after them. The words
+/// `new` and `gone` count as 0.
 #[must_use]
 pub fn parse_versions(text: &str) -> (u64, u64) {
     let number = |text: &str| text.parse::<u64>().unwrap_or(0);
@@ -275,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn parse_entries_rejects_a_list_that_was_cut() {
+    fn parse_entries_rejects_a_truncated_list() {
         for text in ["", "web-1 (not re", "web-1 at ", "web-1 at 10.1.0.5, ", "web-1 at 10.1…"] {
             assert_eq!(parse_entries(text), None, "{text}");
         }

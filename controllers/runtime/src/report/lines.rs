@@ -39,7 +39,7 @@ impl<'a> Named<'a> {
     }
 }
 
-/// The value of the log field `pool`. The struct [`Named`] was released without that field.
+/// The value of the log field `pool`. It is separate from [`Named`], which is part of the released API and cannot gain fields.
 pub(crate) fn pool(controller: ControllerId, object: &ObjectName) -> Option<&str> {
     (controller == ControllerId::LoadBalancerPool).then_some(&*object.name)
 }
@@ -52,7 +52,7 @@ macro_rules! line_of {
     };
 }
 
-/// Whether a controller's lines of a level are logged.
+/// Whether a log level is enabled for a controller.
 #[macro_export]
 macro_rules! enabled_of {
     ($controller:expr, $level:ident) => {

@@ -1,6 +1,7 @@
 //! The log lines about failures: what failed, why, and when it is retried.
 //!
-//! `failures` decides which failures are logged, and `cause` has the messages.
+//! The module `failures` decides which failures are logged, and the module `cause` has the messages. A subject is an operation that can
+//! fail, such as a watch or the reconcile of one object. An incident is a series of failures with the same cause.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::cause::Cause;
-use super::failures::{EndedIncident, Failures, Line, Origin, Span, Subject};
+use super::failures::{EndedIncident, Failures, LogAction, Origin, Span, Subject};
 use super::lines::{self, Named, line_of};
 
 /// The message for an incident that ends without a successful request.
@@ -31,7 +32,7 @@ pub struct About<'a> {
 pub struct Failure<'a, E> {
     /// The request.
     pub about: About<'a>,
-    /// The kind of cause.
+    /// The category of the error.
     pub cause: &'a Cause,
     /// The server's message, or the error of the connection.
     pub why: &'a E,
@@ -44,28 +45,29 @@ pub struct FailureLog {
 }
 
 impl FailureLog {
-    /// Records failed requests. `again` is the time until they are retried. Returns whether the subject needs an Event, because the cause
-    /// is new to the subject or its last Event is old.
+    /// Records failed requests. `retry_in` is the time until they are retried.
+    ///
+    /// Returns whether the subject needs an Event, which is true at the start of an incident and periodically while the incident lasts.
     pub fn failed<E: Display>(
         &self,
         subject: &Subject,
         failures: &[Failure<'_, E>],
-        again: Option<Duration>,
+        retry_in: Option<Duration>,
     ) -> bool {
-        self.record_failure(&subject.into(), failures, again)
+        self.record_failure(&subject.into(), failures, retry_in)
     }
 
     pub(crate) fn record_failure<E: Display>(
         &self,
         subject: &Origin,
         failures: &[Failure<'_, E>],
-        again: Option<Duration>,
+        retry_in: Option<Duration>,
     ) -> bool {
         let causes: Vec<Cause> = failures.iter().map(|failure| failure.cause.clone()).collect();
         let report = self.failures.lock().failed(subject, &causes, Instant::now());
         report.ended.iter().for_each(log_end);
-        for (failure, kind) in failures.iter().zip(report.lines) {
-            log_failure(subject, failure, kind, again);
+        for (failure, action) in failures.iter().zip(report.log_actions) {
+            log_failure(subject, failure, action, retry_in);
         }
         report.needs_event
     }
@@ -99,7 +101,7 @@ impl FailureLog {
 
 /// Logs a line about a subject. The arguments are the level, the subject, more fields and the message.
 macro_rules! log_about {
-    ($level:ident, $subject:expr, [$($more:tt)*], $words:expr) => {{
+    ($level:ident, $subject:expr, [$($more:tt)*], $message:expr) => {{
         let (kind, lease, key) = match $subject {
             Some(Origin::Watch(kind, _)) => (Some(*kind), None, None),
             Some(Origin::Lease(name)) => (None, Some(&**name), None),
@@ -121,17 +123,23 @@ macro_rules! log_about {
                 pool = lines::pool(controller, object),
                 $($more)*
                 "{}",
-                $words
+                $message
             ),
-            None => tracing::$level!(watch = kind, affects, lease, $($more)* "{}", $words),
+            None => tracing::$level!(watch = kind, affects, lease, $($more)* "{}", $message),
         }
     }};
 }
 
-fn log_failure<E: Display>(subject: &Origin, failure: &Failure<'_, E>, kind: Line, again: Option<Duration>) {
+fn log_failure<E: Display>(
+    subject: &Origin,
+    failure: &Failure<'_, E>,
+    action: LogAction,
+    retry_in: Option<Duration>,
+) {
     let Failure { about, cause, why } = failure;
-    let again = again.map(rounded).map(tracing::field::debug);
-    let span = if let Line::Reminder(span) = kind { Some(span) } else { None };
+    // The log field `again` holds the time until the retry.
+    let again = retry_in.map(rounded).map(tracing::field::debug);
+    let span = if let LogAction::Reminder(span) = action { Some(span) } else { None };
     macro_rules! log_at {
         ($level:ident) => {
             log_about!(
@@ -152,10 +160,10 @@ fn log_failure<E: Display>(subject: &Origin, failure: &Failure<'_, E>, kind: Lin
             )
         };
     }
-    match kind {
-        Line::Quiet => log_at!(debug),
-        Line::Begins if cause.is_usual() => log_at!(info),
-        Line::Begins | Line::Reminder(_) => log_at!(warn),
+    match action {
+        LogAction::DebugOnly => log_at!(debug),
+        LogAction::Start if cause.is_usual() => log_at!(info),
+        LogAction::Start | LogAction::Reminder(_) => log_at!(warn),
     }
 }
 

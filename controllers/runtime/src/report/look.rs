@@ -1,7 +1,7 @@
 //! The ID of a reconcile, and how long its parts took. The public names of earlier releases call a reconcile a "look".
 //!
 //! The ID appears in the log line and in the Events of the reconcile, and is the ID of its trace. The requests of a traced reconcile carry
-//! it in `traceparent` (W3C Trace Context), so the API server's spans become children of the reconcile's spans.
+//! the ID in the header `traceparent` (W3C Trace Context), so the API server's spans become children of the reconcile's spans.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -25,32 +25,31 @@ impl ReconcileId {
         self.0.get()
     }
 
-    /// The ID of the span at position `place` in this reconcile's trace. The root span has place 0, and the spans of writes start at place
-    /// [`WRITES`].
+    /// The ID of a span in this reconcile's trace. The root span has index 0, and the spans of writes start at index [`WRITES`].
     #[must_use]
-    pub const fn span(self, place: u64) -> u64 {
+    pub const fn span(self, span_index: u64) -> u64 {
         // 0 is not a valid span ID.
-        match self.0.get().wrapping_add(place) {
+        match self.0.get().wrapping_add(span_index) {
             0 => u64::MAX,
             number => number,
         }
     }
 }
 
-/// The place of the first write's span. The places before it belong to the phases of the reconcile.
+/// The index of the first write's span. The lower indexes belong to the phases of the reconcile.
 pub const WRITES: u64 = 16;
 
 tokio::task_local! {
-    /// The current span, if the reconcile is traced.
+    /// The reconcile ID and the index of the current span, if the reconcile is traced.
     static SPAN: (ReconcileId, u64);
 }
 
 /// The `traceparent` header for a request of the current task, if its reconcile is traced.
 #[must_use]
 pub(crate) fn traceparent() -> Option<String> {
-    let (id, place) = SPAN.try_with(|span| *span).ok()?;
-    // Version 00; sampled.
-    Some(format!("00-{:032x}-{:016x}-01", id.number(), id.span(place)))
+    let (id, span_index) = SPAN.try_with(|span| *span).ok()?;
+    // The leading `00` is the format version, and the trailing `01` is the flag "sampled".
+    Some(format!("00-{:032x}-{:016x}-01", id.number(), id.span(span_index)))
 }
 
 impl fmt::Display for ReconcileId {
@@ -71,7 +70,8 @@ impl Default for ReconcileIds {
 }
 
 impl ReconcileIds {
-    /// The next ID (Steele, Lea, Flood, "Fast splittable pseudorandom number generators", 2014).
+    /// Generates the next ID with the `SplitMix64` algorithm
+    /// (Steele, Lea, Flood, "Fast splittable pseudorandom number generators", 2014).
     #[must_use]
     pub fn next(&self) -> ReconcileId {
         const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -97,9 +97,9 @@ pub struct ReconcileClock {
 }
 
 impl ReconcileClock {
-    /// Runs `work`. If the reconcile is traced, the requests that `work` sends belong to the span at position `place`.
-    pub async fn trace<F: Future>(&self, place: u64, work: F) -> F::Output {
-        if self.traced { SPAN.scope((self.id, place), work).await } else { work.await }
+    /// Runs `work`. If the reconcile is traced, the requests that `work` sends belong to the span with index `span_index`.
+    pub async fn trace<F: Future>(&self, span_index: u64, work: F) -> F::Output {
+        if self.traced { SPAN.scope((self.id, span_index), work).await } else { work.await }
     }
 
     /// Records that planning has ended.
@@ -114,11 +114,11 @@ impl ReconcileClock {
 pub struct Times {
     /// From the first event until the key was due.
     pub gathering: Duration,
-    /// From then until the reconcile began.
+    /// From when the key was due until the reconcile began.
     pub queued: Duration,
-    /// From then until the writes were planned.
+    /// From the start of the reconcile until the writes were planned.
     pub planning: Duration,
-    /// From then until the last response.
+    /// From the end of planning until the last response.
     pub writing: Duration,
 }
 
@@ -154,11 +154,12 @@ mod tests {
     async fn requests_of_a_traced_reconcile_name_their_span() {
         let id = ReconcileId(NonZeroU64::new(0x00c0_ffee).unwrap());
         let clock = |traced| ReconcileClock { id, traced, begun: Instant::now(), planning: Duration::ZERO };
-        let header =
-            |clock: ReconcileClock, place| async move { clock.trace(place, async { traceparent() }).await };
+        let header = |clock: ReconcileClock, span_index| async move {
+            clock.trace(span_index, async { traceparent() }).await
+        };
         assert_eq!(header(clock(false), 0).await, None);
-        let whole = "00-00000000000000000000000000c0ffee-0000000000c0ffee-01";
-        assert_eq!(header(clock(true), 0).await.as_deref(), Some(whole));
+        let root_span = "00-00000000000000000000000000c0ffee-0000000000c0ffee-01";
+        assert_eq!(header(clock(true), 0).await.as_deref(), Some(root_span));
         let write = "00-00000000000000000000000000c0ffee-0000000000c0fffe-01";
         assert_eq!(header(clock(true), WRITES).await.as_deref(), Some(write));
         assert_eq!(traceparent(), None);
@@ -167,6 +168,6 @@ mod tests {
     #[test]
     fn no_span_id_is_zero() {
         let last = ReconcileId(NonZeroU64::MAX);
-        assert!((0..100).all(|place| last.span(place) != 0));
+        assert!((0..100).all(|span_index| last.span(span_index) != 0));
     }
 }

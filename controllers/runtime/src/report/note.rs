@@ -1,10 +1,10 @@
-//! Events, before they are sent.
+//! The contents of the Kubernetes Events that the controllers emit. The module `events` sends them.
 
 use crate::cache::Service;
 use crate::controller::Controller;
 use crate::text::{Text, Uid};
 
-/// An Event that one of the original controllers (the variants of `Controller`) emits.
+/// An Event, together with the controller that emits it. A controller that has no variant in [`Controller`] uses [`ObjectEvent`] instead.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Note {
     /// Kind of the object.
@@ -44,7 +44,7 @@ impl Note {
     }
 }
 
-/// An Event, without the controller that emits it.
+/// An Event about an object. Unlike a [`Note`], it does not name the controller that emits it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectEvent {
     pub(crate) kind: String,

@@ -1,7 +1,9 @@
-//! The report of a reconcile that wrote something. Each report is one log line, however many writes the reconcile sent, and one call to
+//! The report of a reconcile that wrote something. However many writes the reconcile sent, its report is logged once and passed once to
 //! each listener.
 //!
-//! The description is built only if it is logged or a listener wants it. Failed writes are logged by the module `log`.
+//! The text of a report is built only if it is logged or a listener requests it. Failed writes are logged by the module `log`.
+//!
+//! The "original controllers" are the controllers of the first release, which are the variants of [`Controller`].
 
 use std::fmt;
 use std::sync::Arc;
@@ -41,7 +43,7 @@ impl Decision<'_> {
     }
 }
 
-/// A reconcile that changed something or tried to, by one of the original controllers (the variants of `Controller`).
+/// A reconcile in which one of the original controllers sent at least one write.
 #[derive(Clone, Debug)]
 pub struct Reconcile<'a> {
     /// The reconcile ID.
@@ -93,7 +95,7 @@ impl Reconcile<'_> {
         objects(self.key.controller.into(), &self.written)
     }
 
-    /// The resource versions of the first few written objects before and after the writes, in the same order as their names.
+    /// The old and new resource versions of the first few written objects, in the same order as in [`objects`](Self::objects).
     #[must_use]
     pub fn versions(&self) -> String {
         words::few(self.written.iter().map(words::versions))
@@ -107,7 +109,7 @@ fn objects(controller: ControllerId, written: &[Written]) -> String {
     }))
 }
 
-/// A [`Reconcile`] of any controller.
+/// Like [`Reconcile`], but for any controller.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Report<'a> {
@@ -141,7 +143,7 @@ impl Report<'_> {
         let (controller, named) = (self.controller, Named::of_object(self.controller, self.object));
         let (objects, failed) = (objects(controller, self.written), (self.failed > 0).then_some(self.failed));
         let Times { gathering, queued, planning, writing } = self.times;
-        let (what, objects_field) = log_wording(controller);
+        let (noun, objects_field) = log_wording(controller);
         let mut endpoint_lines = self.endpoints.lines();
         let [joined, left, unready, transitions] = endpoint_lines.next().unwrap_or_default();
         line_of!(
@@ -163,7 +165,7 @@ impl Report<'_> {
             waiting = self.endpoints.waiting.as_deref(),
             transitions,
             newest = self.endpoints.newest.as_deref(),
-            delayed = self.delay.map(|delay| tracing::field::debug(words::short(delay.since.elapsed()))),
+            delayed = self.delay.map(|delay| tracing::field::debug(words::round_for_log(delay.since.elapsed()))),
             tries = self.delay.map(|delay| delay.tries),
             why = self.delay.map(|delay| delay.cause.to_string()),
             writes = self.written.len(),
@@ -171,12 +173,12 @@ impl Report<'_> {
             slices = (objects_field == ObjectsField::Slices).then_some(&*objects),
             objects = (objects_field == ObjectsField::MixedKinds).then_some(&*objects),
             versions = words::few(self.written.iter().map(words::versions)),
-            gathering = (!gathering.is_zero()).then_some(tracing::field::debug(words::short(gathering))),
-            queued = ?words::short(queued),
-            planning = ?words::short(planning),
-            writing = ?words::short(writing),
+            gathering = (!gathering.is_zero()).then_some(tracing::field::debug(words::round_for_log(gathering))),
+            queued = ?words::round_for_log(queued),
+            planning = ?words::round_for_log(planning),
+            writing = ?words::round_for_log(writing),
             id = %self.id,
-            "wrote {what}"
+            "wrote {noun}"
         );
         log_more(controller, named, Some(self.trigger), Some(self.id), endpoint_lines);
     }
@@ -203,11 +205,11 @@ impl Report<'_> {
 enum ObjectsField {
     Slices,
     MixedKinds,
-    /// There is no such field, because the object has the name of the key.
+    /// No such field is logged, because the written object has the same name as the reconciled key.
     Key,
 }
 
-/// How a controller's log line describes its writes.
+/// Returns the noun that follows "wrote" in a controller's log message, and the log field that names the written objects.
 const fn log_wording(controller: ControllerId) -> (&'static str, ObjectsField) {
     let controller = match controller {
         ControllerId::Original(controller) => controller,
@@ -262,7 +264,7 @@ pub struct Listeners {
     listeners: Arc<[Arc<dyn Listener>]>,
 }
 
-// This is the name in releases up to 0.5.0.
+// `Told` is the name of `Listeners` in releases up to 0.5.0.
 pub use self::Listeners as Told;
 
 impl Listeners {
@@ -296,7 +298,7 @@ impl Listeners {
         id: ReconcileId,
         reconcile: impl FnOnce() -> Reconcile<'a>,
     ) {
-        if self.is_heard(controller, id) {
+        if self.is_reported(controller.into(), id) {
             reconcile().as_report(|report| self.report(report));
         }
     }

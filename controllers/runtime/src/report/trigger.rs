@@ -17,7 +17,7 @@ pub enum Event {
     Start,
     /// The API server was restored from a backup.
     Restored,
-    /// The slices of an idle Service are merged. Only the deprecated step-by-step interface does that.
+    /// The slices of an idle Service are merged. Only deprecated code that is kept for compatibility uses this event.
     Packing,
     /// A Service was added.
     ServiceAdded,
@@ -69,9 +69,9 @@ pub enum Event {
     CameFree,
     /// A ServiceCIDR, a NodePortRange or a ServicePool changed.
     RangesOrPools,
-    /// Addresses or ports were allocated or released.
+    /// The fill level of a range or pool changed, because addresses or ports were allocated or released.
     Fill,
-    /// The last reconcile requested another reconcile at this time.
+    /// A timer expired. The previous reconcile had asked to be repeated after a delay.
     Time,
 }
 
@@ -180,7 +180,7 @@ impl Trigger {
         Self { first: Some((event, None)), more: 0, retry: false, detail: None }
     }
 
-    /// Records an event of the object with this name.
+    /// Records an event. `name` is the name of the object that the event is about.
     pub fn note(&mut self, event: Event, name: Option<&Text>) {
         match self.first {
             None => self.first = Some((event, name.map(Arc::clone))),
@@ -193,12 +193,13 @@ impl Trigger {
         self.detail = detail.or(self.detail.take());
     }
 
-    /// Turns this trigger into the trigger of a retry, which combines the trigger of the `failed` reconcile with the events since then.
+    /// Prepares the trigger of a retry. `failed` is the trigger of the failed reconcile, and `self` has the events that arrived since that
+    /// reconcile began. Afterwards, `self` has the events of both.
     pub fn again(&mut self, failed: Self) {
-        let meanwhile = self.more + u32::from(self.first.is_some());
+        let newer_events = self.more + u32::from(self.first.is_some());
         let detail = self.detail.take().or(failed.detail);
         *self =
-            Self { first: failed.first, more: failed.more.saturating_add(meanwhile), retry: true, detail };
+            Self { first: failed.first, more: failed.more.saturating_add(newer_events), retry: true, detail };
     }
 
     /// The first event.
@@ -250,10 +251,10 @@ mod tests {
 
     #[test]
     fn a_retry_keeps_its_first_event() {
-        let (mut failed, mut meanwhile) = (Trigger::of(Event::ServiceChanged), Trigger::default());
+        let (mut failed, mut newer_events) = (Trigger::of(Event::ServiceChanged), Trigger::default());
         failed.note(Event::PodReady, Some(&"web-1".into()));
-        meanwhile.note(Event::PodDeleted, Some(&"web-2".into()));
-        meanwhile.again(failed);
-        assert_eq!(meanwhile.to_string(), "service changed and 2 more events, again");
+        newer_events.note(Event::PodDeleted, Some(&"web-2".into()));
+        newer_events.again(failed);
+        assert_eq!(newer_events.to_string(), "service changed and 2 more events, again");
     }
 }

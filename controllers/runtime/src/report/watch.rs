@@ -25,14 +25,14 @@ pub struct WatchReport {
 }
 
 impl WatchReport {
-    /// Reports on the resource with this plural name.
+    /// Creates the observer for `resource`, which is a plural name such as `pods`.
     #[must_use]
     pub fn new(resource: &'static str, metrics: &WatchMetrics, failures: &Arc<FailureLog>) -> Self {
         metrics.add(resource);
         Self { resource, metrics: metrics.clone(), failures: Arc::clone(failures), readers: Mutex::default() }
     }
 
-    /// Adds a component that the log names as affected when the watch fails.
+    /// Registers a component that depends on this watch. If the watch fails, the log lists the component as affected.
     pub fn add_reader(&self, name: &'static str) {
         self.readers.lock().insert(name);
     }
@@ -61,15 +61,17 @@ impl Observer for WatchReport {
         self.failures.record_success(&self.origin());
     }
 
-    fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration) {
+    fn failed(&self, kind: ObjectKind, error: &WatchError, retry_in: Duration) {
         if error.is_not_served(kind) {
+            // If the server does not serve the kind, the watch counts as working.
             return self.works(kind);
         }
         self.metrics.count_error(self.resource);
-        // A restore of the API server is not logged here. The list that follows the restore logs it, once for all kinds.
+        // `WatchError::Back` means that the API server was restored from a backup. The restore is logged after the next list, once
+        // for all kinds.
         if !matches!(error, WatchError::Back { .. }) {
             let failure = Failure { about: About::default(), cause: &Cause::of_watch(error), why: error };
-            self.failures.record_failure(&self.origin(), &[failure], Some(again));
+            self.failures.record_failure(&self.origin(), &[failure], Some(retry_in));
         }
     }
 }

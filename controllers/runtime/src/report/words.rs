@@ -37,9 +37,11 @@ pub(super) fn versions(written: &Written) -> String {
 pub(crate) fn of_slices(planned: &Planned, written: &[Written], max: usize) -> String {
     let endpoints = endpoint_changes(planned);
     let slices = slice_writes(written);
-    let fills: Vec<&Written> = written.iter().filter(|written| written.endpoints.is_some()).collect();
-    let fills = few(fills.iter().map(|written| format!("{}/{max}", written.endpoints.unwrap_or_default())));
-    let parts = [endpoints, if fills.is_empty() { slices } else { format!("{slices}, {fills} full") }];
+    let fill_levels: Vec<&Written> = written.iter().filter(|written| written.endpoints.is_some()).collect();
+    let fill_levels =
+        few(fill_levels.iter().map(|written| format!("{}/{max}", written.endpoints.unwrap_or_default())));
+    let parts =
+        [endpoints, if fill_levels.is_empty() { slices } else { format!("{slices}, {fill_levels} full") }];
     let parts: Vec<String> = parts.into_iter().filter(|part| !part.is_empty()).collect();
     parts.join("; ")
 }
@@ -106,9 +108,10 @@ const fn past_tense(verb: Verb) -> &'static str {
     }
 }
 
-/// Rounds a duration down for the log: to microseconds below a millisecond, and to about three significant digits above.
+/// Rounds a duration down for the log. A duration below a millisecond keeps its microseconds, and a longer one keeps about three
+/// significant digits.
 #[must_use]
-pub(super) fn short(time: Duration) -> Duration {
+pub(super) fn round_for_log(time: Duration) -> Duration {
     let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     let step = match micros {
         0..1_000 => 1,
@@ -183,25 +186,25 @@ mod tests {
 
     #[test]
     fn versions_mark_created_and_deleted_objects() {
-        let of = |verb, before, after| versions(&Written { before, after, ..written(verb, None) });
-        assert_eq!(of(Verb::Update, Some(7), Some(9)), "7->9");
-        assert_eq!(of(Verb::Create, None, Some(9)), "new->9");
-        assert_eq!(of(Verb::Delete, Some(7), None), "7->gone");
-        assert_eq!(of(Verb::Merge, Some(7), None), "7->?");
+        let describe = |verb, before, after| versions(&Written { before, after, ..written(verb, None) });
+        assert_eq!(describe(Verb::Update, Some(7), Some(9)), "7->9");
+        assert_eq!(describe(Verb::Create, None, Some(9)), "new->9");
+        assert_eq!(describe(Verb::Delete, Some(7), None), "7->gone");
+        assert_eq!(describe(Verb::Merge, Some(7), None), "7->?");
     }
 
     #[test]
     fn writes_of_an_endpoints_object_are_described() {
-        let of = |verb, ready, not_ready| of_addresses(&[written(verb, None)], ready, not_ready);
-        assert_eq!(of(Verb::Create, 0, 0), "created: no addresses");
-        assert_eq!(of(Verb::Update, 2, 1), "updated: 3 addresses, 1 not ready");
-        assert_eq!(of(Verb::Update, 1, 0), "updated: 1 address");
-        assert_eq!(of(Verb::Delete, 0, 0), "deleted");
+        let describe = |verb, ready, not_ready| of_addresses(&[written(verb, None)], ready, not_ready);
+        assert_eq!(describe(Verb::Create, 0, 0), "created: no addresses");
+        assert_eq!(describe(Verb::Update, 2, 1), "updated: 3 addresses, 1 not ready");
+        assert_eq!(describe(Verb::Update, 1, 0), "updated: 1 address");
+        assert_eq!(describe(Verb::Delete, 0, 0), "deleted");
     }
 
     #[test]
     fn durations_are_rounded() {
-        let printed = |micros| format!("{:?}", short(Duration::from_micros(micros)));
+        let printed = |micros| format!("{:?}", round_for_log(Duration::from_micros(micros)));
         assert_eq!(printed(87), "87µs");
         assert_eq!(printed(1_234), "1.23ms");
         assert_eq!(printed(49_137), "49.1ms");

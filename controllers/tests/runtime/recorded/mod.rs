@@ -1,4 +1,7 @@
-//! Runs shadow mode on every state that upstream's controllers left in the recorded cases. An in-memory store acts as the API server.
+//! Compares our controllers with upstream's. The conformance cases are recordings of what upstream's controllers wrote.
+//!
+//! Each recorded state is loaded into an in-memory store that acts as the API server. Our controllers then run in shadow mode, which
+//! reports their writes instead of sending them. Every reported write is a difference from upstream.
 
 mod replay;
 mod shadow;
@@ -11,7 +14,8 @@ use serde_json::Value;
 use service_controllers::differences::Named;
 use shadow::ReportedWrite;
 
-/// Cases in which upstream leaves an object alone until its next restart. A newly started controller finds that object immediately.
+/// The cases whose writes do not count as differences, each with an explanation. In these cases, upstream's controllers ignore an object
+/// until their next restart. This test restarts our controllers for each state, so they write that object immediately.
 const FOUND_AT_STARTUP: [(&str, &str); 2] = [
     ("ep-leftover-later", "leftover Endpoints are detected at startup, as ep-leftover-at-start shows"),
     (
@@ -37,7 +41,7 @@ fn cases() -> Vec<(String, Value)> {
         .collect()
 }
 
-/// Every difference from upstream is a row of `docs/differences.md`, and is reported as that row.
+/// Every difference from upstream must be recognized as one of the rows of the table in `docs/differences.md`.
 #[tokio::test(start_paused = true)]
 async fn only_known_differences_from_upstream_are_found() {
     let (mut compared, mut failures) = (0, Vec::new());
@@ -45,14 +49,14 @@ async fn only_known_differences_from_upstream_are_found() {
     for (name, case) in cases() {
         let (states, found) = match shadow::compare(&case).await {
             Ok(found) => found,
-            Err(why) => {
-                failures.push(format!("{name}: {why}"));
+            Err(error) => {
+                failures.push(format!("{name}: {error}"));
                 continue;
             }
         };
         compared += states;
-        for ReportedWrite { step, write, named } in found {
-            match named {
+        for ReportedWrite { step, write, classification } in found {
+            match classification {
                 Named::Known(row) => *rows.entry(row).or_default() += 1,
                 _ if FOUND_AT_STARTUP.iter().any(|(case, _)| *case == name) => {}
                 _ => failures.push(format!("{name}, step {step}: {write:.2000}")),
@@ -61,6 +65,9 @@ async fn only_known_differences_from_upstream_are_found() {
     }
     println!("{compared} states; differences by row: {rows:#?}");
     let observed_rows: Vec<&str> = rows.keys().copied().collect();
-    assert!(observed_rows.len() >= 9, "rows that no case shows any more: {observed_rows:?}");
+    assert!(
+        observed_rows.len() >= 9,
+        "expected at least 9 of the documented differences, but found only {observed_rows:?}"
+    );
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

@@ -1,4 +1,5 @@
-//! Applies the requests of a case to the store, and runs the controllers on the result in shadow mode.
+//! Applies the requests of a recorded conformance case to the in-memory store. The controllers then run on the result in shadow mode, which
+//! reports their writes instead of sending them.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -15,7 +16,7 @@ use service_controllers::shadow::{Differences, Withheld};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::store::{Store, split};
+use super::store::{Store, split_path};
 
 pub(crate) type Bindings = BTreeMap<String, Value>;
 
@@ -58,7 +59,10 @@ impl Replay {
     /// Returns the state of a case before its first step.
     pub(crate) fn of(case: &Value) -> Self {
         let names = case["controllers"].as_array().unwrap();
-        let enabled = Controller::ALL.into_iter().filter(|one| names.contains(&one.name().into())).collect();
+        let enabled = Controller::ALL
+            .into_iter()
+            .filter(|controller| names.contains(&controller.name().into()))
+            .collect();
         let mut store = Store::default();
         store.cidrs =
             case["server"]["serviceCidrs"].as_array().unwrap().iter().map(ToString::to_string).collect();
@@ -72,7 +76,7 @@ impl Replay {
     }
 
     /// The writes that controllers in shadow mode would report if they started now.
-    pub(crate) async fn withheld(&self) -> Vec<Withheld> {
+    pub(crate) async fn shadow_writes(&self) -> Vec<Withheld> {
         let number =
             |flag: &str| self.arguments[flag].as_u64().map(|number| usize::try_from(number).unwrap());
         let settings = Settings {
@@ -108,7 +112,8 @@ impl Replay {
         kube::Client::new(tower::service_fn(serve), "default")
     }
 
-    /// Applies a request step.
+    /// Applies a request step. A step with `"for": {"i": [from, to]}` is repeated for each `i`. The variables `i.hi` and `i.lo` split `i`
+    /// into two bytes for use in an IP address.
     pub(crate) fn step(&mut self, step: &Value) -> Result<(), String> {
         let Some((key, range)) = step["for"].as_object().and_then(|f| f.iter().next()) else {
             return self.request(step);
@@ -126,7 +131,7 @@ impl Replay {
     fn request(&mut self, step: &Value) -> Result<(), String> {
         let path = substitute(&step["path"], &self.bindings);
         let body = substitute(&step["body"], &self.bindings);
-        let (plural, namespace, name, sub, query) = split(path.as_str().unwrap());
+        let (plural, namespace, name, sub, query) = split_path(path.as_str().unwrap());
         let (code, response) = match step["method"].as_str().unwrap() {
             "POST" if sub == "binding" => {
                 let patch = json!({"spec": {"nodeName": body["target"]["name"]}});

@@ -1,4 +1,4 @@
-//! An in-memory object store with as much API server behaviour as the controllers' recorded cases need.
+//! An in-memory object store. It imitates the API server just enough to replay the controllers' recorded conformance cases.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Store {
+    /// The objects, by resource, namespace and name.
     objects: BTreeMap<(String, String, String), Value>,
     version: u64,
     uids: u64,
@@ -14,7 +15,7 @@ pub(crate) struct Store {
 }
 
 /// Splits a path into its resource, namespace, name, subresource and query.
-pub(crate) fn split(path: &str) -> (String, String, String, String, String) {
+pub(crate) fn split_path(path: &str) -> (String, String, String, String, String) {
     let (path, query) = path.split_once('?').unwrap_or((path, ""));
     let mut parts: Vec<&str> = path.split('/').filter(|p| !p.is_empty()).collect();
     parts.drain(..if parts[0] == "api" { 2 } else { 3 });
@@ -34,9 +35,9 @@ impl Store {
         self.version.to_string()
     }
 
-    /// The response to a GET: an object, or a list that a label selector may restrict.
+    /// The response to a GET: an object or a list. A list is filtered by the label selector in `path`, if there is one.
     pub(crate) fn read(&self, path: &str) -> Option<Value> {
-        let (plural, namespace, name, _, query) = split(path);
+        let (plural, namespace, name, _, query) = split_path(path);
         if !name.is_empty() {
             return self.get(&plural, &namespace, &name).cloned();
         }
@@ -85,9 +86,11 @@ impl Store {
         if !namespace.is_empty() {
             meta.insert("namespace".into(), json!(namespace));
         }
-        let conflict = object.pointer("/metadata/annotations/service.kubernetes.io~1topology-mode").is_some()
+        let has_both_topology_annotations = object
+            .pointer("/metadata/annotations/service.kubernetes.io~1topology-mode")
+            .is_some()
             && object.pointer("/metadata/annotations/service.kubernetes.io~1topology-aware-hints").is_some();
-        if conflict {
+        if has_both_topology_annotations {
             return (422, Value::Null);
         }
         self.apply_defaults(plural, &mut object);
@@ -202,10 +205,10 @@ impl Store {
 
     /// Replaces all objects of a kind in a namespace. An existing object named `kubernetes` is not removed.
     pub(crate) fn set_all(&mut self, plural: &str, namespace: &str, objects: BTreeMap<String, Value>) {
-        let stays = |(kind, object_namespace, name): &(String, String, String)| {
+        let is_kept = |(kind, object_namespace, name): &(String, String, String)| {
             kind != plural || object_namespace != namespace || name == "kubernetes"
         };
-        self.objects.retain(|key, _| stays(key));
+        self.objects.retain(|key, _| is_kept(key));
         for (name, mut object) in objects {
             object["metadata"]["resourceVersion"] = json!(self.next_version());
             self.put(plural, namespace, &name, object);
@@ -254,7 +257,7 @@ impl Store {
     }
 
     fn default_service(&self, object: &mut Value) {
-        let dual = self.cidrs.len() > 1;
+        let is_dual_stack = self.cidrs.len() > 1;
         let spec = object["spec"].as_object_mut().unwrap();
         spec.entry("type").or_insert(json!("ClusterIP"));
         if spec["type"] == "ExternalName" {
@@ -265,8 +268,11 @@ impl Store {
         spec.entry("clusterIP").or_insert(json!("10.96.0.9"));
         let policy = spec.get("ipFamilyPolicy").and_then(Value::as_str).unwrap_or("SingleStack").to_owned();
         if !spec.contains_key("ipFamilies") {
-            let families =
-                if dual && policy != "SingleStack" { json!(["IPv4", "IPv6"]) } else { json!(["IPv4"]) };
+            let families = if is_dual_stack && policy != "SingleStack" {
+                json!(["IPv4", "IPv6"])
+            } else {
+                json!(["IPv4"])
+            };
             spec.insert("ipFamilies".into(), families);
         }
         for port in spec.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten() {
@@ -313,12 +319,12 @@ pub(crate) fn merge(target: &mut Value, patch: &Value) {
 /// Applies a merge patch, except that conditions are merged by type.
 fn strategic_merge(target: &mut Value, patch: &Value) {
     let mut patch = patch.clone();
-    if let Some(wanted) = patch["status"]["conditions"].as_array().cloned() {
+    if let Some(patched_conditions) = patch["status"]["conditions"].as_array().cloned() {
         let mut conditions = target["status"]["conditions"].as_array().cloned().unwrap_or_default();
-        for one in wanted {
-            match conditions.iter_mut().find(|c| c["type"] == one["type"]) {
-                Some(known) => merge(known, &one),
-                None => conditions.push(one),
+        for condition in patched_conditions {
+            match conditions.iter_mut().find(|c| c["type"] == condition["type"]) {
+                Some(existing) => merge(existing, &condition),
+                None => conditions.push(condition),
             }
         }
         patch["status"]["conditions"] = json!(conditions);
@@ -328,7 +334,7 @@ fn strategic_merge(target: &mut Value, patch: &Value) {
 
 fn remove_paths(target: &mut Value, patch: &Value) {
     for step in patch.as_array().unwrap() {
-        assert_eq!(step["op"], "remove", "only removals are recorded");
+        assert_eq!(step["op"], "remove", "this store supports only the JSON patch operation `remove`");
         let path = step["path"].as_str().unwrap();
         let (parent, key) = path.rsplit_once('/').unwrap();
         if let Some(Value::Object(map)) = target.pointer_mut(parent) {

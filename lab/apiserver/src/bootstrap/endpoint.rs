@@ -12,8 +12,8 @@ use crate::registry::Tx;
 use crate::registry::error::ApiError;
 use crate::registry::strategy::Context;
 
-/// Creates the Endpoints and the EndpointSlice if they are missing. Repairs them too, except on an additional server, because another
-/// server may have written them.
+/// Creates the Endpoints and the EndpointSlice if they are missing. Also repairs them, unless this server is an additional server
+/// on a shared store, in which case another server may have written them.
 pub(super) fn publish(
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,
@@ -37,7 +37,7 @@ pub(super) fn publish(
             // The address type of a slice is immutable.
             tx.delete(id, "default", "kubernetes", stored).map_err(ApiError::from)?;
             put(tx, ctx, id, None, wanted)?;
-        } else if let Some(repaired) = corrected(&stored, &wanted) {
+        } else if let Some(repaired) = repaired_copy(&stored, &wanted) {
             put(tx, ctx, id, Some(&stored), repaired)?;
         }
     }
@@ -45,7 +45,7 @@ pub(super) fn publish(
 }
 
 /// Returns a repaired copy of the stored object, or `None` if it is already correct.
-fn corrected(stored: &Value, wanted: &Value) -> Option<Value> {
+fn repaired_copy(stored: &Value, wanted: &Value) -> Option<Value> {
     let mut repaired = stored.clone();
     for field in ["subsets", "endpoints", "ports"] {
         if let Some(value) = wanted.get(field) {
@@ -59,9 +59,10 @@ fn corrected(stored: &Value, wanted: &Value) -> Option<Value> {
     if repaired == *stored {
         return None;
     }
-    let edited = ["endpoints", "ports"].iter().any(|field| repaired.get(*field) != stored.get(*field));
+    let needs_new_generation =
+        ["endpoints", "ports"].iter().any(|field| repaired.get(*field) != stored.get(*field));
     if let Some(generation) = stored.pointer("/metadata/generation").and_then(Value::as_i64)
-        && edited
+        && needs_new_generation
     {
         repaired["metadata"]["generation"] = json!(generation + 1);
     }

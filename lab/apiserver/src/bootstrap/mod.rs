@@ -35,8 +35,8 @@ const NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kub
 const DEFAULT_CIDR: &str = "kubernetes";
 /// The resync interval for the system objects, which is the same as in kube-apiserver.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(10);
-/// The delay between a change of a system object and its repair. It batches edits, and it prevents a hot loop with a client that
-/// keeps writing another value.
+/// The delay between a change of a system object and its repair. The delay lets one repair cover several edits, and prevents a hot loop
+/// with a client that keeps writing another value.
 const REPAIR_DELAY: Duration = Duration::from_millis(500);
 /// The field manager of the system objects.
 const MANAGER: &str = "kube-apiserver";
@@ -55,8 +55,8 @@ pub struct Settings {
     pub advertise: SocketAddr,
 }
 
-/// The source of a server's Service ranges. If the stored ranges differ, the message names this source, so that the user knows what to
-/// change.
+/// The source of a server's Service ranges. If the stored ranges differ from the server's, the warning names this source, so that the
+/// user knows what to change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RangeOrigin {
     /// `--service-cluster-ip-range`.
@@ -90,8 +90,8 @@ pub enum Notice {
     RangeDiffers(String),
     /// The ports of the stored default NodePortRange differ from the flag.
     #[error(
-        "the default NodePortRange {stored} does not match --service-node-port-range {flag}: the stored one stays in use; \
-         add a NodePortRange for the new ports and delete `kubernetes` to migrate"
+        "the default NodePortRange {stored} does not match --service-node-port-range {flag}: the stored range stays in use; \
+         to migrate, add a NodePortRange for the new ports and delete the NodePortRange `kubernetes`"
     )]
     PortsDiffer {
         /// Ports of the stored object.
@@ -107,7 +107,7 @@ pub enum Notice {
 /// Creates and repairs the system objects.
 ///
 /// # Errors
-/// If a write to the store fails. Stored objects that only differ from the flags are returned as notices.
+/// If a write to the store fails. A stored object that differs from the flags is not an error, and is reported as a notice.
 pub fn run(
     store: &Store<LabIndex>,
     registry: &Registry,
@@ -152,8 +152,8 @@ pub async fn keep(api: Arc<Api>, settings: Settings, keeper: Keeper, closing: Ca
                 tokio::time::sleep(REPAIR_DELAY).await;
             }
         }
-        let done = ensure_system_objects(&api.store, &api.registry, &settings, mode, Timestamp::now());
-        if let Err(error) = done {
+        let result = ensure_system_objects(&api.store, &api.registry, &settings, mode, Timestamp::now());
+        if let Err(error) = result {
             tracing::error!(%error, "failed to reconcile the system objects");
         }
     }
@@ -188,10 +188,10 @@ fn ensure_system_objects(
 ) -> Result<Vec<Notice>, BootstrapError> {
     let ctx = Context { registry, now, dry_run: false };
     let mut notices = Vec::new();
-    // This is a separate transaction, because the ledger sees a range only after it is committed.
+    // This is a separate transaction, because the ledger (the allocator's index) sees a range only after it is committed.
     commit(store, "system namespaces and the default ServiceCIDR", |tx| {
         for name in NAMESPACES {
-            namespace(tx, &ctx, name)?;
+            ensure_namespace(tx, &ctx, name)?;
         }
         notices.extend(range::publish(tx, &ctx, settings)?);
         notices.extend(ports::publish(tx, &ctx, settings)?);
@@ -201,7 +201,8 @@ fn ensure_system_objects(
     if mode == SyncMode::Start && allocation == Allocation::Transaction {
         take_over_services(store, &ctx)?;
     }
-    let created = commit(store, "Service default/kubernetes", |tx| default_service(tx, &ctx, settings, mode));
+    let created =
+        commit(store, "Service default/kubernetes", |tx| ensure_default_service(tx, &ctx, settings, mode));
     match created {
         Ok(()) => {}
         Err(BootstrapError::Refused { reason, .. }) => {
@@ -215,18 +216,18 @@ fn ensure_system_objects(
     Ok(notices)
 }
 
-/// Allocates the missing IP addresses and ports of the Services that an earlier release, or a server with `--allocation=reconcile`, has
-/// stored.
+/// Allocates the missing IP addresses and ports of stored Services. A Service can lack them if it was stored by an earlier release or
+/// by a server with `--allocation=reconcile`.
 fn take_over_services(store: &Store<LabIndex>, ctx: &Context<'_>) -> Result<(), BootstrapError> {
     commit(store, "the NodePorts of stored Services", |tx| {
-        service_takeover::release_unused_records(tx, ctx)?;
-        ports::adopt(tx, ctx)
+        service_takeover::release_unused_allocations(tx, ctx)?;
+        ports::create_missing_node_ports(tx, ctx)
     })?;
     let Some(id) = ctx.registry.id("", "services") else { return Ok(()) };
     let services: Vec<_> = store.read(|view| view.list(id, None, None).cloned().collect());
     // Each Service has its own transaction, because the ledger sees an allocated address or port only after it is committed.
     for service in services {
-        commit(store, "the values of a pending Service", |tx| {
+        commit(store, "the IP addresses and ports of a pending Service", |tx| {
             service_takeover::allocate_missing(&service, tx, ctx)
         })?;
     }
@@ -244,22 +245,22 @@ fn commit<T>(
     })
 }
 
-fn namespace(tx: &mut Tx<'_>, ctx: &Context<'_>, name: &str) -> Result<(), ApiError> {
+fn ensure_namespace(tx: &mut Tx<'_>, ctx: &Context<'_>, name: &str) -> Result<(), ApiError> {
     let Some(id) = ctx.registry.id("", "namespaces") else { return Ok(()) };
     if tx.get(id, "", name).is_some() {
         return Ok(());
     }
     let mut object =
         json!({"apiVersion": "v1", "kind": "Namespace", "metadata": new_metadata(name, "", ctx.now)});
-    let rules = kinds::namespace::Namespace;
-    rules.default(&mut object);
+    let strategy = kinds::namespace::Namespace;
+    strategy.default(&mut object);
     track_managed_fields(ctx, id, None, &mut object, None);
-    rules.prepare_create(&mut object);
+    strategy.prepare_create(&mut object);
     tx.put(id, object).map_err(ApiError::from)?;
     Ok(())
 }
 
-fn default_service(
+fn ensure_default_service(
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,
     settings: &Settings,
@@ -270,7 +271,7 @@ fn default_service(
     let ports = json!([{
         "name": "https", "protocol": "TCP", "port": 443, "targetPort": settings.advertise.port(),
     }]);
-    let rules = kinds::service::Service;
+    let strategy = kinds::service::Service;
     if let Some(stored) = tx.get(id, "default", "kubernetes").cloned() {
         let old: Value = serde_json::from_slice(&stored.body).unwrap_or_default();
         let is_up_to_date = old.pointer("/spec/ports") == Some(&ports)
@@ -281,9 +282,9 @@ fn default_service(
         let mut object = old.clone();
         object["spec"]["type"] = json!("ClusterIP");
         object["spec"]["ports"] = ports;
-        rules.default(&mut object);
+        strategy.default(&mut object);
         track_managed_fields(ctx, id, Some(&old), &mut object, None);
-        rules.allocate_update(&mut object, &old, Subresource::None, tx, ctx)?;
+        strategy.allocate_update(&mut object, &old, Subresource::None, tx, ctx)?;
         tx.put(id, object).map_err(ApiError::from)?;
         return Ok(());
     }
@@ -297,9 +298,9 @@ fn default_service(
             "ipFamilyPolicy": "SingleStack",
         },
     });
-    rules.default(&mut object);
+    strategy.default(&mut object);
     track_managed_fields(ctx, id, None, &mut object, None);
-    rules.allocate_create(&mut object, Subresource::None, tx, ctx)?;
+    strategy.allocate_create(&mut object, Subresource::None, tx, ctx)?;
     tx.put(id, object).map_err(ApiError::from)?;
     Ok(())
 }

@@ -1,5 +1,4 @@
-//! Creates the default NodePortRange. Also creates the missing NodePort objects for Services that were stored by a server that did not have
-//! the NodePort kind.
+//! Creates the default NodePortRange, and the missing NodePort objects of stored Services. A NodePort object records one allocated port.
 
 use serde_json::{Value, json};
 use service_allocators::port::DEFAULT_RANGE;
@@ -21,10 +20,11 @@ pub(super) fn publish(
     if let Some(stored) = tx.get(id, "", DEFAULT_RANGE) {
         let object: Value = serde_json::from_slice(&stored.body).unwrap_or_default();
         let port_at = |field: &str| object.pointer(field).and_then(Value::as_u64).unwrap_or_default();
-        let (from, to) = (port_at("/spec/firstPort"), port_at("/spec/lastPort"));
-        let differs = (from, to) != (u64::from(first), u64::from(last));
+        let (stored_first, stored_last) = (port_at("/spec/firstPort"), port_at("/spec/lastPort"));
+        let differs = (stored_first, stored_last) != (u64::from(first), u64::from(last));
         let flag = settings.node_ports.to_string();
-        let notice = differs.then(|| Notice::PortsDiffer { stored: format!("{from}-{to}"), flag });
+        let notice =
+            differs.then(|| Notice::PortsDiffer { stored: format!("{stored_first}-{stored_last}"), flag });
         let (mut updated, message) = (object.clone(), notice.as_ref().map(ToString::to_string));
         super::range::set_consistent(
             &mut updated,
@@ -50,13 +50,14 @@ pub(super) fn publish(
     Ok(None)
 }
 
-/// Creates the NodePort objects of Services that were stored by a server that did not have the NodePort kind.
-pub(super) fn adopt(tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
+/// Creates the missing NodePort objects of stored Services. They are missing if the Service was stored by a server that did not have the
+/// NodePort kind.
+pub(super) fn create_missing_node_ports(tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
     let Some(id) = ctx.registry.id("", "services") else { return Ok(()) };
     for stored in tx.list(id, None) {
         let object: Value = serde_json::from_slice(&stored.body).unwrap_or_default();
         if matches!(object.pointer("/spec/type").and_then(Value::as_str), Some("NodePort" | "LoadBalancer")) {
-            kinds::service::adopt_ports(&object, tx, ctx)?;
+            kinds::service::create_missing_node_ports(&object, tx, ctx)?;
         }
     }
     Ok(())

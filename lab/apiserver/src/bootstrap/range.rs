@@ -30,7 +30,7 @@ pub(super) fn publish(
         });
         track_managed_fields(ctx, id, None, &mut object, None);
         let created = object.clone();
-        object["status"] = json!({"conditions": [ready(ctx)]});
+        object["status"] = json!({"conditions": [ready_condition(ctx)]});
         track_managed_fields(ctx, id, Some(&created), &mut object, Some("status"));
         tx.put(id, object).map_err(ApiError::from)?;
         return Ok(None);
@@ -61,15 +61,15 @@ pub(super) fn publish(
 
 /// Returns the message that describes how the ranges differ.
 fn mismatch_message(stored: &[String], wanted: &[String], origin: RangeOrigin) -> String {
-    let other = match origin {
+    let configured = match origin {
         RangeOrigin::Flag => format!("--service-cluster-ip-range {}", wanted.join(",")),
         RangeOrigin::Default => {
             format!("{}, the default of --service-cluster-ip-range", wanted.join(","))
         }
     };
     format!(
-        "The default ServiceCIDR has {}, not {other}: the stored range stays in use, and Services get their addresses from it; \
-         to move, add a ServiceCIDR for the new range and delete `kubernetes`",
+        "The default ServiceCIDR has {}, not {configured}: the stored range stays in use, and Services get their addresses from it; \
+         to migrate, add a ServiceCIDR for the new range and delete the ServiceCIDR `kubernetes`",
         stored.join(",")
     )
 }
@@ -78,7 +78,7 @@ fn mismatch_message(stored: &[String], wanted: &[String], origin: RangeOrigin) -
 fn set_conditions(object: &mut Value, mismatch: Option<&str>, ctx: &Context<'_>) {
     let conditions = object.pointer("/status/conditions").and_then(Value::as_array);
     if conditions.is_none_or(Vec::is_empty) && mismatch.is_none() {
-        object["status"]["conditions"] = json!([ready(ctx)]);
+        object["status"]["conditions"] = json!([ready_condition(ctx)]);
     }
     set_consistent(object, REASON, mismatch, ctx);
 }
@@ -87,19 +87,19 @@ fn set_conditions(object: &mut Value, mismatch: Option<&str>, ctx: &Context<'_>)
 pub(super) fn set_consistent(object: &mut Value, reason: &str, mismatch: Option<&str>, ctx: &Context<'_>) {
     let stored = object.pointer("/status/conditions").and_then(Value::as_array).cloned();
     let mut conditions = stored.clone().unwrap_or_default();
-    let at = conditions.iter().position(|condition| condition["type"] == CONSISTENT);
-    match (mismatch, at) {
-        (None, Some(at)) => {
-            conditions.remove(at);
+    let position = conditions.iter().position(|condition| condition["type"] == CONSISTENT);
+    match (mismatch, position) {
+        (None, Some(position)) => {
+            conditions.remove(position);
         }
-        (Some(message), Some(at)) if conditions[at]["message"] == message => {}
-        (Some(message), at) => {
+        (Some(message), Some(position)) if conditions[position]["message"] == message => {}
+        (Some(message), position) => {
             let inconsistent = json!({
                 "type": CONSISTENT, "status": "False", "reason": reason, "message": message,
                 "lastTransitionTime": time(ctx.now),
             });
-            match at {
-                Some(at) => conditions[at] = inconsistent,
+            match position {
+                Some(position) => conditions[position] = inconsistent,
                 None => conditions.push(inconsistent),
             }
         }
@@ -110,7 +110,7 @@ pub(super) fn set_consistent(object: &mut Value, reason: &str, mismatch: Option<
     }
 }
 
-/// Emits an Event on the default ServiceCIDR with upstream's reason, once for each new message.
+/// Emits an Event about the default ServiceCIDR, once for each new message. The Event has the same `reason` as upstream's.
 fn emit_event(tx: &mut Tx<'_>, ctx: &Context<'_>, range: &Value, message: &str) -> Result<(), ApiError> {
     let Some(events) = ctx.registry.id("", "events") else { return Ok(()) };
     let name = format!("{DEFAULT_CIDR}.{}", REASON.to_lowercase());
@@ -138,7 +138,7 @@ fn emit_event(tx: &mut Tx<'_>, ctx: &Context<'_>, range: &Value, message: &str) 
     put(tx, ctx, events, None, event)
 }
 
-fn ready(ctx: &Context<'_>) -> Value {
+fn ready_condition(ctx: &Context<'_>) -> Value {
     json!({
         "type": "Ready", "status": "True", "reason": "", "message": "Kubernetes default Service CIDR is ready",
         "lastTransitionTime": time(ctx.now),

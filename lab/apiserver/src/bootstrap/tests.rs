@@ -70,8 +70,8 @@ fn a_different_range_is_reported_and_not_applied() {
     );
     assert_eq!(lab.names("", "events"), ["kubernetes.kubernetesdefaultservicecidrinconsistent"]);
     let before = lab.revision();
-    let later = settings(&["10.200.0.0/16"], 6443);
-    ensure_system_objects(&lab.store, &lab.registry, &later, SyncMode::Primary, Timestamp::UNIX_EPOCH)
+    let new_settings = settings(&["10.200.0.0/16"], 6443);
+    ensure_system_objects(&lab.store, &lab.registry, &new_settings, SyncMode::Primary, Timestamp::UNIX_EPOCH)
         .unwrap();
     assert_eq!(lab.revision(), before, "reported only once");
     assert_eq!(
@@ -85,17 +85,17 @@ fn a_different_range_is_reported_and_not_applied() {
 #[case::by_default(RangeOrigin::Default, "10.200.0.0/16, the default of --service-cluster-ip-range")]
 fn different_ranges_are_reported_in_the_condition_event_and_index(
     #[case] origin: RangeOrigin,
-    #[case] other: &str,
+    #[case] expected_fragment: &str,
 ) {
     let (lab, _) = lab(&["10.96.0.0/12"]);
-    let later = Settings { origin, ..settings(&["10.200.0.0/16"], 6443) };
-    run(&lab.store, &lab.registry, &later, Timestamp::UNIX_EPOCH).unwrap();
+    let new_settings = Settings { origin, ..settings(&["10.200.0.0/16"], 6443) };
+    run(&lab.store, &lab.registry, &new_settings, Timestamp::UNIX_EPOCH).unwrap();
     let range = || lab.get(NETWORKING, "servicecidrs", "", "kubernetes").unwrap();
     let consistent = &range()["status"]["conditions"][1];
     assert_eq!((&consistent["type"], &consistent["status"]), (&json!("Consistent"), &json!("False")));
     let message = consistent["message"].as_str().unwrap();
-    assert!(message.contains(other), "{message}");
-    assert_eq!(range()["status"]["conditions"][0]["status"], json!("True"), "addresses can be given");
+    assert!(message.contains(expected_fragment), "{message}");
+    assert_eq!(range()["status"]["conditions"][0]["status"], json!("True"), "the range is still Ready");
     let event = "kubernetes.kubernetesdefaultservicecidrinconsistent";
     assert_eq!(lab.get("", "events", "default", event).unwrap()["message"], json!(message));
     let difference = || lab.store.read(|view| view.index().services.difference().map(str::to_owned));
@@ -114,9 +114,9 @@ fn deleted_system_objects_are_recreated() {
     lab.delete((NETWORKING, "servicecidrs", "", "kubernetes"));
     assert_eq!(lab.get("", "endpoints", "default", "kubernetes"), None);
     let settings = settings(&["10.96.0.0/12"], 6443);
-    let done =
+    let notices =
         ensure_system_objects(&lab.store, &lab.registry, &settings, SyncMode::Primary, Timestamp::UNIX_EPOCH);
-    assert_eq!(done.unwrap(), []);
+    assert_eq!(notices.unwrap(), []);
     assert!(lab.get(NETWORKING, "servicecidrs", "", "kubernetes").is_some());
     assert_eq!(
         lab.get("", "services", "default", "kubernetes").unwrap()["spec"]["clusterIP"],
@@ -227,7 +227,7 @@ fn an_edited_service_is_repaired_at_the_next_start() {
     .unwrap();
     let before = lab.revision();
     reconcile_again(&lab, SyncMode::Primary);
-    assert_eq!(lab.revision(), before, "until then it is its editor's");
+    assert_eq!(lab.revision(), before, "a running server does not revert the edit");
     reconcile_again(&lab, SyncMode::Start);
     assert_eq!(lab.get("", "services", "default", "kubernetes").unwrap()["spec"], created["spec"]);
 }
@@ -243,7 +243,7 @@ fn system_objects_have_the_server_as_field_manager(
     #[case] resource: &str,
     #[case] namespace: &str,
     #[case] name: &str,
-    #[case] parts: &[Option<&str>],
+    #[case] subresources: &[Option<&str>],
 ) {
     let (lab, _) = lab(&["10.96.0.0/12"]);
     let object = lab.get(group, resource, namespace, name).unwrap();
@@ -253,7 +253,8 @@ fn system_objects_have_the_server_as_field_manager(
         .iter()
         .map(|entry| (entry["manager"].as_str(), entry["operation"].as_str(), entry["subresource"].as_str()))
         .collect();
-    let expected: Vec<_> = parts.iter().map(|part| (Some("kube-apiserver"), Some("Update"), *part)).collect();
+    let expected: Vec<_> =
+        subresources.iter().map(|name| (Some("kube-apiserver"), Some("Update"), *name)).collect();
     assert_eq!(managers, expected);
 }
 
@@ -263,7 +264,7 @@ async fn an_edit_is_reverted_while_the_server_runs() {
     let api = Arc::new(lab.into_api());
     let closing = CancellationToken::new();
     let settings = settings(&["10.96.0.0/12"], 6443);
-    let keeping = tokio::spawn(keep(Arc::clone(&api), settings, Keeper::First, closing.clone()));
+    let reconcile_task = tokio::spawn(keep(Arc::clone(&api), settings, Keeper::First, closing.clone()));
     let local = crate::local::Local::new(api, "test");
     let kind = ("", "endpoints");
     let (_, mut watch) = local.list_and_watch(kind).unwrap();
@@ -277,5 +278,5 @@ async fn an_edit_is_reverted_while_the_server_runs() {
     };
     tokio::time::timeout(Duration::from_mins(1), repaired).await.unwrap();
     closing.cancel();
-    keeping.await.unwrap();
+    reconcile_task.await.unwrap();
 }

@@ -95,13 +95,13 @@ mod tests {
     fn authenticate_requires_the_token_except_on_public_paths(
         #[case] header: Option<&str>,
         #[case] path: &str,
-        #[case] open: bool,
+        #[case] is_accepted: bool,
     ) {
         let mut headers = HeaderMap::new();
         if let Some(header) = header {
             headers.insert(AUTHORIZATION, header.parse().unwrap());
         }
-        assert_eq!(authenticate(&Token::new("secret"), &headers, path).is_ok(), open);
+        assert_eq!(authenticate(&Token::new("secret"), &headers, path).is_ok(), is_accepted);
     }
 
     #[test]

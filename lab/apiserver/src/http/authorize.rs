@@ -64,7 +64,7 @@ impl Action {
 
     /// Returns the action of a request. `watch` is true if its query requests a watch.
     pub(crate) fn of(method: &Method, uri_path: &str, watch: bool) -> Self {
-        let Some(parsed) = path::place(uri_path).filter(|parsed| !parsed.resource.is_empty()) else {
+        let Some(parsed) = path::parse(uri_path).filter(|parsed| !parsed.resource.is_empty()) else {
             return Self::Path { verb: method.as_str().to_ascii_lowercase(), path: uri_path.to_owned() };
         };
         let collection = parsed.name.is_empty();
@@ -138,13 +138,13 @@ pub(crate) fn decide(caller: &Caller, action: &Action) -> Option<Grant> {
             }
         }
         Action::Resource { verb, group, resource, subresource, .. } => {
-            let requested = |(review_group, resources): &(&str, &[&str])| {
+            let is_requested = |(review_group, resources): &(&str, &[&str])| {
                 review_group == group && resources.contains(&resource.as_str())
             };
             let granted = is_authenticated
                 && verb == "create"
                 && subresource.is_empty()
-                && SELF_REVIEWS.iter().any(requested);
+                && SELF_REVIEWS.iter().any(is_requested);
             granted.then_some(Grant::Role("system:basic-user", AUTHENTICATED))
         }
     }
@@ -191,10 +191,10 @@ pub(crate) fn authorize(caller: &Caller, action: &Action) -> Result<(), ApiError
             } else {
                 format!("in the namespace {namespace:?}")
             };
-            let why = format!(
+            let detail = format!(
                 "User {user:?} cannot {verb} resource {full_resource:?} in API group {group:?} {scope}"
             );
-            status::forbidden(group, resource, name, &sanitize(&why)).into()
+            status::forbidden(group, resource, name, &sanitize(&detail)).into()
         }
     })
 }
@@ -228,9 +228,9 @@ mod tests {
     #[case::metrics("bob", &[AUTHENTICATED], get("/metrics", false), false)]
     #[case::discovery("bob", &[AUTHENTICATED], get("/apis/apps/v1", false), true)]
     #[case::documents("bob", &[AUTHENTICATED], get("/openapi/v3", false), true)]
-    #[case::myself("bob", &[AUTHENTICATED],
+    #[case::review_of_self("bob", &[AUTHENTICATED],
         Action::of(&Method::POST, "/apis/authentication.k8s.io/v1/selfsubjectreviews", false), true)]
-    #[case::others("bob", &[AUTHENTICATED],
+    #[case::review_of_another_user("bob", &[AUTHENTICATED],
         Action::of(&Method::POST, "/apis/authorization.k8s.io/v1/subjectaccessreviews", false), false)]
     #[case::anonymous_health_check("system:anonymous", &[UNAUTHENTICATED], get("/readyz", false), true)]
     #[case::anonymous_discovery("system:anonymous", &[UNAUTHENTICATED], get("/api", false), false)]

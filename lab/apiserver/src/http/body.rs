@@ -49,10 +49,10 @@ pub(crate) async fn read(mut body: Body) -> Result<Bytes, ApiError> {
 
 /// Reads and discards the rest of a body. A client misses the response if the stream is closed while the client is still sending.
 async fn discard(mut body: Body) {
-    let mut left = MAX_DISCARDED;
+    let mut remaining = MAX_DISCARDED;
     while let Some(Ok(frame)) = body.frame().await {
-        let Some(rest) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { return };
-        left = rest;
+        let Some(rest) = remaining.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { return };
+        remaining = rest;
     }
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn media(headers: &HeaderMap) -> Result<Media, ApiError> {
     }
 }
 
-/// Parses a body whose fields the caller checks itself. `api_version` and `kind` apply to a protobuf body that names no type.
+/// Parses a body without checking its fields. `api_version` and `kind` are used if a protobuf body does not name its type.
 ///
 /// # Errors
 /// A message that explains why the body cannot be parsed.

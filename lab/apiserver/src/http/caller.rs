@@ -87,25 +87,27 @@ impl Caller {
     /// 400 if a group, UID or extra attribute is given without a user name.
     pub(crate) fn impersonated(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
         let text = |name| headers.get(name).map(|value| lossy(value.as_bytes())).unwrap_or_default();
-        let mut wanted = Self { username: text(USER), uid: text(UID), ..Self::new("", &[]) };
+        let mut impersonated = Self { username: text(USER), uid: text(UID), ..Self::new("", &[]) };
         let groups = headers.get_all(GROUP).iter().map(|value| lossy(value.as_bytes()));
-        wanted.groups.extend(groups);
+        impersonated.groups.extend(groups);
         for (name, value) in headers {
             let Some(key) = name.as_str().strip_prefix(EXTRA) else { continue };
             let key = params::decode(key, false).into_owned();
-            wanted.extra.entry(key).or_default().push(lossy(value.as_bytes()));
+            impersonated.extra.entry(key).or_default().push(lossy(value.as_bytes()));
         }
-        if wanted.username.is_empty() {
-            let has_attributes =
-                !(wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty());
-            return if has_attributes { Err(missing_user_error(&wanted)) } else { Ok(None) };
+        if impersonated.username.is_empty() {
+            let has_attributes = !(impersonated.uid.is_empty()
+                && impersonated.groups.is_empty()
+                && impersonated.extra.is_empty());
+            return if has_attributes { Err(missing_user_error(&impersonated)) } else { Ok(None) };
         }
-        wanted.complete_groups();
-        Ok(Some(wanted))
+        impersonated.add_implied_groups();
+        Ok(Some(impersonated))
     }
 
-    /// Adds a ServiceAccount's groups if no groups are given, and then `system:authenticated` or `system:unauthenticated`.
-    fn complete_groups(&mut self) {
+    /// Adds the ServiceAccount groups if the user is a ServiceAccount and no groups are given. Then ensures that the user is in
+    /// `system:authenticated` or `system:unauthenticated`.
+    fn add_implied_groups(&mut self) {
         if self.groups.is_empty()
             && let Some(namespace) = service_account_namespace(&self.username)
         {
@@ -126,8 +128,8 @@ fn lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn missing_user_error(wanted: &Caller) -> ApiError {
-    let Caller { uid, groups, extra, .. } = wanted;
+fn missing_user_error(impersonated: &Caller) -> ApiError {
+    let Caller { uid, groups, extra, .. } = impersonated;
     let (groups, extra) = (groups.join(" "), extra.keys().map(String::as_str).collect::<Vec<_>>().join(" "));
     ApiError::bad_request(format!(
         "requested uid {uid:?}, groups [{groups}], extra keys [{extra}] without impersonating a user name: send the header \
@@ -159,8 +161,8 @@ mod tests {
     #[rstest]
     #[case::plain(&[(USER, "bob")], "bob", &[AUTHENTICATED])]
     #[case::groups(&[(USER, "bob"), (GROUP, "dev"), (GROUP, "ops")], "bob", &["dev", "ops", AUTHENTICATED])]
-    #[case::known(&[(USER, "bob"), (GROUP, AUTHENTICATED)], "bob", &[AUTHENTICATED])]
-    #[case::unknown(&[(USER, "bob"), (GROUP, UNAUTHENTICATED)], "bob", &[UNAUTHENTICATED])]
+    #[case::already_authenticated(&[(USER, "bob"), (GROUP, AUTHENTICATED)], "bob", &[AUTHENTICATED])]
+    #[case::explicitly_unauthenticated(&[(USER, "bob"), (GROUP, UNAUTHENTICATED)], "bob", &[UNAUTHENTICATED])]
     #[case::anonymous(&[(USER, ANONYMOUS)], ANONYMOUS, &[UNAUTHENTICATED])]
     #[case::account(
         &[(USER, "system:serviceaccount:shop:web")], "system:serviceaccount:shop:web",

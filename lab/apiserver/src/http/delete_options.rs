@@ -13,7 +13,7 @@ use super::params::{Query, reject_invalid, validate_dry_run, validate_propagatio
 /// `DeleteOptions` as the client sent them, before validation.
 #[derive(Debug, Default, serde::Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct RawDelete {
+pub(crate) struct RawDeleteOptions {
     kind: Option<String>,
     grace_period_seconds: Option<i64>,
     preconditions: Option<RawPreconditions>,
@@ -29,7 +29,7 @@ struct RawPreconditions {
     resource_version: Option<String>,
 }
 
-impl RawDelete {
+impl RawDeleteOptions {
     /// Reads the options from a query.
     pub(crate) fn from_query(query: &Query<'_>) -> Result<Self, ApiError> {
         Ok(Self {
@@ -44,9 +44,9 @@ impl RawDelete {
 
     /// Reads the options from a body.
     pub(crate) fn from_body(bytes: &[u8], media: Media) -> Result<Self, ApiError> {
-        let value = body::value(bytes, media, "meta.k8s.io/v1", "DeleteOptions").map_err(|why| {
+        let value = body::value(bytes, media, "meta.k8s.io/v1", "DeleteOptions").map_err(|detail| {
             let shown = String::from_utf8_lossy(bytes);
-            ApiError::bad_request(format!("{why} ({})", shown.chars().take(64).collect::<String>()))
+            ApiError::bad_request(format!("{detail} ({})", shown.chars().take(64).collect::<String>()))
         })?;
         Self::from_value(value)
     }
@@ -85,6 +85,7 @@ impl RawDelete {
                 resource_version: preconditions.resource_version,
             },
             propagation: self.propagation_policy.as_deref().and_then(Propagation::parse).or(orphan),
+            // With `orphanDependents=false`, a deletion that is not complete yet gets the status code 202.
             waits: self.orphan_dependents == Some(false),
             dry_run: !dry_run.is_empty(),
         })

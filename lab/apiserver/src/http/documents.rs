@@ -16,7 +16,7 @@ use crate::openapi;
 use crate::registry::Registry;
 use crate::registry::error::ApiError;
 
-use super::negotiate::{Offer, Rendering, negotiate, wants_aggregated};
+use super::negotiate::{PathKind, Rendering, negotiate, wants_aggregated};
 use super::params::Query;
 use super::resources::header;
 use super::{respond, unserved};
@@ -54,9 +54,9 @@ const SERVICE_RANGES_CHECK: &str = "service-ranges";
 #[derive(Debug, Default)]
 pub(crate) struct HealthDetails {
     /// The reason why the store cannot be written.
-    pub(crate) trouble: Option<String>,
-    /// How the stored Service ranges differ from the flags. This does not fail a check.
-    pub(crate) ranges: Option<String>,
+    pub(crate) store_error: Option<String>,
+    /// How the stored Service ranges differ from the flags. Such a difference does not fail any check.
+    pub(crate) range_mismatch: Option<String>,
 }
 
 /// `GET /livez`, `/readyz`, `/healthz` and the individual checks under them.
@@ -66,19 +66,19 @@ pub(crate) fn health(
     path: &str,
     query: &Query<'_>,
 ) -> Response<Body> {
-    let trouble = details.trouble.as_deref();
+    let store_error = details.store_error.as_deref();
     let path = path.trim_matches('/');
-    let (endpoint, single) =
+    let (endpoint, check_name) =
         path.split_once('/').map_or((path, None), |(endpoint, check)| (endpoint, Some(check)));
     let excluded = query.all("exclude");
-    let checks = health.checks(endpoint, trouble.is_none());
-    if let Some(single) = single {
-        let found = checks.iter().find(|(name, _)| *name == single);
+    let checks = health.checks(endpoint, store_error.is_none());
+    if let Some(check_name) = check_name {
+        let found = checks.iter().find(|(name, _)| *name == check_name);
         return match found {
             Some((_, true)) => plain(StatusCode::OK, "ok"),
             Some((name, false)) => {
-                let why = trouble.filter(|_| *name == "store").unwrap_or("not yet");
-                plain(StatusCode::INTERNAL_SERVER_ERROR, format!("{name}: {why}\n"))
+                let reason = store_error.filter(|_| *name == "store").unwrap_or("not yet");
+                plain(StatusCode::INTERNAL_SERVER_ERROR, format!("{name}: {reason}\n"))
             }
             None => plain(StatusCode::NOT_FOUND, "404 page not found\n"),
         };
@@ -90,19 +90,21 @@ pub(crate) fn health(
     }
     let mut text = String::new();
     for (name, is_healthy) in &checks {
-        let _ = match (is_included(name), is_healthy, trouble) {
+        let _ = match (is_included(name), is_healthy, store_error) {
             (false, ..) => writeln!(text, "[+]{name} excluded: ok"),
-            (true, true, _) => match details.ranges.as_ref().filter(|_| *name == SERVICE_RANGES_CHECK) {
-                Some(note) => writeln!(text, "[+]{name} ok: {note}"),
-                None => writeln!(text, "[+]{name} ok"),
-            },
-            (true, false, Some(why)) if *name == "store" => writeln!(text, "[-]{name} failed: {why}"),
+            (true, true, _) => {
+                match details.range_mismatch.as_ref().filter(|_| *name == SERVICE_RANGES_CHECK) {
+                    Some(note) => writeln!(text, "[+]{name} ok: {note}"),
+                    None => writeln!(text, "[+]{name} ok"),
+                }
+            }
+            (true, false, Some(reason)) if *name == "store" => writeln!(text, "[-]{name} failed: {reason}"),
             (true, false, _) => writeln!(text, "[-]{name} failed: reason withheld"),
         };
     }
-    let (code, word) =
+    let (code, verdict) =
         if is_healthy { (StatusCode::OK, "passed") } else { (StatusCode::INTERNAL_SERVER_ERROR, "failed") };
-    plain(code, format!("{text}{endpoint} check {word}\n"))
+    plain(code, format!("{text}{endpoint} check {verdict}\n"))
 }
 
 fn plain(code: StatusCode, body: impl Into<Body>) -> Response<Body> {
@@ -142,7 +144,7 @@ impl Discovery {
         }
     }
 
-    /// `GET /api` (`core`) or `GET /apis`.
+    /// Serves `GET /api` if `core` is true, and `GET /apis` otherwise.
     pub fn roots(&self, parts: &Parts, core: bool) -> Result<Response<Body>, ApiError> {
         if wants_aggregated(header(&parts.headers, ACCEPT)) {
             let body = if core { &self.aggregated_core } else { &self.aggregated };
@@ -166,7 +168,7 @@ pub fn discover(registry: &Registry, parts: &Parts) -> Option<Result<Response<Bo
 }
 
 /// Whether the path belongs to a Kubernetes API group. Other paths get plain-text errors instead of a Status.
-pub(crate) fn is_below_api(registry: &Registry, uri_path: &str) -> bool {
+pub(crate) fn is_api_group_path(registry: &Registry, uri_path: &str) -> bool {
     match uri_path.trim_matches('/').split('/').collect::<Vec<_>>().as_slice() {
         ["api", _, ..] => true,
         ["apis", group, ..] => unserved::is_known(registry, group),
@@ -186,7 +188,7 @@ pub(crate) fn rendering(parts: &Parts) -> Result<Rendering, ApiError> {
         header(&parts.headers, ACCEPT),
         query.flag("pretty"),
         header(&parts.headers, USER_AGENT).unwrap_or_default(),
-        Offer::Plain,
+        PathKind::Document,
     )
 }
 

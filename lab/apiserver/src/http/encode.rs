@@ -1,5 +1,5 @@
-//! Encodes objects and lists for responses. Whole objects are copied from the stored bytes, which are parsed only for tables,
-//! partial metadata, YAML and pretty-printing.
+//! Encodes objects and lists for responses. The stored bytes of an object are normally copied as they are. They are parsed only for
+//! tables, partial metadata, YAML and pretty-printing.
 //!
 //! Stored bodies are complete JSON objects. Upstream prints list items without `kind` and `apiVersion`, so these two fields come
 //! first in a stored body, where they can be stripped as a prefix.
@@ -100,7 +100,7 @@ impl ListWriter {
     }
 }
 
-/// Writes a stored object as an item of a list: without the `kind` and `apiVersion` it starts with.
+/// Writes a stored object as a list item, omitting its leading `kind` and `apiVersion` fields.
 pub(crate) fn put_item(out: &mut BytesMut, body: &[u8], prefix: &str) {
     match body.strip_prefix(prefix.as_bytes()) {
         Some(rest) => {

@@ -10,14 +10,14 @@ use tokio::sync::Semaphore;
 
 use crate::registry::error::ApiError;
 
-/// A request is heavy if it reads and writes more than this many bytes.
+/// A request is heavy if it reads and writes more than this many bytes in total.
 pub(crate) const MAX_LIGHT_BYTES: usize = 32 << 10;
 
 /// The number of bytes that one semaphore permit represents.
 const BYTES_PER_PERMIT: usize = 32 << 10;
 
 /// The maximum total size of the heavy requests in flight, which is twice the size limit of a request body. A request's memory use is a
-/// multiple of its size (see `docs/decisions/0007-bounded-work.md`), so this also bounds their total memory use.
+/// multiple of its size (see `docs/decisions/0007-bounded-work.md`), so this limit also bounds the memory that heavy requests use.
 const MAX_BYTES_IN_FLIGHT: usize = 6 << 20;
 
 /// Limits the total size of the heavy requests in flight.
@@ -61,22 +61,22 @@ mod tests {
     #[tokio::test]
     async fn heavy_work_runs_on_another_thread_with_limited_concurrency() {
         let heavy = Heavy::default();
-        let here = std::thread::current().id();
+        let test_thread = std::thread::current().id();
         let heavy_thread = heavy.run(MAX_LIGHT_BYTES + 1, || std::thread::current().id()).await.unwrap();
-        assert_ne!(here, heavy_thread);
+        assert_ne!(test_thread, heavy_thread);
 
         // The first request takes all the capacity, so the second waits until it is done.
-        let (hold, held) = std::sync::mpsc::channel::<()>();
+        let (finish_sender, finish_receiver) = std::sync::mpsc::channel::<()>();
         let first = tokio::spawn({
             let heavy = heavy.clone();
-            async move { heavy.run(usize::MAX, move || held.recv().is_ok()).await.unwrap() }
+            async move { heavy.run(usize::MAX, move || finish_receiver.recv().is_ok()).await.unwrap() }
         });
         while heavy.0.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
         let mut second = Box::pin(heavy.run(1, || ()));
         assert!(futures::poll!(&mut second).is_pending());
-        hold.send(()).unwrap();
+        finish_sender.send(()).unwrap();
         assert!(first.await.unwrap());
         second.await.unwrap();
     }

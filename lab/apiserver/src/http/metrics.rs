@@ -68,12 +68,12 @@ impl RequestMetrics {
         &self,
         registry: &Registry,
         parts: &Parts,
-        kind: RequestInfo,
+        request: RequestInfo,
         code: StatusCode,
-        took: Duration,
+        duration: Duration,
     ) {
-        let Some(info) = kind.resource.map(|id| registry.info(id)) else { return };
-        let verb = match kind.verb {
+        let Some(info) = request.resource.map(|id| registry.info(id)) else { return };
+        let verb = match request.verb {
             "create" => "POST",
             "update" => "PUT",
             "patch" => "PATCH",
@@ -84,7 +84,7 @@ impl RequestMetrics {
             "watch" => "WATCH",
             other => other,
         };
-        let dry = parts.uri.query().is_some_and(|query| query.contains("dryRun=All"));
+        let is_dry_run = parts.uri.query().is_some_and(|query| query.contains("dryRun=All"));
         let scope = match verb {
             "LIST" | "WATCH" | "DELETECOLLECTION" if parts.uri.path().contains("/namespaces/") => "namespace",
             "LIST" | "WATCH" | "DELETECOLLECTION" => "cluster",
@@ -93,11 +93,11 @@ impl RequestMetrics {
         let labels = Labels {
             code: code.as_u16(),
             component: "apiserver",
-            dry_run: if dry { "All" } else { "" },
+            dry_run: if is_dry_run { "All" } else { "" },
             group: info.group,
             resource: info.resource,
             scope,
-            subresource: kind.subresource,
+            subresource: request.subresource,
             verb,
             version: info.version,
         };
@@ -106,15 +106,15 @@ impl RequestMetrics {
             let labels = DurationLabels {
                 group: info.group,
                 resource: info.resource,
-                subresource: kind.subresource,
+                subresource: request.subresource,
                 verb,
                 version: info.version,
             };
-            self.durations.get_or_create(&labels).observe(took.as_secs_f64());
+            self.durations.get_or_create(&labels).observe(duration.as_secs_f64());
         }
     }
 
-    /// All series in Prometheus' text format; gauges are read from the store at this moment.
+    /// Returns all series in Prometheus' text format. The gauges are read from the store during the call.
     pub fn render(&self, store: &Store) -> Result<String, fmt::Error> {
         let mut text = String::new();
         prometheus_client::encoding::text::encode_registry(&mut text, &self.registry)?;

@@ -60,13 +60,13 @@ impl Rendering {
     }
 }
 
-/// The shapes that an endpoint supports.
+/// What a path serves. This decides which [`Shape`]s a client can request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Offer {
+pub(crate) enum PathKind {
     /// Resources, which support all shapes.
-    Objects,
-    /// Documents that have one shape only (discovery, versions).
-    Plain,
+    Resource,
+    /// Documents, such as discovery and `/version`, which are always served whole.
+    Document,
 }
 
 /// The media types that upstream lists in a 406. They include protobuf, although the lab cannot respond with it.
@@ -115,17 +115,17 @@ impl<'a> Clause<'a> {
         }
     }
 
-    fn shape(&self, offer: Offer) -> Option<Shape> {
+    fn shape(&self, path_kind: PathKind) -> Option<Shape> {
         let Some(kind) = self.param("as") else { return Some(Shape::Object) };
-        if offer == Offer::Plain {
+        if path_kind == PathKind::Document {
             return None;
         }
-        let known =
+        let is_supported =
             self.param("g") == Some("meta.k8s.io") && matches!(self.param("v"), Some("v1" | "v1beta1"));
         match kind {
-            "Table" if known => Some(Shape::Table),
-            "PartialObjectMetadata" if known => Some(Shape::Metadata),
-            "PartialObjectMetadataList" if known => Some(Shape::MetadataList),
+            "Table" if is_supported => Some(Shape::Table),
+            "PartialObjectMetadata" if is_supported => Some(Shape::Metadata),
+            "PartialObjectMetadataList" if is_supported => Some(Shape::MetadataList),
             _ => None,
         }
     }
@@ -139,22 +139,27 @@ pub(crate) fn negotiate(
     accept: Option<&str>,
     pretty: Option<bool>,
     user_agent: &str,
-    offer: Offer,
+    path_kind: PathKind,
 ) -> Result<Rendering, ApiError> {
-    let (format, shape, explicit, beta) = match accept.map(str::trim) {
+    let (format, shape, pretty_in_header, beta) = match accept.map(str::trim) {
         None | Some("") => (Format::Json, Shape::Object, None, false),
         Some(accept) => {
             let mut clauses: Vec<_> = accept.split(',').map(Clause::parse).collect();
             clauses.sort_by(|a, b| b.quality.total_cmp(&a.quality));
             let chosen = clauses.iter().filter(|clause| clause.quality > 0.0).find_map(|clause| {
                 let pretty = clause.param("pretty").map(|value| value == "1");
-                Some((clause.format()?, clause.shape(offer)?, pretty, clause.param("v") == Some("v1beta1")))
+                Some((
+                    clause.format()?,
+                    clause.shape(path_kind)?,
+                    pretty,
+                    clause.param("v") == Some("v1beta1"),
+                ))
             });
             chosen.ok_or_else(|| status::not_acceptable(REPRESENTATIONS))?
         }
     };
     let is_interactive = ["curl", "Wget", "Mozilla/5.0"].iter().any(|prefix| user_agent.starts_with(prefix));
-    let pretty = explicit.or(pretty).unwrap_or(is_interactive);
+    let pretty = pretty_in_header.or(pretty).unwrap_or(is_interactive);
     Ok(Rendering { format, pretty, shape, beta })
 }
 
@@ -187,7 +192,7 @@ mod tests {
     use rstest::rstest;
 
     fn negotiated(accept: &str) -> Option<(Format, Shape)> {
-        negotiate(Some(accept), None, "", Offer::Objects).ok().map(|r| (r.format, r.shape))
+        negotiate(Some(accept), None, "", PathKind::Resource).ok().map(|r| (r.format, r.shape))
     }
 
     #[rstest]
@@ -214,7 +219,7 @@ mod tests {
 
     #[test]
     fn pretty_printing_is_the_default_for_interactive_clients() {
-        let pretty = |agent: &str, pretty| negotiate(None, pretty, agent, Offer::Plain).unwrap().pretty;
+        let pretty = |agent: &str, pretty| negotiate(None, pretty, agent, PathKind::Document).unwrap().pretty;
         assert!(pretty("curl/8", None));
         assert!(!pretty("curl/8", Some(false)));
         assert!(pretty("kubectl", Some(true)));

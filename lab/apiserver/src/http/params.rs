@@ -1,4 +1,4 @@
-//! The query of a request: percent-decoding, and the options of each verb with upstream's checks and error texts.
+//! Decodes the query of a request, and reads the options of each verb from it. The checks and error messages are the same as upstream's.
 //!
 //! The rules follow the `ListOptions`, `CreateOptions`, `UpdateOptions`, `PatchOptions` and `DeleteOptions` of
 //! <https://kubernetes.io/docs/reference/kubernetes-api/common-parameters/common-parameters/>.
@@ -64,13 +64,13 @@ impl<'a> Query<'a> {
 fn go_parse_int_error(text: &str) -> String {
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
     let numeric = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
-    let why = if numeric { "value out of range" } else { "invalid syntax" };
-    format!("strconv.ParseInt: parsing {text:?}: {why}")
+    let detail = if numeric { "value out of range" } else { "invalid syntax" };
+    format!("strconv.ParseInt: parsing {text:?}: {detail}")
 }
 
-/// Percent-decodes text, and replaces invalid UTF-8. If `plus` is set, `+` becomes a space, as in a query.
-pub(crate) fn decode(text: &str, plus: bool) -> Cow<'_, str> {
-    if !text.bytes().any(|b| b == b'%' || (plus && b == b'+')) {
+/// Percent-decodes text, and replaces invalid UTF-8. If `plus_is_space` is set, `+` becomes a space, as in a query.
+pub(crate) fn decode(text: &str, plus_is_space: bool) -> Cow<'_, str> {
+    if !text.bytes().any(|b| b == b'%' || (plus_is_space && b == b'+')) {
         return Cow::Borrowed(text);
     }
     let bytes = text.as_bytes();
@@ -84,7 +84,7 @@ pub(crate) fn decode(text: &str, plus: bool) -> Cow<'_, str> {
                 at += 3;
                 continue;
             }
-            (b'+', _, _) if plus => out.push(b' '),
+            (b'+', _, _) if plus_is_space => out.push(b' '),
             _ => out.push(byte),
         }
         at += 1;
@@ -146,7 +146,7 @@ impl ListOptions {
     fn list_errors(&self) -> FieldErrors {
         let mut field_errors = FieldErrors::new();
         let version_match = self.resource_version_match.as_str();
-        let mut forbid = |why: &str| field_errors.push(errors::forbidden("resourceVersionMatch", why));
+        let mut forbid = |detail: &str| field_errors.push(errors::forbidden("resourceVersionMatch", detail));
         if !version_match.is_empty() {
             if self.resource_version.is_empty() {
                 forbid("resourceVersionMatch is forbidden unless resourceVersion is provided");
@@ -162,8 +162,8 @@ impl ListOptions {
                 ));
             }
             if version_match == "Exact" && self.resource_version == "0" {
-                let why = "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"";
-                field_errors.push(errors::forbidden("resourceVersionMatch", why));
+                let detail = "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"";
+                field_errors.push(errors::forbidden("resourceVersionMatch", detail));
             }
         }
         if self.send_initial_events.is_some() {
@@ -176,7 +176,7 @@ impl ListOptions {
     fn watch_errors(&self) -> FieldErrors {
         let mut field_errors = FieldErrors::new();
         let version_match = self.resource_version_match.as_str();
-        let mut forbid = |why: &str| field_errors.push(errors::forbidden("resourceVersionMatch", why));
+        let mut forbid = |detail: &str| field_errors.push(errors::forbidden("resourceVersionMatch", detail));
         // A watch without a resource version starts with the existing objects, as if it had set `sendInitialEvents`.
         let starts_with_existing =
             self.send_initial_events.is_none() && matches!(self.resource_version.as_str(), "" | "0");
@@ -198,8 +198,8 @@ impl ListOptions {
                 ));
             }
             if !self.continue_token.is_empty() {
-                let why = "resourceVersionMatch is forbidden when continue is provided";
-                field_errors.push(errors::forbidden("resourceVersionMatch", why));
+                let detail = "resourceVersionMatch is forbidden when continue is provided";
+                field_errors.push(errors::forbidden("resourceVersionMatch", detail));
             }
         }
         field_errors
@@ -289,8 +289,8 @@ pub(crate) fn validate_propagation(
 ) {
     let Some(policy) = policy else { return };
     if orphan.is_some() {
-        let why = "orphanDependents and deletionPropagation cannot be both set";
-        field_errors.push(errors::invalid("propagationPolicy", policy, why));
+        let detail = "orphanDependents and deletionPropagation cannot be both set";
+        field_errors.push(errors::invalid("propagationPolicy", policy, detail));
     }
     if Propagation::parse(policy).is_none() {
         field_errors.push(errors::not_supported(

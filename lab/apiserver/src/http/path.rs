@@ -15,7 +15,7 @@ fn segments(path: &str) -> Vec<Cow<'_, str>> {
 
 /// The parts of a resource path, whether or not the resource is served.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct ResourcePath {
     /// API group; empty for the core group.
     pub(crate) group: String,
     /// Version inside the group.
@@ -26,7 +26,7 @@ pub(crate) struct Place {
     pub(crate) resource: String,
     /// Empty for a collection.
     pub(crate) name: String,
-    /// The subresource; empty for none.
+    /// The subresource, or an empty string if the path has none.
     pub(crate) subresource: String,
     /// Whether the path has the deprecated form `…/watch/…`.
     pub(crate) watch: bool,
@@ -35,7 +35,7 @@ pub(crate) struct Place {
 }
 
 /// Parses `/api/v1/…` or `/apis/{group}/{version}/…`. Returns `None` for any other path, and for a path that ends at the version.
-pub(crate) fn place(path: &str) -> Option<Place> {
+pub(crate) fn parse(path: &str) -> Option<ResourcePath> {
     let segments = segments(path);
     let segments: Vec<&str> = segments.iter().map(AsRef::as_ref).collect();
     let (group, version, rest) = match segments.as_slice() {
@@ -60,7 +60,7 @@ pub(crate) fn place(path: &str) -> Option<Place> {
         [resource, name, sub, ..] => (*resource, *name, *sub, true),
         [] => return None,
     };
-    Some(Place {
+    Some(ResourcePath {
         group: group.to_owned(),
         version: version.to_owned(),
         namespace: namespace.to_owned(),
@@ -72,27 +72,27 @@ pub(crate) fn place(path: &str) -> Option<Place> {
     })
 }
 
-/// Returns the target of a path and whether it has the deprecated `/watch/` form, or `None` if there is no such resource.
+/// Returns the target of a path, and whether the path has the deprecated `/watch/` form. Returns `None` if there is no such resource.
 pub(crate) fn resolve(registry: &Registry, path: &str) -> Option<(Target, bool)> {
-    let place = place(path).filter(|place| !place.malformed)?;
-    let id = registry.id(&place.group, &place.resource)?;
+    let parsed_path = parse(path).filter(|parsed_path| !parsed_path.malformed)?;
+    let id = registry.id(&parsed_path.group, &parsed_path.resource)?;
     let info = match registry.custom.storage(id) {
-        Some(_) => &registry.custom.version(id, &place.version)?.info,
+        Some(_) => &registry.custom.version(id, &parsed_path.version)?.info,
         None => registry.info(id),
     };
-    let has_wrong_scope = match (info.namespaced(), place.namespace.is_empty()) {
-        (true, true) => !place.name.is_empty(),
+    let has_wrong_scope = match (info.namespaced(), parsed_path.namespace.is_empty()) {
+        (true, true) => !parsed_path.name.is_empty(),
         (false, false) => true,
         _ => false,
     };
-    if info.version != place.version || has_wrong_scope {
+    if info.version != parsed_path.version || has_wrong_scope {
         return None;
     }
-    let sub = match place.subresource.as_str() {
+    let sub = match parsed_path.subresource.as_str() {
         "" => None,
         sub => Some(info.subresource(sub)?),
     };
-    Some((Target { id, namespace: place.namespace, name: place.name, sub }, place.watch))
+    Some((Target { id, namespace: parsed_path.namespace, name: parsed_path.name, sub }, parsed_path.watch))
 }
 
 /// `namespaces/{name}/status` is a subresource of a namespace, not a resource inside it.

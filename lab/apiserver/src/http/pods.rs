@@ -1,4 +1,4 @@
-//! Recognizes the requests that a running pod must serve: `log`, `exec`, `attach`, `portforward` and `proxy`.
+//! Recognizes requests for the subresources that need a running pod: `log`, `exec`, `attach`, `portforward` and `proxy`.
 //!
 //! The component that runs the pods handles these requests. If there is no such component, the server does not serve these subresources.
 

@@ -34,10 +34,10 @@ use crate::schema::{self, KindSchema};
 use super::auth::Token;
 use super::body::{self, PatchKind};
 use super::caller::Caller;
-use super::delete_options::RawDelete;
-use super::negotiate::{Offer, Rendering, Shape, negotiate};
+use super::delete_options::RawDeleteOptions;
+use super::negotiate::{PathKind, Rendering, Shape, negotiate};
 use super::params::{ListOptions, Query, WriteVerb, write_options};
-use super::respond::{self, View};
+use super::respond::{self, RenderOptions};
 use super::reviews::{self, ReviewContext};
 use super::table::Include;
 use super::{path, unserved, warning, watch};
@@ -69,7 +69,7 @@ pub struct RequestInfo {
     pub subresource: &'static str,
 }
 
-/// Handles a request under `/api/v1` or `/apis/{group}/{version}`.
+/// Handles a request under `/api/v1` or `/apis/{group}/{version}`, and writes its attributes to `request_info` for the metrics.
 ///
 /// # Errors
 /// Every error is a Status to send to the client.
@@ -77,34 +77,34 @@ pub fn serve(
     shared: &ServerState,
     parts: &Parts,
     body: Result<Bytes, ApiError>,
-    kind: &mut RequestInfo,
+    request_info: &mut RequestInfo,
 ) -> Result<Response<Body>, ApiError> {
     let registry = &shared.api.registry;
     let Some((mut target, is_watch_path)) = path::resolve(registry, parts.uri.path()) else {
-        let place = path::place(parts.uri.path()).unwrap_or_default();
-        return Err(unserved::unserved_error(&parts.method, &place));
+        let parsed_path = path::parse(parts.uri.path()).unwrap_or_default();
+        return Err(unserved::unserved_error(&parts.method, &parsed_path));
     };
     let query = Query::parse(parts.uri.query().unwrap_or_default());
     let storage = registry.custom.storage(target.id);
     let custom =
-        storage.and_then(|_| registry.custom.version(target.id, &path::place(parts.uri.path())?.version));
+        storage.and_then(|_| registry.custom.version(target.id, &path::parse(parts.uri.path())?.version));
     let info = custom.map_or_else(|| registry.info(target.id), |served| &served.info);
     let form = target.sub.map_or(info.view_of.map(|(_, _, form)| form), |sub| sub.form);
     let schema = form
         .and_then(|form| schema::find(form.kind.0, form.kind.1, form.kind.2))
         .or(custom.map(|served| served.schema))
         .unwrap_or_else(|| registry.schema(target.id));
-    kind.resource = Some(target.id);
+    request_info.resource = Some(target.id);
     target.id = registry.stored(target.id);
-    kind.subresource = target.sub_name().unwrap_or_default();
+    request_info.subresource = target.sub_name().unwrap_or_default();
     let wants_watch = target.name.is_empty() && query.flag("watch").unwrap_or(false);
     let verb = verb_of(&parts.method, &target, info, is_watch_path || wants_watch)?;
-    kind.verb = verb.name();
+    request_info.verb = verb.name();
     let rendering = negotiate(
         header(&parts.headers, ACCEPT),
         query.flag("pretty"),
         header(&parts.headers, USER_AGENT).unwrap_or_default(),
-        Offer::Objects,
+        PathKind::Resource,
     )?;
     let now = Timestamp::now();
     let storage_version = storage.map(|served| served.schema.api_version);
@@ -116,7 +116,7 @@ pub fn serve(
         Verb::Watch => request.watch(),
         Verb::Create => request.create(&body?),
         Verb::Update => request.update(&body?),
-        Verb::Patch => request.patch(body, kind),
+        Verb::Patch => request.patch(body, request_info),
         Verb::Delete => request.delete(&body?),
         Verb::DeleteCollection => request.delete_collection(&body?),
     }
@@ -172,12 +172,12 @@ impl Request<'_> {
         header(&self.parts.headers, USER_AGENT).unwrap_or_default()
     }
 
-    fn view(&self) -> Result<View, ApiError> {
+    fn render_options(&self) -> Result<RenderOptions, ApiError> {
         let include = match self.rendering.shape {
             Shape::Table => Include::parse(self.query.text("includeObject"))?,
             _ => Include::default(),
         };
-        Ok(View {
+        Ok(RenderOptions {
             rendering: self.rendering,
             include,
             now: self.now,
@@ -191,7 +191,7 @@ impl Request<'_> {
             let what = "PartialObjectMetadataList, but the requested object is not a list";
             return Err(status::other_shape(what, self.info.group, self.info.kind).into());
         }
-        Ok(respond::answer(self.info, answer, code, self.view()?))
+        Ok(respond::single(self.info, answer, code, self.render_options()?))
     }
 
     fn list_response(&self, page: Page) -> Result<Response<Body>, ApiError> {
@@ -200,7 +200,7 @@ impl Request<'_> {
             let kind = format!("{}List", self.info.kind);
             return Err(status::other_shape(what, self.info.group, &kind).into());
         }
-        Ok(respond::list(self.info, self.api().registry.prefix(self.target.id), page, self.view()?))
+        Ok(respond::list(self.info, self.api().registry.prefix(self.target.id), page, self.render_options()?))
     }
 
     fn respond(&self, outcome: &WriteOutcome) -> Result<Response<Body>, ApiError> {
@@ -253,7 +253,14 @@ impl Request<'_> {
         let options = ListOptions::parse(&self.query, true)?;
         let selection = self.selection(&options)?;
         let api = Arc::clone(&self.shared.api);
-        watch::watch(api, &self.target, &options, selection, self.view()?, self.shared.closing.clone())
+        watch::watch(
+            api,
+            &self.target,
+            &options,
+            selection,
+            self.render_options()?,
+            self.shared.closing.clone(),
+        )
     }
 
     /// Decodes the object in a request body and applies its defaults.
@@ -278,11 +285,11 @@ impl Request<'_> {
         if meta(&object, "namespace").is_empty() {
             verbs::match_namespace(&mut object, &self.target.namespace)?;
         }
-        let faults = self.info.strategy.view_faults(&object, live);
-        if faults.is_empty() {
+        let field_errors = self.info.strategy.view_faults(&object, live);
+        if field_errors.is_empty() {
             Ok(object)
         } else {
-            Err(ApiError::invalid(self.api().info(&self.target), meta(&object, "name"), faults))
+            Err(ApiError::invalid(self.api().info(&self.target), meta(&object, "name"), field_errors))
         }
     }
 
@@ -313,11 +320,11 @@ impl Request<'_> {
         let decoded = decode::decode(schema, bytes, media, options.field_validation)?;
         let (mut eviction, warnings) = (decoded.value, decoded.warnings);
         if meta(&eviction, "name") != self.target.name {
-            let why = "name in URL does not match name in Eviction object";
-            return Err(ApiError::bad_request(why));
+            let detail = "name in URL does not match name in Eviction object";
+            return Err(ApiError::bad_request(detail));
         }
         verbs::match_namespace(&mut eviction, &self.target.namespace)?;
-        let raw = RawDelete::from_value(eviction["deleteOptions"].take())?;
+        let raw = RawDeleteOptions::from_value(eviction["deleteOptions"].take())?;
         let mut delete = raw.check()?;
         delete.dry_run |= options.dry_run;
         self.respond(&verbs::warned(verbs::evict(self.api(), &self.target, &delete, self.now), warnings)?)
@@ -336,7 +343,7 @@ impl Request<'_> {
         let token_holder = Arc::new(Caller::admin());
         let caller = self.parts.extensions.get::<Arc<Caller>>().unwrap_or(&token_holder);
         let review_context = ReviewContext { caller, token: &self.shared.token, now: self.now };
-        let answer = reviews::answer(review, submitted, &review_context)?;
+        let answer = reviews::evaluate(review, submitted, &review_context)?;
         Ok(WriteOutcome { answer: Answer::Value(answer), done: Done::Created, warnings: Vec::new() })
     }
 
@@ -359,6 +366,7 @@ impl Request<'_> {
             uid: (!uid.is_empty()).then_some(uid.as_str()),
             patch: false,
         };
+        // `change_apart` computes the update outside the transaction, and retries after a concurrent write.
         verbs::change_apart(self.api(), &self.target, options, self.now, rules, |live| {
             Ok(Computed {
                 object: self.convert_to_stored(live, value.clone())?,
@@ -373,9 +381,9 @@ impl Request<'_> {
         body: Result<Bytes, ApiError>,
         request_info: &mut RequestInfo,
     ) -> Result<Response<Body>, ApiError> {
-        let form = body::patch_kind(&self.parts.headers)?;
+        let patch_kind = body::patch_kind(&self.parts.headers)?;
         let bytes = body?;
-        let is_apply = form == PatchKind::Apply;
+        let is_apply = patch_kind == PatchKind::Apply;
         if is_apply {
             request_info.verb = "APPLY";
         }
@@ -388,15 +396,15 @@ impl Request<'_> {
         let rules = Rules { create: is_apply && can_create, uid: None, patch: true };
         let schema = self.schema;
         let outcome = verbs::change_apart(self.api(), &self.target, &options, self.now, rules, |stored| {
-            let shown = self.form.and_then(|form| stored.map(form.show));
+            let served_object = self.form.and_then(|form| stored.map(form.show));
             let converted = || {
                 self.storage_version
                     .and(stored)
                     .map(|stored| respond::in_version(stored.clone(), Some(schema.api_version)))
             };
-            let shown = shown.or_else(converted);
-            let live = shown.as_ref().or(stored);
-            let (mut object, warnings) = match (form, live) {
+            let served_object = served_object.or_else(converted);
+            let live = served_object.as_ref().or(stored);
+            let (mut object, warnings) = match (patch_kind, live) {
                 (PatchKind::Change(form), Some(live)) => {
                     let patched = patch(schema, live, form, &bytes, options.field_validation)?;
                     (patched.value, patched.warnings)
@@ -449,9 +457,9 @@ impl Request<'_> {
     /// Reads the options of a delete from the body, or from the query if the body is empty.
     fn delete_options(&self, bytes: &Bytes) -> Result<DeleteOptions, ApiError> {
         let raw = if bytes.is_empty() {
-            RawDelete::from_query(&self.query)?
+            RawDeleteOptions::from_query(&self.query)?
         } else {
-            RawDelete::from_body(bytes, body::media(&self.parts.headers)?)?
+            RawDeleteOptions::from_body(bytes, body::media(&self.parts.headers)?)?
         };
         raw.check()
     }
@@ -472,12 +480,12 @@ fn list_at(options: &ListOptions) -> Result<ListAt, ApiError> {
     let version: u64 = match text {
         "" => return Ok(ListAt::Latest),
         text => queried_version(text)
-            .map_err(|why| ApiError::bad_request(format!("invalid resource version: {why}")))?,
+            .map_err(|detail| ApiError::bad_request(format!("invalid resource version: {detail}")))?,
     };
     Ok(match (options.resource_version_match.as_str(), version) {
         (_, 0) => ListAt::Latest,
         ("Exact", version) => ListAt::Exactly(version),
-        // Without `resourceVersionMatch`, upstream reads a list that has a `limit` at exactly this version.
+        // If a request has a `limit` but no `resourceVersionMatch`, upstream reads the list at exactly this version.
         ("", version) if options.limit > 0 => ListAt::Exactly(version),
         (_, version) => ListAt::NotOlderThan(version),
     })

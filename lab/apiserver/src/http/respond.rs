@@ -23,12 +23,12 @@ use super::errors::status_value;
 use super::negotiate::{Format, Rendering, Shape};
 use super::table::{self, Include};
 
-/// Lists larger than this many bytes are sent in chunks of about this size.
+/// A list that is larger than this many bytes is sent in chunks of about this size.
 const CHUNK_BYTES: usize = 128 * 1024;
 
 /// The options for rendering an object or a list.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct View {
+pub(crate) struct RenderOptions {
     /// The negotiated format and shape.
     pub(crate) rendering: Rendering,
     /// How much of the object a table row includes.
@@ -49,14 +49,14 @@ pub(crate) fn in_version(mut object: Value, api_version: Option<&str>) -> Value 
     object
 }
 
-impl View {
+impl RenderOptions {
     /// Whether objects are served exactly as they are stored.
     pub(crate) fn is_verbatim(&self) -> bool {
         self.show.is_none() && self.api_version.is_none()
     }
 
     /// Converts a stored object into the served representation.
-    pub(crate) fn shown(&self, object: Value) -> Value {
+    pub(crate) fn served_form(&self, object: Value) -> Value {
         match self.show {
             Some(show) => show(&object),
             None => in_version(object, self.api_version),
@@ -79,40 +79,54 @@ pub(crate) fn document(value: &Value, rendering: Rendering) -> Response<Body> {
 }
 
 /// Returns the response to a request for one object.
-pub(crate) fn answer(info: &ResourceInfo, answer: &Answer, code: StatusCode, view: View) -> Response<Body> {
-    let Rendering { format, pretty, shape, .. } = view.rendering;
-    let meta_version = view.rendering.meta_version();
+pub(crate) fn single(
+    info: &ResourceInfo,
+    answer: &Answer,
+    code: StatusCode,
+    render_options: RenderOptions,
+) -> Response<Body> {
+    let Rendering { format, pretty, shape, .. } = render_options.rendering;
+    let meta_version = render_options.rendering.meta_version();
     let shaped = |value: Value| match shape {
         Shape::Object => value,
         Shape::Metadata | Shape::MetadataList => partial(&value, meta_version),
-        Shape::Table => table::single(info, value, view.now, view.include, true, meta_version),
+        Shape::Table => {
+            table::single(info, value, render_options.now, render_options.include, true, meta_version)
+        }
     };
     let body = match answer {
         Answer::Status(status) => value_text(&status_value(status), format, pretty),
-        Answer::Stored(stored) if shape == Shape::Object && view.is_verbatim() => {
+        Answer::Stored(stored) if shape == Shape::Object && render_options.is_verbatim() => {
             stored_text(&stored.body, format, pretty)
         }
         Answer::Stored(stored) => {
-            value_text(&shaped(view.shown(object::parse(&stored.body))), format, pretty)
+            value_text(&shaped(render_options.served_form(object::parse(&stored.body))), format, pretty)
         }
-        Answer::Value(value) => value_text(&shaped(view.shown(value.clone())), format, pretty),
+        Answer::Value(value) => {
+            value_text(&shaped(render_options.served_form(value.clone())), format, pretty)
+        }
     };
     text(code, format.content_type(), body)
 }
 
 /// Returns the response to a request for a collection. Each stored body starts with `prefix`.
-pub(crate) fn list(info: &ResourceInfo, prefix: &str, page: Page, view: View) -> Response<Body> {
+pub(crate) fn list(
+    info: &ResourceInfo,
+    prefix: &str,
+    page: Page,
+    render_options: RenderOptions,
+) -> Response<Body> {
     let meta =
         ListMeta { revision: page.revision, continue_token: page.continue_token, remaining: page.remaining };
-    let Rendering { format, pretty, shape, .. } = view.rendering;
+    let Rendering { format, pretty, shape, .. } = render_options.rendering;
     let items = Items {
         strategy: Arc::clone(&info.strategy),
         table: info.table,
         prefix: prefix.to_owned(),
-        as_stored: shape == Shape::Object && view.is_verbatim() && !info.strategy.decorates(),
-        view,
+        as_stored: shape == Shape::Object && render_options.is_verbatim() && !info.strategy.decorates(),
+        render_options,
     };
-    let (mut head, items_field) = envelope(info, view.rendering, &meta);
+    let (mut head, items_field) = envelope(info, render_options.rendering, &meta);
     if format == Format::Json && !pretty {
         // Remove the closing brace of the envelope, so that the items can be appended.
         let mut text = head.to_string();
@@ -155,20 +169,22 @@ struct Items {
     prefix: String,
     /// Whether the stored bytes can be sent unchanged.
     as_stored: bool,
-    view: View,
+    render_options: RenderOptions,
 }
 
 impl Items {
     fn value(&self, stored: &Stored) -> Value {
         let mut object = object::parse(&stored.body);
         self.strategy.on_read(&mut object);
-        let object = self.view.shown(object);
-        let version = self.view.rendering.meta_version();
-        match self.view.rendering.shape {
-            Shape::Object if self.view.api_version.is_some() => object,
+        let object = self.render_options.served_form(object);
+        let version = self.render_options.rendering.meta_version();
+        match self.render_options.rendering.shape {
+            Shape::Object if self.render_options.api_version.is_some() => object,
             Shape::Object => without_type_meta(object),
             Shape::Metadata | Shape::MetadataList => partial(&object, version),
-            Shape::Table => table::row(self.table, object, self.view.now, self.view.include, version),
+            Shape::Table => {
+                table::row(self.table, object, self.render_options.now, self.render_options.include, version)
+            }
         }
     }
 

@@ -33,7 +33,7 @@ pub(crate) struct ReviewContext<'a> {
 ///
 /// # Errors
 /// 400 if the review lacks its token or namespace, and 422 if it is invalid.
-pub(crate) fn answer(
+pub(crate) fn evaluate(
     review: Review,
     submitted: Value,
     review_context: &ReviewContext<'_>,
@@ -41,30 +41,32 @@ pub(crate) fn answer(
     match review {
         Review::Token => review_token(submitted, review_context.token),
         Review::SelfSubject => {
-            let mut answer = empty_review(&submitted);
-            answer["metadata"] = json!({ "creationTimestamp": time_text(review_context.now) });
-            answer["status"] = json!({ "userInfo": review_context.caller.user_info() });
-            Ok(answer)
+            let mut response = empty_review(&submitted);
+            response["metadata"] = json!({ "creationTimestamp": time_text(review_context.now) });
+            response["status"] = json!({ "userInfo": review_context.caller.user_info() });
+            Ok(response)
         }
         Review::SelfSubjectRules => {
             if text(&submitted, "/spec/namespace").is_empty() {
                 return Err(ApiError::bad_request("no namespace on request"));
             }
-            let mut answer = empty_review(&submitted);
-            answer["spec"] = json!({});
-            answer["status"] = authorize::rules(review_context.caller);
-            Ok(answer)
+            let mut response = empty_review(&submitted);
+            response["spec"] = json!({});
+            response["status"] = authorize::rules(review_context.caller);
+            Ok(response)
         }
         Review::SelfSubjectAccess => review_access(
             submitted,
             |_| review_context.caller.clone(),
-            |submitted| spec_faults(submitted, false),
+            |submitted| validate_spec(submitted, false),
         ),
-        Review::SubjectAccess => review_access(submitted, subject, |submitted| spec_faults(submitted, true)),
+        Review::SubjectAccess => {
+            review_access(submitted, subject, |submitted| validate_spec(submitted, true))
+        }
         Review::LocalSubjectAccess => review_access(submitted, subject, |submitted| {
-            let mut faults = spec_faults(submitted, true);
-            faults.extend(local_faults(submitted));
-            faults
+            let mut field_errors = validate_spec(submitted, true);
+            field_errors.extend(validate_local_review(submitted));
+            field_errors
         }),
     }
 }
@@ -102,19 +104,19 @@ fn review_token(mut submitted: Value, server_token: &Token) -> Result<Value, Api
 fn review_access(
     mut submitted: Value,
     subject_of: impl FnOnce(&Value) -> Caller,
-    faults: impl FnOnce(&Value) -> FieldErrors,
+    validate: impl FnOnce(&Value) -> FieldErrors,
 ) -> Result<Value, ApiError> {
-    let faults = faults(&submitted);
-    if !faults.is_empty() {
-        return Err(status::invalid("authorization.k8s.io", "", "", faults).into());
+    let field_errors = validate(&submitted);
+    if !field_errors.is_empty() {
+        return Err(status::invalid("authorization.k8s.io", "", "", field_errors).into());
     }
     let decision = authorize::decide(&subject_of(&submitted), &action(&submitted));
-    let mut answer = json!({ "allowed": decision.is_some() });
+    let mut response = json!({ "allowed": decision.is_some() });
     if let Some(reason) = decision.as_ref().map(authorize::Grant::reason).filter(|reason| !reason.is_empty())
     {
-        answer["reason"] = json!(reason);
+        response["reason"] = json!(reason);
     }
-    submitted["status"] = answer;
+    submitted["status"] = response;
     Ok(submitted)
 }
 
@@ -158,47 +160,47 @@ fn spec_field<'a>(submitted: &'a Value, field: &str) -> Option<&'a Value> {
 }
 
 /// Validates the fields that all access reviews share. If `requires_subject` is set, the review must name a user or a group.
-fn spec_faults(submitted: &Value, requires_subject: bool) -> FieldErrors {
+fn validate_spec(submitted: &Value, requires_subject: bool) -> FieldErrors {
     let path = Path::root("spec");
     let (resource, non_resource) =
         (spec_field(submitted, "resourceAttributes"), spec_field(submitted, "nonResourceAttributes"));
-    let mut faults = FieldErrors::new();
+    let mut field_errors = FieldErrors::new();
     match (resource, non_resource) {
         (Some(_), Some(non_resource)) => {
-            let why = "cannot be specified in combination with resourceAttributes";
-            faults.push(errors::invalid(
+            let detail = "cannot be specified in combination with resourceAttributes";
+            field_errors.push(errors::invalid(
                 path.child("nonResourceAttributes"),
                 internal_form(non_resource),
-                why,
+                detail,
             ));
         }
         (None, None) => {
-            let why = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
-            faults.push(errors::invalid(path.child("resourceAttributes"), BadValue::Null, why));
+            let detail = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
+            field_errors.push(errors::invalid(path.child("resourceAttributes"), BadValue::Null, detail));
         }
         _ => {}
     }
     let groups = submitted.pointer("/spec/groups").and_then(Value::as_array);
     if requires_subject && text(submitted, "/spec/user").is_empty() && groups.is_none_or(Vec::is_empty) {
-        faults.push(errors::invalid(
+        field_errors.push(errors::invalid(
             path.child("user"),
             "",
             "at least one of user or group must be specified",
         ));
     }
     if let Some(attributes) = resource.and_then(|value| ResourceAttributes::deserialize(value).ok()) {
-        faults.extend(selector_faults(&attributes, &path.child("resourceAttributes")));
+        field_errors.extend(validate_selectors(&attributes, &path.child("resourceAttributes")));
     }
     let allowed_fields: &[&str] =
         if submitted["kind"] == "LocalSubjectAccessReview" { &["namespace"] } else { &[] };
     let rest = metadata_except(submitted, allowed_fields);
     if !rest.is_empty() {
-        let why =
+        let detail =
             if allowed_fields.is_empty() { "must be empty" } else { "must be empty except for namespace" };
         let shown = ObjectMeta::deserialize(&submitted["metadata"]).map(|metadata| BadValue::json(&metadata));
-        faults.push(errors::invalid("metadata", shown.unwrap_or(BadValue::Null), why));
+        field_errors.push(errors::invalid("metadata", shown.unwrap_or(BadValue::Null), detail));
     }
-    faults
+    field_errors
 }
 
 /// Formats non-resource attributes as upstream prints them in errors. Upstream's internal type has no JSON tags, so the Go field
@@ -229,70 +231,72 @@ fn is_empty(value: &Value) -> bool {
 }
 
 /// Validates that a LocalSubjectAccessReview is about resources in its own namespace.
-fn local_faults(submitted: &Value) -> FieldErrors {
-    let mut faults = FieldErrors::new();
+fn validate_local_review(submitted: &Value) -> FieldErrors {
+    let mut field_errors = FieldErrors::new();
     let namespace = text(submitted, "/spec/resourceAttributes/namespace");
     if spec_field(submitted, "resourceAttributes").is_some() && namespace != meta(submitted, "namespace") {
-        let why = "must match metadata.namespace";
-        faults.push(errors::invalid("spec.resourceAttributes.namespace", namespace, why));
+        let detail = "must match metadata.namespace";
+        field_errors.push(errors::invalid("spec.resourceAttributes.namespace", namespace, detail));
     }
     if let Some(non_resource) = spec_field(submitted, "nonResourceAttributes") {
-        let why = "disallowed on this kind of request";
-        faults.push(errors::invalid("spec.nonResourceAttributes", internal_form(non_resource), why));
+        let detail = "disallowed on this kind of request";
+        field_errors.push(errors::invalid("spec.nonResourceAttributes", internal_form(non_resource), detail));
     }
-    faults
+    field_errors
 }
 
 /// Validates the field and label selectors of an access review.
-fn selector_faults(attributes: &ResourceAttributes, path: &Path) -> FieldErrors {
-    let mut faults = FieldErrors::new();
+fn validate_selectors(attributes: &ResourceAttributes, path: &Path) -> FieldErrors {
+    let mut field_errors = FieldErrors::new();
     if let Some(selector) = &attributes.field_selector {
         let path = path.child("fieldSelector");
         let list = selector.requirements.as_deref().unwrap_or_default();
-        faults.extend(selector_form_faults(selector.raw_selector.as_deref(), list.len(), &path));
-        for (at, requirement) in list.iter().enumerate() {
-            let path = path.child("requirements").index(at);
+        field_errors.extend(validate_selector_form(selector.raw_selector.as_deref(), list.len(), &path));
+        for (position, requirement) in list.iter().enumerate() {
+            let path = path.child("requirements").index(position);
             if requirement.key.is_empty() {
-                faults.push(errors::required(path.child("key"), "must be specified"));
+                field_errors.push(errors::required(path.child("key"), "must be specified"));
             }
-            faults.extend(value_faults(&requirement.operator, requirement.values.as_deref(), &path));
+            field_errors.extend(validate_values(&requirement.operator, requirement.values.as_deref(), &path));
         }
     }
     if let Some(selector) = &attributes.label_selector {
         let path = path.child("labelSelector");
         let list = selector.requirements.as_deref().unwrap_or_default();
-        faults.extend(selector_form_faults(selector.raw_selector.as_deref(), list.len(), &path));
-        for (at, requirement) in list.iter().enumerate() {
-            let path = path.child("requirements").index(at);
-            faults.extend(value_faults(&requirement.operator, requirement.values.as_deref(), &path));
+        field_errors.extend(validate_selector_form(selector.raw_selector.as_deref(), list.len(), &path));
+        for (position, requirement) in list.iter().enumerate() {
+            let path = path.child("requirements").index(position);
+            field_errors.extend(validate_values(&requirement.operator, requirement.values.as_deref(), &path));
             let key = names::qualified_name(&requirement.key).into_iter();
-            faults.extend(key.map(|why| errors::invalid(path.child("key"), requirement.key.as_str(), why)));
-            for (at, value) in requirement.values.iter().flatten().enumerate() {
-                let path = path.child("values").index(at);
+            field_errors.extend(
+                key.map(|detail| errors::invalid(path.child("key"), requirement.key.as_str(), detail)),
+            );
+            for (position, value) in requirement.values.iter().flatten().enumerate() {
+                let path = path.child("values").index(position);
                 let reasons = names::label_value(value).into_iter();
-                faults.extend(reasons.map(|why| errors::invalid(&path, value.as_str(), why)));
+                field_errors.extend(reasons.map(|detail| errors::invalid(&path, value.as_str(), detail)));
             }
         }
     }
-    faults
+    field_errors
 }
 
 /// A selector must have exactly one of `rawSelector` and `requirements`.
-fn selector_form_faults(raw: Option<&str>, requirements: usize, path: &Path) -> FieldErrors {
+fn validate_selector_form(raw: Option<&str>, requirements: usize, path: &Path) -> FieldErrors {
     match (raw.filter(|text| !text.is_empty()), requirements) {
         (Some(text), 1..) => {
-            let why = "may not specified at the same time as requirements";
-            errors::invalid(path.child("rawSelector"), text, why).into()
+            let detail = "may not specified at the same time as requirements";
+            errors::invalid(path.child("rawSelector"), text, detail).into()
         }
         (None, 0) => {
-            let why = format!("when {path} is specified, requirements or rawSelector is required");
-            errors::required(path.child("requirements"), why).into()
+            let detail = format!("when {path} is specified, requirements or rawSelector is required");
+            errors::required(path.child("requirements"), detail).into()
         }
         _ => FieldErrors::new(),
     }
 }
 
-fn value_faults(operator: &str, values: Option<&[String]>, path: &Path) -> FieldErrors {
+fn validate_values(operator: &str, values: Option<&[String]>, path: &Path) -> FieldErrors {
     let path = path.child("values");
     match (operator, values.unwrap_or_default().is_empty()) {
         ("In" | "NotIn", true) => {

@@ -40,7 +40,7 @@ pub struct App {
     pub metrics: RequestMetrics,
     /// Runs expensive requests.
     pub heavy: Heavy,
-    /// Serves subresources such as `pods/log` and `pods/exec`. It is set only if the lab really runs its pods.
+    /// Serves subresources such as `pods/log` and `pods/exec`. It is set only if the lab runs its pods instead of only simulating them.
     pub pods: OnceLock<Arc<dyn PodServer>>,
     /// An additional router that is served alongside the API.
     pub beside: OnceLock<Beside>,
@@ -115,8 +115,8 @@ async fn auth_middleware(
     response
 }
 
-/// Authenticates a request, applies impersonation and authorizes it. If the caller is not the user that the token belongs to, the
-/// caller is stored in the request's extensions.
+/// Authenticates a request, applies impersonation and authorizes the request. An anonymous or impersonated caller is stored in the
+/// request's extensions.
 fn check_access(token: &Token, request: &mut Request) -> Result<(), ApiError> {
     let identity = authenticate(token, request.headers(), request.uri().path())?;
     let impersonated_user = Caller::impersonated(request.headers())?;
@@ -137,7 +137,7 @@ fn check_access(token: &Token, request: &mut Request) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Converts a result into a response. Errors use the format that the client requested, if it is supported.
+/// Converts a result into a response. An error is encoded in the client's requested format, if the server supports that format.
 fn to_response(parts: &Parts, result: Result<Response, ApiError>) -> Response {
     result.unwrap_or_else(|error| {
         let rendering = documents::rendering(parts).unwrap_or_default();
@@ -162,8 +162,8 @@ async fn health(State(app): AppState, request: Request) -> Response {
     let query = Query::parse(request.uri().query().unwrap_or_default());
     let store = &app.shared.api.store;
     let details = documents::HealthDetails {
-        trouble: store.trouble(),
-        ranges: store.read(|view| view.index().services.difference().map(str::to_owned)),
+        store_error: store.trouble(),
+        range_mismatch: store.read(|view| view.index().services.difference().map(str::to_owned)),
     };
     documents::health(&app.health, &details, request.uri().path(), &query)
 }
@@ -193,8 +193,9 @@ async fn groups(State(app): AppState, request: Request) -> Response {
     let api = &app.shared.api;
     // Reload the CRDs, because the garbage collector can delete a CRD without an HTTP request.
     api.registry.load_definitions(&api.store);
-    let extended = (!api.registry.custom.served().is_empty()).then(|| Discovery::new(&api.registry, ""));
-    to_response(&parts, extended.as_ref().unwrap_or(&app.discovery).roots(&parts, false))
+    let with_custom_resources =
+        (!api.registry.custom.served().is_empty()).then(|| Discovery::new(&api.registry, ""));
+    to_response(&parts, with_custom_resources.as_ref().unwrap_or(&app.discovery).roots(&parts, false))
 }
 
 async fn not_allowed(request: Request) -> Response {
@@ -216,7 +217,7 @@ async fn resource(State(app): AppState, request: Request) -> Response {
     {
         return to_response(&parts, found);
     }
-    if !documents::is_below_api(&app.shared.api.registry, parts.uri.path()) {
+    if !documents::is_api_group_path(&app.shared.api.registry, parts.uri.path()) {
         return documents::no_such_page();
     }
     // Read the body before rejecting anything, because a connection with an unread body cannot be reused.
@@ -225,14 +226,14 @@ async fn resource(State(app): AppState, request: Request) -> Response {
     if weight <= MAX_LIGHT_BYTES {
         return serve(&app, &parts, body, begun);
     }
-    let done = app.heavy.run(weight, {
+    let response = app.heavy.run(weight, {
         let app = Arc::clone(&app);
         move || serve(&app, &parts, body, begun)
     });
-    done.await.unwrap_or_else(|error| errors::respond(&error, Rendering::default()))
+    response.await.unwrap_or_else(|error| errors::respond(&error, Rendering::default()))
 }
 
-/// Passes a request to the pod server if the pod or Service that the request names exists.
+/// Passes a request to the pod server. Responds with 404 instead if the requested pod or Service does not exist.
 async fn forward_to_pod(
     app: &App,
     server: &dyn PodServer,

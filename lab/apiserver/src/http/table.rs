@@ -1,4 +1,4 @@
-//! Builds `Table` responses for kubectl from the rows that the kind's printer computes.
+//! Builds `Table` responses for kubectl. Each kind defines its own columns and computes its own rows.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
@@ -31,9 +31,9 @@ impl Include {
             "None" => Ok(Self::None),
             "Object" => Ok(Self::Object),
             other => {
-                let why = "must be 'Metadata', 'Object', 'None', or empty";
-                let fault = errors::invalid("includeObject", other, why);
-                Err(ApiError::bad_request(format!("Unable to convert to Table as requested: {fault}")))
+                let detail = "must be 'Metadata', 'Object', 'None', or empty";
+                let error = errors::invalid("includeObject", other, detail);
+                Err(ApiError::bad_request(format!("Unable to convert to Table as requested: {error}")))
             }
         }
     }
@@ -44,7 +44,8 @@ pub(crate) fn columns(table: &Table) -> Value {
     json!((table.columns)())
 }
 
-/// Returns a table with these rows. `with_columns` is whether to include the column definitions, which a watch sends only in its first event.
+/// Returns a table with these rows. If `with_columns` is false, the column definitions are omitted. A watch sends the definitions only in
+/// its first event.
 pub(crate) fn table(
     info: &ResourceInfo,
     metadata: &Value,
@@ -67,12 +68,12 @@ pub(crate) fn row(table: &Table, object: Value, now: Timestamp, include: Include
     if !printed.conditions.is_empty() {
         out.insert("conditions".to_owned(), Value::Array(printed.conditions));
     }
-    let shown = match include {
+    let included = match include {
         Include::None => Value::Null,
         Include::Metadata => partial(&object, version),
         Include::Object => object,
     };
-    out.insert("object".to_owned(), shown);
+    out.insert("object".to_owned(), included);
     Value::Object(out)
 }
 

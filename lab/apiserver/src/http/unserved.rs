@@ -10,7 +10,7 @@ use service_api::status;
 use crate::registry::Registry;
 use crate::registry::error::ApiError;
 
-use super::path::Place;
+use super::path::ResourcePath;
 
 /// The documentation page that lists the served resources.
 const DOCS_PAGE: &str = "docs/lab-api.md";
@@ -38,52 +38,55 @@ const SUBRESOURCES: &[(&str, &str, &str)] = &[
     ("serviceaccounts", "token", "the server issues no tokens; use the token in the lab's kubeconfig"),
 ];
 
-/// Whether Kubernetes or the lab serves the group.
+/// Whether the group is served by the lab or listed in [`RESOURCES`].
 pub(crate) fn is_known(registry: &Registry, group: &str) -> bool {
-    registry.served().any(|info| info.group == group) || RESOURCES.iter().any(|(known, _, _)| *known == group)
+    registry.served().any(|info| info.group == group) || RESOURCES.iter().any(|(name, _, _)| *name == group)
 }
 
 /// Returns the error for a request for an unserved resource.
-pub(crate) fn unserved_error(method: &Method, place: &Place) -> ApiError {
-    let part = SUBRESOURCES.iter().find(|(resource, part, _)| {
-        place.group.is_empty() && *resource == place.resource && *part == place.subresource
+pub(crate) fn unserved_error(method: &Method, parsed_path: &ResourcePath) -> ApiError {
+    let subresource = SUBRESOURCES.iter().find(|(resource, subresource, _)| {
+        parsed_path.group.is_empty()
+            && *resource == parsed_path.resource
+            && *subresource == parsed_path.subresource
     });
-    if let Some((resource, part, why)) = part {
-        return not_implemented(resource, &place.name, part, why);
+    if let Some((resource, subresource, reason)) = subresource {
+        return not_implemented(resource, &parsed_path.name, subresource, reason);
     }
-    let known = RESOURCES.iter().any(|(group, version, resources)| {
-        *group == place.group
-            && *version == place.version
-            && resources.split_whitespace().any(|resource| resource == place.resource)
+    let is_listed = RESOURCES.iter().any(|(group, version, resources)| {
+        *group == parsed_path.group
+            && *version == parsed_path.version
+            && resources.split_whitespace().any(|resource| resource == parsed_path.resource)
     });
-    if !known {
+    if !is_listed {
         return status::no_such_resource().into();
     }
-    let collection = place.name.is_empty();
+    let collection = parsed_path.name.is_empty();
     let is_method_allowed = match *method {
         Method::GET | Method::HEAD | Method::DELETE => true,
-        Method::POST => collection || !place.subresource.is_empty(),
+        Method::POST => collection || !parsed_path.subresource.is_empty(),
         Method::PUT | Method::PATCH => !collection,
         _ => false,
     };
-    if !is_method_allowed || (place.resource == "componentstatuses" && *method != Method::GET) {
+    if !is_method_allowed || (parsed_path.resource == "componentstatuses" && *method != Method::GET) {
         return status::method_not_allowed().into();
     }
     let mut not_found = status::no_such_resource();
-    let what = status::qualified(&place.group, &place.resource);
+    let resource = status::qualified(&parsed_path.group, &parsed_path.resource);
     let standard_message = not_found.message.unwrap_or_default();
     not_found.message = Some(format!(
-        "{standard_message}: the lab does not serve {what}; {DOCS_PAGE} and `kubectl api-resources` list what it serves"
+        "{standard_message}: the lab does not serve {resource}; {DOCS_PAGE} and `kubectl api-resources` list what it serves"
     ));
     not_found.details = Some(StatusDetails {
-        group: Some(place.group.clone()).filter(|group| !group.is_empty()),
-        kind: Some(place.resource.clone()),
+        group: Some(parsed_path.group.clone()).filter(|group| !group.is_empty()),
+        kind: Some(parsed_path.resource.clone()),
         ..StatusDetails::default()
     });
     not_found.into()
 }
 
 /// Returns the 501 for an unserved subresource of a served resource.
-fn not_implemented(resource: &str, name: &str, part: &str, why: &str) -> ApiError {
-    status::not_implemented(resource, name, &format!("{part} is not served: {why} ({DOCS_PAGE})")).into()
+fn not_implemented(resource: &str, name: &str, subresource: &str, reason: &str) -> ApiError {
+    status::not_implemented(resource, name, &format!("{subresource} is not served: {reason} ({DOCS_PAGE})"))
+        .into()
 }

@@ -1,4 +1,4 @@
-//! Writes `Warning` headers (RFC 7234, code 299), which both successful and rejected requests can have.
+//! Writes `Warning` headers (RFC 7234, code 299). Both successful responses and error responses can have them.
 
 use std::collections::HashSet;
 
@@ -22,7 +22,7 @@ fn header_value(text: &str) -> Option<HeaderValue> {
     HeaderValue::from_bytes(out.as_bytes()).ok()
 }
 
-/// The maximum number of characters in all warnings together, which is the same as upstream's.
+/// The maximum number of characters in all warnings together. Upstream has the same limit.
 const MAX_TOTAL: usize = 4096;
 /// The number of characters to which each warning is truncated if the total is too long.
 const TRUNCATED_LENGTH: usize = 256;

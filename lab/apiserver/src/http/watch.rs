@@ -30,11 +30,11 @@ use super::encode::partial;
 use super::errors::status_value;
 use super::negotiate::{Format, Shape};
 use super::params::ListOptions;
-use super::respond::{self, View};
+use super::respond::{self, RenderOptions};
 use super::table;
 
 /// The interval between bookmarks.
-const BOOKMARK_EVERY: Duration = Duration::from_mins(1);
+const BOOKMARK_INTERVAL: Duration = Duration::from_mins(1);
 /// The minimum duration in seconds of a watch without `timeoutSeconds`. Each such watch lasts a random time between this minimum and
 /// twice the minimum.
 const MIN_DURATION_SECONDS: u64 = 1800;
@@ -65,11 +65,11 @@ pub(crate) fn watch(
     target: &Target,
     options: &ListOptions,
     selection: Selection,
-    view: View,
+    render_options: RenderOptions,
     closing: CancellationToken,
 ) -> Result<Response<Body>, ApiError> {
     let start = start(options)?;
-    if view.rendering.format != Format::Json {
+    if render_options.rendering.format != Format::Json {
         let streams = ["application/json;stream=watch", "application/vnd.kubernetes.protobuf;stream=watch"];
         return Err(status::not_acceptable(&streams).into());
     }
@@ -77,12 +77,12 @@ pub(crate) fn watch(
         namespace: target.namespace_filter().map(str::to_owned),
         target: target.clone(),
         selection,
-        view,
-        headers_sent: false,
+        render_options,
+        columns_sent: false,
         watch: None,
         ready_chunks: VecDeque::new(),
         bookmarks: options.bookmarks,
-        bookmark_at: Instant::now() + BOOKMARK_EVERY,
+        bookmark_at: Instant::now() + BOOKMARK_INTERVAL,
         ends_at: Instant::now() + watch_duration(options.timeout_seconds),
         closing,
         api,
@@ -93,7 +93,7 @@ pub(crate) fn watch(
         Start::Now => state.watch = Some(state.api.store.read_and_watch(target.id, |_| ()).1),
         Start::After(revision) => match state.api.store.watch(target.id, revision) {
             Ok(watch) => state.watch = Some(watch),
-            Err(gone) => state.end_with(&gone),
+            Err(gone) => state.close_with_error(&gone),
         },
     }
     let frames = stream::unfold(state, |mut state| async move {
@@ -128,9 +128,9 @@ struct State {
     target: Target,
     namespace: Option<String>,
     selection: Selection,
-    view: View,
+    render_options: RenderOptions,
     /// Only the first event of a table watch has the column definitions.
-    headers_sent: bool,
+    columns_sent: bool,
     /// `None` once no more events will follow.
     watch: Option<Watch<LabIndex>>,
     /// The chunks that are ready to be sent.
@@ -159,7 +159,7 @@ impl State {
         self.flush(&mut buffer, 0);
     }
 
-    fn end_with(&mut self, gone: &Gone) {
+    fn close_with_error(&mut self, gone: &Gone) {
         let mut buffer = BytesMut::new();
         let status = status_value(&status::gone(gone.to_string()));
         write_line(&mut buffer, "ERROR", &serde_json::to_vec(&status).unwrap_or_default());
@@ -199,11 +199,11 @@ impl State {
                     }
                     self.watch = Some(watch);
                 }
-                Some(Err(gone)) => self.end_with(&gone),
+                Some(Err(gone)) => self.close_with_error(&gone),
                 None => {
                     let revision = watch.progress();
                     self.write_bookmark(&mut buffer, revision, false);
-                    self.bookmark_at = Instant::now() + BOOKMARK_EVERY;
+                    self.bookmark_at = Instant::now() + BOOKMARK_INTERVAL;
                     self.watch = Some(watch);
                 }
             }
@@ -239,30 +239,33 @@ impl State {
         }
     }
 
-    fn write_stored(&mut self, buffer: &mut BytesMut, ty: &str, stored: &Stored) {
+    fn write_stored(&mut self, buffer: &mut BytesMut, event_type: &str, stored: &Stored) {
         let decorates = self.api.registry.info(self.target.id).strategy.decorates();
-        if self.view.rendering.shape == Shape::Object && self.view.is_verbatim() && !decorates {
-            write_line(buffer, ty, &stored.body);
+        if self.render_options.rendering.shape == Shape::Object
+            && self.render_options.is_verbatim()
+            && !decorates
+        {
+            write_line(buffer, event_type, &stored.body);
         } else {
-            self.write_value(buffer, ty, object::parse(&stored.body));
+            self.write_value(buffer, event_type, object::parse(&stored.body));
         }
     }
 
-    fn write_value(&mut self, buffer: &mut BytesMut, ty: &str, mut value: Value) {
+    fn write_value(&mut self, buffer: &mut BytesMut, event_type: &str, mut value: Value) {
         let api = Arc::clone(&self.api);
         let info: &ResourceInfo = api.registry.info(self.target.id);
         info.strategy.on_read(&mut value);
-        let value = self.view.shown(value);
-        let (include, version) = (self.view.include, self.view.rendering.meta_version());
-        let shaped = match self.view.rendering.shape {
+        let value = self.render_options.served_form(value);
+        let (include, version) = (self.render_options.include, self.render_options.rendering.meta_version());
+        let shaped = match self.render_options.rendering.shape {
             Shape::Object => value,
             Shape::Metadata | Shape::MetadataList => partial(&value, version),
             Shape::Table => {
-                let headers = !std::mem::replace(&mut self.headers_sent, true);
-                table::single(info, value, Timestamp::now(), include, headers, version)
+                let with_columns = !std::mem::replace(&mut self.columns_sent, true);
+                table::single(info, value, Timestamp::now(), include, with_columns, version)
             }
         };
-        write_line(buffer, ty, &serde_json::to_vec(&shaped).unwrap_or_default());
+        write_line(buffer, event_type, &serde_json::to_vec(&shaped).unwrap_or_default());
     }
 
     fn write_bookmark(&mut self, buffer: &mut BytesMut, revision: u64, end_of_initial: bool) {
@@ -278,10 +281,10 @@ impl State {
     }
 }
 
-fn write_line(buffer: &mut BytesMut, ty: &str, object: &[u8]) {
+fn write_line(buffer: &mut BytesMut, event_type: &str, object: &[u8]) {
     buffer.reserve(object.len() + 40);
     buffer.put_slice(b"{\"type\":\"");
-    buffer.put_slice(ty.as_bytes());
+    buffer.put_slice(event_type.as_bytes());
     buffer.put_slice(b"\",\"object\":");
     buffer.put_slice(object);
     buffer.put_slice(b"}\n");

@@ -10,7 +10,7 @@ use crate::patch::PatchForm;
 use crate::registry::verbs::Api;
 
 use super::body::{self, PatchKind};
-use super::negotiate::{Format, Offer, negotiate};
+use super::negotiate::{Format, PathKind, negotiate};
 use super::params::Query;
 use super::path;
 use super::resources::header;
@@ -46,14 +46,14 @@ pub(crate) fn of(api: &Api, parts: &Parts, body: &Bytes) -> usize {
 
 /// A query longer than this many bytes may contain an expensive selector.
 const LONG_QUERY: usize = 512;
-/// The cost of scanning one object of a collection, in equivalent bytes.
+/// The cost of scanning one object of a collection, expressed as a number of bytes.
 const SCAN_COST: usize = 8;
-/// The cost of each object, in equivalent bytes, if an older revision of the collection must be reconstructed.
+/// The cost of reconstructing one object of a collection at an older revision, expressed as a number of bytes.
 const REVISION_COST: usize = 64;
 /// A JSON patch is assumed to add up to this many times its own size to the object.
 const JSON_PATCH_GROWTH: usize = 32;
 
-/// Whether the selector needs the objects' bodies, which is the case for fields other than the name and the namespace.
+/// Whether the field selector needs the objects' bodies. A selector on the name or the namespace does not need them.
 fn reads_objects(query: &str) -> bool {
     query.contains("fieldSelector=") && !query.contains("fieldSelector=metadata.name")
 }
@@ -70,7 +70,7 @@ fn is_unstreamed(parts: &Parts, query: &str) -> bool {
         header(&parts.headers, ACCEPT),
         query.flag("pretty"),
         header(&parts.headers, USER_AGENT).unwrap_or_default(),
-        Offer::Objects,
+        PathKind::Resource,
     );
     rendering.is_ok_and(|rendering| rendering.pretty || rendering.format != Format::Json)
 }
@@ -85,7 +85,7 @@ mod tests {
     use crate::http::heavy::MAX_LIGHT_BYTES;
     use crate::registry::testing::lab;
 
-    fn weigh(method: &str, path: &str, body: usize) -> usize {
+    fn estimate_weight(method: &str, path: &str, body: usize) -> usize {
         let lab = lab(&["10.96.0.0/16"]);
         let api = Api { registry: lab.registry, store: lab.store };
         let id = api.registry.id("", "configmaps").unwrap();
@@ -102,8 +102,8 @@ mod tests {
     const REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 
     #[rstest]
-    #[case::a_body("POST", CONFIG_MAPS, 100_000, true)]
-    #[case::a_small_body("POST", CONFIG_MAPS, 1000, false)]
+    #[case::large_body("POST", CONFIG_MAPS, 100_000, true)]
+    #[case::small_body("POST", CONFIG_MAPS, 1000, false)]
     #[case::a_review("POST", REVIEWS, 100_000, true)]
     #[case::options_of_a_delete("DELETE", "/api/v1/namespaces/default/configmaps/c1", 100_000, true)]
     #[case::an_eviction("POST", "/api/v1/namespaces/default/pods/p/eviction", 100_000, true)]
@@ -112,14 +112,14 @@ mod tests {
     #[case::by_name("GET", "/api/v1/namespaces/default/configmaps?fieldSelector=metadata.name=c1", 0, false)]
     #[case::by_another_field("GET", "/api/v1/namespaces/default/configmaps?fieldSelector=a=b", 0, true)]
     #[case::old_revision("GET", "/api/v1/namespaces/default/configmaps?resourceVersion=2&limit=5", 0, true)]
-    #[case::all_are_deleted("DELETE", CONFIG_MAPS, 0, true)]
+    #[case::delete_collection("DELETE", CONFIG_MAPS, 0, true)]
     fn requests_are_classified_as_heavy_or_light(
         #[case] method: &str,
         #[case] path: &str,
         #[case] body: usize,
         #[case] heavy: bool,
     ) {
-        let weight = weigh(method, path, body);
+        let weight = estimate_weight(method, path, body);
         assert_eq!(weight > MAX_LIGHT_BYTES, heavy, "{weight}");
     }
 }

@@ -12,7 +12,7 @@ use crate::registry::object::{meta_list, time_text};
 pub(super) struct Content {
     /// The number of remaining objects of each resource. Resources have names such as `pods.` or `deployments.apps`.
     pub remaining: Vec<(String, usize)>,
-    /// The number of objects that have each finalizer.
+    /// For each finalizer, the number of objects that have it.
     pub finalizers: BTreeMap<String, usize>,
     /// The errors of failed deletions.
     pub failures: Vec<String>,
@@ -35,7 +35,8 @@ impl Content {
         }
     }
 
-    /// Returns all conditions. Discovery cannot fail here, because the server knows its own kinds.
+    /// Returns all conditions. The first two would report failures of API discovery. They are always false, because the server knows its
+    /// own kinds and needs no discovery.
     pub(super) fn conditions(&self) -> [Condition; 5] {
         let condition = |kind, is_true, reason, message: &str| Condition {
             kind,
@@ -110,13 +111,13 @@ impl Condition {
     pub(super) fn put(self, list: &mut Vec<Value>, now: Timestamp) {
         let status = if self.is_true { "True" } else { "False" };
         let existing = list.iter_mut().find(|existing| existing["type"] == self.kind);
-        let since = match &existing {
+        let transition_time = match &existing {
             Some(existing) if existing["status"] == status => existing["lastTransitionTime"].clone(),
             _ => json!(time_text(now)),
         };
         let condition = json!({
             "type": self.kind, "status": status, "reason": self.reason, "message": self.message,
-            "lastTransitionTime": since,
+            "lastTransitionTime": transition_time,
         });
         match existing {
             Some(existing) => *existing = condition,
@@ -135,7 +136,11 @@ mod tests {
             condition.put(&mut list, Timestamp::UNIX_EPOCH);
         }
         let text = |condition: &Value, field: &str| condition[field].as_str().unwrap().to_owned();
-        list.iter().map(|one| (text(one, "status"), text(one, "reason"), text(one, "message"))).collect()
+        list.iter()
+            .map(|condition| {
+                (text(condition, "status"), text(condition, "reason"), text(condition, "message"))
+            })
+            .collect()
     }
 
     fn expected_condition(status: &str, reason: &str, message: &str) -> (String, String, String) {

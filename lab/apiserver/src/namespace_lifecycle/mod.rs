@@ -75,15 +75,15 @@ fn delete_content(api: &Api, id: ResourceId, name: &str) -> bool {
             content.count_finalizers(&object::parse(&stored.body));
         }
     }
-    let done = content.remaining.is_empty() && content.failures.is_empty();
+    let is_empty = content.remaining.is_empty() && content.failures.is_empty();
     let reported = report(api, id, name, &content);
-    let result = if done { reported.and_then(|()| finalize(api, id, name)) } else { reported };
+    let result = if is_empty { reported.and_then(|()| finalize(api, id, name)) } else { reported };
     match result {
         Err(error) if error.code() != 404 => {
             tracing::warn!(namespace = name, %error, "failed to finalize a namespace");
             false
         }
-        _ => done,
+        _ => is_empty,
     }
 }
 
@@ -120,10 +120,10 @@ fn edit(
     let sub = api.registry.info(id).subresources.iter().find(|sub| sub.part == part);
     let target = Target { sub, ..Target::object(id, "", name) };
     let options = WriteOptions { manager: MANAGER.to_owned(), ..WriteOptions::default() };
-    let done = verbs::change(api, &target, &options, Timestamp::now(), Rules::default(), |live| {
+    let result = verbs::change(api, &target, &options, Timestamp::now(), Rules::default(), |live| {
         let mut object = live.cloned().unwrap_or_default();
         change(&mut object);
         Ok(Computed { object, warnings: Vec::new(), tracked: false })
     });
-    done.map(drop)
+    result.map(drop)
 }

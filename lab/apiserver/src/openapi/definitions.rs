@@ -141,25 +141,25 @@ fn list_schema(kind: &'static KindSchema, dialect: Dialect) -> Value {
 
 /// Adds the `x-kubernetes-*` extensions to a struct and to all structs nested in it.
 fn add_extensions(
-    strukt: &'static StructType,
+    struct_type: &'static StructType,
     all: &mut Map<String, Value>,
     seen: &mut BTreeSet<&'static str>,
     dialect: Dialect,
 ) {
-    if !seen.insert(strukt.id) {
+    if !seen.insert(struct_type.id) {
         return;
     }
-    if let Some(definition) = all.get_mut(strukt.id) {
-        if strukt.atomic {
+    if let Some(definition) = all.get_mut(struct_type.id) {
+        if struct_type.atomic {
             definition["x-kubernetes-map-type"] = "atomic".into();
         }
-        for field in &strukt.fields {
+        for field in &struct_type.fields {
             if let Some(property) = definition["properties"].get_mut(field.name) {
                 add_field_extensions(field, property, dialect);
             }
         }
     }
-    for field in &strukt.fields {
+    for field in &struct_type.fields {
         if let Some(inner) = innermost_struct(&field.ty) {
             add_extensions(inner, all, seen, dialect);
         }
@@ -209,8 +209,8 @@ fn add_field_extensions(field: &Field, property: &mut Value, dialect: Dialect) {
     }
 }
 
-/// Returns the default to document for a field. A list key has its own default. In OpenAPI v3, a field that is never omitted defaults
-/// to its zero value.
+/// Returns the `default` that the schema shows for a field. A field that is a key of a list can have an explicit default. Otherwise,
+/// in OpenAPI v3, a field that is always serialized defaults to its zero value.
 fn default_of(field: &Field, dialect: Dialect) -> Option<Value> {
     if let Some(text) = field.key_default {
         return Some(text.into());

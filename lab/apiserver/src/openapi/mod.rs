@@ -1,8 +1,8 @@
 //! The OpenAPI documents of the served kinds, built on first use. There is one v3 document for each group, and one v2 document.
 //!
-//! They contain what `kubectl` needs: fields and descriptions (`explain`), merge keys (`apply`), and the `fieldValidation` and
+//! They contain the parts that `kubectl` needs: fields and descriptions (`explain`), merge keys (`apply`), and the `fieldValidation` and
 //! `dryRun` parameters of writes (`create`). Clients that request v2 as protobuf (`kubectl` up to 1.28) fetch the v2 document first,
-//! but look up schemas in the v3 documents. Those clients therefore get only the header of the v2 document.
+//! but look up schemas in the v3 documents. Those clients therefore get a v2 document that has only its title and version.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -44,7 +44,7 @@ impl Document {
     }
 }
 
-/// The path of the document of a group's version.
+/// Returns the path of the v3 document that describes the resource's group and version.
 fn document_path(info: &ResourceInfo) -> String {
     if info.group.is_empty() {
         format!("api/{}", info.version)
@@ -53,7 +53,7 @@ fn document_path(info: &ResourceInfo) -> String {
     }
 }
 
-/// The Kubernetes version in the documents' `info`, which is the version whose behaviour the lab implements.
+/// The Kubernetes version that the lab implements. It appears in the `info` of each document.
 const VERSION: &str = "v1.36.2";
 
 struct Documents {

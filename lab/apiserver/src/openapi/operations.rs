@@ -64,8 +64,8 @@ const SUBRESOURCE: [Method; 4] = [
     (Verb::Create, "post", "post"),
 ];
 
-/// Returns the operations that `verbs` allow on one path. `body` is the kind of the request and response bodies, which differs
-/// from `kind` for some subresources.
+/// Returns the operations that `verbs` allow on one path. `body` is the kind of the object in requests and responses. For some
+/// subresources, it differs from `kind`.
 fn path_item(
     kind: &'static KindSchema,
     body: &'static KindSchema,

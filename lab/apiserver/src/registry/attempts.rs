@@ -1,6 +1,7 @@
 //! Counts successful and failed allocations of cluster IPs and node ports, with the same metric names and labels as kube-apiserver.
 //!
-//! This module derives the attempts from the values that a Service requested and from the result. It has no effect on allocation.
+//! In this module, a value is a cluster IP or a node port. The counts are derived from the values that a Service requested and from the
+//! result of the allocation. Counting has no effect on allocation. The ledger is the allocator's table of allocated values.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -88,7 +89,7 @@ pub(crate) struct ExplicitValues {
 }
 
 impl ExplicitValues {
-    /// Returns the values that `new` requests and `old` does not have.
+    /// Returns the values that are requested in `new` and absent from `old`.
     pub(crate) fn of(new: &Service, old: Option<&Service>) -> Self {
         let previous = old.map(Self::all).unwrap_or_default();
         let mut explicit = Self::all(new);
@@ -169,30 +170,30 @@ impl<S: Source> Source for TrackingSource<S> {
     }
 }
 
-/// Returns the smallest ready range that contains the address.
+/// Returns the smallest range that is ready and contains the address.
 fn range_of(ledger: &Ledger, address: IpAddr) -> Option<ServicePrefix> {
     let ready = ledger.addresses.usage().filter(|range| range.ready && range.prefix.covers(address));
     ready.map(|range| range.prefix).max_by_key(|prefix| prefix.net().prefix_len())
 }
 
 impl Attempts {
-    /// Counts the allocations of a successful plan. `took` is the time that planning took.
+    /// Counts the allocations of a successful plan. `duration` is the time spent on planning.
     pub(crate) fn count_success(
         &self,
         ledger: &Ledger,
         explicit: &ExplicitValues,
         plan: &Plan,
-        took: Duration,
+        duration: Duration,
     ) {
         for address in &plan.take_addresses {
             let Some(range) = range_of(ledger, *address) else { continue };
             let scope = if explicit.addresses.contains(address) { Scope::Static } else { Scope::Dynamic };
             let cidr = range.to_string();
-            self.durations.get_or_create(&RangeLabels { cidr: cidr.clone() }).observe(took.as_secs_f64());
+            self.durations.get_or_create(&RangeLabels { cidr: cidr.clone() }).observe(duration.as_secs_f64());
             self.addresses.get_or_create(&AddressLabels { cidr, scope: scope.name() }).inc();
         }
         for claim in &plan.take_ports {
-            // A port that the Service already has and now uses for another protocol is not a new allocation.
+            // If the Service already has the port, using it for another protocol does not count as a new allocation.
             if ledger.ports.holders(claim.port).iter().any(|holder| holder.owner == plan.service) {
                 continue;
             }
@@ -209,36 +210,36 @@ impl Attempts {
         explicit: &ExplicitValues,
         exhausted: Option<Exhausted>,
     ) {
-        let address = |range: &ServicePrefix, scope: Scope| {
+        let count_address_failure = |range: &ServicePrefix, scope: Scope| {
             let labels = AddressLabels { cidr: range.to_string(), scope: scope.name() };
             self.address_failures.get_or_create(&labels).inc();
         };
-        let port = |scope: Scope| {
+        let count_port_failure = |scope: Scope| {
             self.port_failures.get_or_create(&PortLabels { scope: scope.name() }).inc();
         };
         match exhausted {
             Some(Exhausted::Address(family)) => {
                 let ready = ledger.addresses.usage().filter(|range| range.ready);
                 let same_family = ready.filter(|range| range.prefix.family() == family);
-                same_family.for_each(|range| address(&range.prefix, Scope::Dynamic));
+                same_family.for_each(|range| count_address_failure(&range.prefix, Scope::Dynamic));
             }
-            Some(Exhausted::Port) => port(Scope::Dynamic),
+            Some(Exhausted::Port) => count_port_failure(Scope::Dynamic),
             None => {
                 let taken =
                     explicit.addresses.iter().find(|address| ledger.addresses.check(**address).is_err());
                 if let Some(taken) = taken {
                     if let Some(range) = range_of(ledger, *taken) {
-                        address(&range, Scope::Static);
+                        count_address_failure(&range, Scope::Static);
                     }
                 } else if explicit.ports.iter().any(|port| !is_free(ledger, *port)) {
-                    port(Scope::Static);
+                    count_port_failure(Scope::Static);
                 }
             }
         }
     }
 
     /// Registers the metrics.
-    pub(crate) fn show(&self, metrics: &mut Metrics) {
+    pub(crate) fn register(&self, metrics: &mut Metrics) {
         metrics.register(
             "kube_apiserver_clusterip_allocator_allocation",
             "Number of Cluster IPs allocations",
@@ -296,27 +297,27 @@ mod tests {
     #[test]
     fn allocations_and_errors_are_counted_by_scope() {
         let lab = lab(&["10.96.0.0/29"]);
-        assert!(create(&lab, "named", &json!({"clusterIP": "10.96.0.2", "ports": [{"port": 80}]})));
+        assert!(create(&lab, "static-ip", &json!({"clusterIP": "10.96.0.2", "ports": [{"port": 80}]})));
         let ports = json!([{"name": "a", "port": 80, "nodePort": 30080}, {"name": "b", "port": 81}]);
-        assert!(create(&lab, "node", &json!({"type": "NodePort", "ports": ports})));
-        assert!(!create(&lab, "twice", &json!({"clusterIP": "10.96.0.2", "ports": [{"port": 80}]})));
+        assert!(create(&lab, "node-ports", &json!({"type": "NodePort", "ports": ports})));
+        assert!(!create(&lab, "duplicate-ip", &json!({"clusterIP": "10.96.0.2", "ports": [{"port": 80}]})));
         assert!(!create(
             &lab,
-            "taken",
+            "duplicate-port",
             &json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]})
         ));
-        let range = "kube_apiserver_clusterip_allocator_allocation";
-        let port = "kube_apiserver_nodeport_allocator_allocation";
+        let ip_metric = "kube_apiserver_clusterip_allocator_allocation";
+        let port_metric = "kube_apiserver_nodeport_allocator_allocation";
         assert_eq!(
             counter_lines(&lab),
             [
-                format!("{range}_errors_total{{cidr=\"10.96.0.0/29\",scope=\"static\"}} 1"),
-                format!("{range}_total{{cidr=\"10.96.0.0/29\",scope=\"dynamic\"}} 1"),
+                format!("{ip_metric}_errors_total{{cidr=\"10.96.0.0/29\",scope=\"static\"}} 1"),
+                format!("{ip_metric}_total{{cidr=\"10.96.0.0/29\",scope=\"dynamic\"}} 1"),
                 // One of the two static allocations is the address of the `kubernetes` Service.
-                format!("{range}_total{{cidr=\"10.96.0.0/29\",scope=\"static\"}} 2"),
-                format!("{port}_errors_total{{scope=\"static\"}} 1"),
-                format!("{port}_total{{scope=\"dynamic\"}} 1"),
-                format!("{port}_total{{scope=\"static\"}} 1"),
+                format!("{ip_metric}_total{{cidr=\"10.96.0.0/29\",scope=\"static\"}} 2"),
+                format!("{port_metric}_errors_total{{scope=\"static\"}} 1"),
+                format!("{port_metric}_total{{scope=\"dynamic\"}} 1"),
+                format!("{port_metric}_total{{scope=\"static\"}} 1"),
             ]
         );
     }

@@ -1,8 +1,8 @@
 //! The resources that CustomResourceDefinitions add at run time.
 //!
-//! The set of tables is fixed when the store opens, so some tables are reserved for custom resources, and each definition is assigned
-//! one reserved table. The assignment is not stored: after a restart, the objects in a table show which definition the table belongs
-//! to.
+//! The store keeps the objects of each resource in a table, and the set of tables is fixed when the store opens. Some tables are therefore
+//! reserved for custom resources, and each definition is assigned one reserved table. The assignment is not stored: after a restart, the
+//! definition of each table is inferred from the objects in that table.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::store::{ResourceId, Stored};
 pub(super) const TABLES: u16 = 512;
 
 /// One version of a custom resource. It is never freed, because requests and metrics hold static references to it.
-pub(crate) struct Served {
+pub(crate) struct ServedVersion {
     pub(crate) info: ResourceInfo,
     pub(crate) schema: &'static KindSchema,
 }
@@ -34,9 +34,9 @@ struct Assignment {
     /// The revision of the definition; `None` once the definition is deleted.
     revision: Option<u64>,
     spec: Spec,
-    storage: &'static Served,
+    storage: &'static ServedVersion,
     /// The served versions, starting with the storage version.
-    versions: Vec<&'static Served>,
+    versions: Vec<&'static ServedVersion>,
 }
 
 #[derive(Default)]
@@ -58,13 +58,13 @@ impl CustomResources {
     }
 
     /// Returns the storage version of the custom resource in a table, or `None` for a built-in resource.
-    pub(crate) fn storage(&self, id: ResourceId) -> Option<&'static Served> {
+    pub(crate) fn storage(&self, id: ResourceId) -> Option<&'static ServedVersion> {
         if id.0 < self.first { None } else { Some(self.tables.read().get(&id.0)?.storage) }
     }
 
     /// Returns the named version of the custom resource in a table. Returns `None` if that version is not served or the resource is
     /// built in.
-    pub(crate) fn version(&self, id: ResourceId, version: &str) -> Option<&'static Served> {
+    pub(crate) fn version(&self, id: ResourceId, version: &str) -> Option<&'static ServedVersion> {
         self.tables.read().get(&id.0)?.versions.iter().copied().find(|served| served.info.version == version)
     }
 
@@ -98,7 +98,7 @@ impl CustomResources {
         let mut others = tables.values().filter(|table| table.name != name);
         if others.clone().count() >= usize::from(TABLES) {
             return Err(format!(
-                "the lab serves at most {TABLES} definitions; deleted ones count until it restarts"
+                "the lab serves at most {TABLES} definitions; deleted definitions count until the lab restarts"
             ));
         }
         match others.find(|table| {
@@ -109,7 +109,7 @@ impl CustomResources {
         }
     }
 
-    /// Serves exactly these definitions. Only the definitions that changed are parsed.
+    /// Updates the table assignments so that exactly these definitions are served. Only new and changed definitions are parsed.
     pub(super) fn sync(&self, view: &View<'_>, mut definitions: BTreeMap<&str, &Stored>) {
         let mut tables = self.tables.write();
         for table in tables.values_mut() {
@@ -140,10 +140,10 @@ impl CustomResources {
 impl Assignment {
     fn new(stored: &Stored, spec: Spec) -> Option<Self> {
         let name = stored.name.to_string();
-        let primary = spec.versions.iter().find(|version| version.storage)?;
-        let storage = spec.serve(&name, primary);
+        let storage_version = spec.versions.iter().find(|version| version.storage)?;
+        let storage = spec.serve(&name, storage_version);
         let others = spec.versions.iter().filter(|version| version.served && !version.storage);
-        let versions = primary
+        let versions = storage_version
             .served
             .then_some(storage)
             .into_iter()
@@ -203,7 +203,7 @@ impl Spec {
         group == Some(self.group.as_str()) && object["kind"] == self.names.kind
     }
 
-    fn serve(&self, definition: &str, version: &Version) -> &'static Served {
+    fn serve(&self, definition: &str, version: &Version) -> &'static ServedVersion {
         let leak = |text: &String| -> &'static str { text.clone().leak() };
         let fields: Vec<_> =
             version.fields.iter().map(|(name, is_object)| (name.as_str(), *is_object)).collect();
@@ -233,6 +233,6 @@ impl Spec {
             view_of: None,
             review: None,
         };
-        Box::leak(Box::new(Served { info, schema }))
+        Box::leak(Box::new(ServedVersion { info, schema }))
     }
 }

@@ -40,7 +40,7 @@ impl From<ObjectError> for ApiError {
 impl From<WriteError<ApiError>> for ApiError {
     fn from(error: WriteError<ApiError>) -> Self {
         match error {
-            WriteError::Aborted(refused) => refused,
+            WriteError::Aborted(rejection) => rejection,
             WriteError::Storage(error) => status::store_unavailable(&error.to_string()).into(),
         }
     }

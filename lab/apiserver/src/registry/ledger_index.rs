@@ -3,6 +3,8 @@
 //! An address is allocated while a stored Service has it or an IPAddress of that name exists. Likewise, a port is allocated while a
 //! Service has it or its NodePort object exists. The ranges come from the stored ServiceCIDRs and NodePortRanges. The index is
 //! derived only from stored objects, so it cannot disagree with the store, and is complete as soon as the store is loaded.
+//!
+//! In this module, a value is a cluster IP or a node port, and the ledger is the in-memory table of the allocated values.
 
 use std::net::IpAddr;
 
@@ -13,7 +15,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use service_allocators::pools::Seconds;
-use service_allocators::{ClusterFamilies, LiveLedger, PortLedger, RangeUsage, ServiceKey};
+use service_allocators::{AllocationTracker, ClusterFamilies, PortLedger, RangeUsage, ServiceKey};
 use service_api::crds;
 use smallvec::SmallVec;
 
@@ -22,10 +24,11 @@ use super::attempts::Attempts;
 use super::owner_index::OwnerIndex;
 use crate::store::{Index, ObjectChange, ResourceId};
 
-/// The type of a condition on the default ServiceCIDR and NodePortRange. It is false while the server's flags specify a different range.
+/// The type of a condition on the default ServiceCIDR and the default NodePortRange. The condition is false while the stored range
+/// differs from the server's flag.
 pub(crate) const CONSISTENT: &str = "Consistent";
 
-/// The annotation that marks the IPAddress and NodePort objects that the allocation controller creates and deletes.
+/// This annotation marks an IPAddress or NodePort object as managed by the allocation controller.
 const SERVICE_UID: &str = "service-control-plane.io/service-uid";
 
 /// All indexes that the lab derives from its objects.
@@ -54,11 +57,11 @@ impl Index for LabIndex {
 /// ServicePools.
 pub struct ServiceIndex {
     /// The allocated values, and the values that pools hold back from allocation.
-    pub live: LiveLedger,
+    pub live: AllocationTracker,
     /// If the default ServiceCIDR differs from the server's flag, the message that describes the difference.
     difference: Option<String>,
     /// If the default NodePortRange differs from the server's flag, the message that describes the difference.
-    pub(crate) port_difference: Option<String>,
+    pub(crate) port_range_mismatch: Option<String>,
     services: Option<ResourceId>,
     addresses: Option<ResourceId>,
     ranges: Option<ResourceId>,
@@ -86,9 +89,9 @@ impl ServiceIndex {
     pub fn new(registry: &Registry, families: ClusterFamilies, ports: PortLedger) -> Self {
         const NETWORKING: &str = "networking.k8s.io";
         Self {
-            live: LiveLedger::new(families, ports),
+            live: AllocationTracker::new(families, ports),
             difference: None,
-            port_difference: None,
+            port_range_mismatch: None,
             services: registry.id("", "services"),
             addresses: registry.id(NETWORKING, "ipaddresses"),
             ranges: registry.id(NETWORKING, "servicecidrs"),
@@ -143,10 +146,12 @@ impl ServiceIndex {
 
     /// Whether an IPAddress or NodePort object makes its value unavailable to requests.
     ///
-    /// The objects that the allocation controller manages do not block requests; their values are unavailable only while a Service
-    /// has them. The controller creates such an object before it writes the value to the Service, and that write must be accepted.
-    /// The controller deletes the object only after the Service has released the value, and another Service may request the value in
-    /// between.
+    /// If the allocation controller manages the object, the object itself does not block requests. The value is then unavailable only
+    /// while a Service has it. There are two reasons:
+    ///
+    /// - The controller creates the object before it writes the value to the Service, and that write must be accepted.
+    /// - The controller deletes the object some time after the Service has released the value. Another Service may request the value
+    ///   in the meantime.
     fn blocks_requests(&self, object: &Value) -> bool {
         !self.is_left_to_controller(object)
     }
@@ -193,7 +198,7 @@ impl ServiceIndex {
 
     fn apply_service_cidr(&mut self, change: &ObjectChange<'_>) {
         if is_default_range(change) {
-            self.difference = change.new.and_then(difference);
+            self.difference = change.new.and_then(mismatch_message);
         }
         match (read::<ServiceCIDR>(change), change.old) {
             (Some(range), _) => {
@@ -219,7 +224,7 @@ impl ServiceIndex {
 
     fn apply_node_port_range(&mut self, change: &ObjectChange<'_>) {
         if is_default_range(change) {
-            self.port_difference = change.new.and_then(difference);
+            self.port_range_mismatch = change.new.and_then(mismatch_message);
         }
         match (read::<crds::NodePortRange>(change), change.old) {
             (Some(range), _) => {
@@ -234,19 +239,19 @@ impl ServiceIndex {
     }
 
     fn apply_service_pool(&mut self, change: &ObjectChange<'_>) {
-        let faults = match (read::<crds::ServicePool>(change), change.old) {
+        let problems = match (read::<crds::ServicePool>(change), change.old) {
             (Some(pool), _) => self.live.set_pool(&pool),
             (None, Some(old)) if change.new.is_none() => self.live.remove_pool(&old.name),
             (None, _) => &[],
         };
-        for fault in faults {
-            tracing::warn!(servicepool = fault.pool, "{}", fault.text);
+        for problem in problems {
+            tracing::warn!(servicepool = problem.pool, "{}", problem.text);
         }
         self.live.pools.restore_ports(change.new.map(crds::cooling::ports_of).unwrap_or_default());
     }
 }
 
-/// Whether the allocation controller has created or reclaimed an IPAddress or NodePort object.
+/// Whether an IPAddress or NodePort object has the annotation that marks it as managed by the allocation controller.
 pub(crate) fn is_controller_managed(object: &Value) -> bool {
     !object["metadata"]["annotations"][SERVICE_UID].is_null()
 }
@@ -270,7 +275,7 @@ fn is_default_range(change: &ObjectChange<'_>) -> bool {
         || change.new.is_some_and(|new| new["metadata"]["name"] == DEFAULT_RANGE)
 }
 
-fn difference(range: &Value) -> Option<String> {
+fn mismatch_message(range: &Value) -> Option<String> {
     let conditions = range.pointer("/status/conditions")?.as_array()?;
     let inconsistent =
         conditions.iter().find(|entry| entry["type"] == CONSISTENT && entry["status"] == "False")?;

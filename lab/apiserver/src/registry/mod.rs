@@ -48,7 +48,7 @@ pub struct Registry {
     derived: Vec<Derived>,
     by_path: HashMap<(&'static str, &'static str), ResourceId>,
     pub(crate) custom: CustomResources,
-    /// The warnings for clients that create an object, by API group and resource.
+    /// Maps an API group and resource to the warning that a client gets when it creates such an object.
     create_warnings: RwLock<Vec<((&'static str, &'static str), &'static str)>>,
     load_balancer_warning: OnceLock<&'static str>,
 }
@@ -63,12 +63,13 @@ struct Derived {
 }
 
 impl Registry {
-    /// Registers a warning for each client that creates an object of this resource, because this lab is not going to act on the object.
+    /// Registers a warning that is returned whenever a client creates an object of this resource. Use it for resources that this lab does
+    /// not act on.
     pub fn warn_on_create(&self, group: &'static str, resource: &'static str, warning: &'static str) {
         self.create_warnings.write().push(((group, resource), warning));
     }
 
-    /// Registers a warning for each client that gives a Service the type LoadBalancer. Only the first call has an effect.
+    /// Registers a warning that is returned whenever a client gives a Service the type LoadBalancer. Only the first call has an effect.
     pub fn warn_of_load_balancers(&self, warning: &'static str) {
         self.load_balancer_warning.get_or_init(|| warning);
     }
@@ -91,32 +92,34 @@ impl Registry {
             create_warnings: RwLock::default(),
             load_balancer_warning: OnceLock::new(),
         };
-        let known = entries.into_iter().filter_map(|info| {
+        let with_schemas = entries.into_iter().filter_map(|info| {
             let schema = schema::find(info.group, info.version, info.kind)?;
             Some((info, schema))
         });
-        for (at, (info, schema)) in (0..).zip(known) {
+        for (index, (info, schema)) in (0..).zip(with_schemas) {
             let prefix = format!("{{\"kind\":\"{}\",\"apiVersion\":\"{}\",", info.kind, info.api_version());
-            out.by_path.insert((info.group, info.resource), ResourceId(at));
+            out.by_path.insert((info.group, info.resource), ResourceId(index));
             out.entries.push(info);
-            out.derived.push(Derived { schema, prefix, stored: ResourceId(at) });
+            out.derived.push(Derived { schema, prefix, stored: ResourceId(index) });
         }
-        for at in 0..out.entries.len() {
-            let original = out.entries[at].view_of.and_then(|(group, resource, _)| out.id(group, resource));
+        for index in 0..out.entries.len() {
+            let original =
+                out.entries[index].view_of.and_then(|(group, resource, _)| out.id(group, resource));
             if let Some(original) = original {
-                out.derived[at].stored = original;
+                out.derived[index].stored = original;
             }
         }
         out.custom = CustomResources::starting_at(out.ids().last().map_or(0, |(id, _)| id.0 + 1));
         out
     }
 
-    /// The table of CustomResourceDefinitions.
+    /// Returns the ID of the resource that stores the CustomResourceDefinitions.
     pub(crate) fn definitions(&self) -> Option<ResourceId> {
         self.id(kinds::crd::GROUP, kinds::crd::RESOURCE)
     }
 
-    /// Serves the custom resources of the stored CustomResourceDefinitions. A built-in resource hides a definition of the same name.
+    /// Reloads the stored CustomResourceDefinitions, so that their resources are served. A definition is ignored if a built-in resource
+    /// has the same name.
     pub(crate) fn load_definitions(&self, store: &Store) {
         let Some(id) = self.definitions() else { return };
         let is_built_in = |name: &str| {
@@ -172,7 +175,7 @@ impl Registry {
         self.by_path.get(&(group, resource)).copied().or_else(|| self.custom.id(group, resource))
     }
 
-    /// Returns the ID of the kind in the group of `api_version`. The version is ignored.
+    /// Returns the ID of `kind`. Only the group in `api_version` is compared, not the version.
     pub fn id_of_kind(&self, api_version: &str, kind: &str) -> Option<ResourceId> {
         let group = api_version.split_once('/').map_or("", |(group, _)| group);
         self.ids().find(|(_, info)| info.group == group && info.kind == kind).map(|(id, _)| id)

@@ -80,8 +80,8 @@ pub fn parse_version(text: &str) -> Result<u64, String> {
     let numeric = text.bytes().all(|b| b.is_ascii_digit());
     let parsed = text.parse().ok().filter(|_| numeric);
     parsed.ok_or_else(|| {
-        let why = if numeric && !text.is_empty() { "value out of range" } else { "invalid syntax" };
-        format!("strconv.ParseUint: parsing {text:?}: {why}")
+        let detail = if numeric && !text.is_empty() { "value out of range" } else { "invalid syntax" };
+        format!("strconv.ParseUint: parsing {text:?}: {detail}")
     })
 }
 
@@ -90,7 +90,7 @@ pub fn parse_version(text: &str) -> Result<u64, String> {
 /// # Errors
 /// Upstream's error message if the text is not a valid version.
 pub fn queried_version(text: &str) -> Result<u64, String> {
-    parse_version(text).map_err(|why| format!("resourceVersion: Invalid value: {text:?}: {why}"))
+    parse_version(text).map_err(|detail| format!("resourceVersion: Invalid value: {text:?}: {detail}"))
 }
 
 /// A time as the API writes it: RFC 3339 in UTC, whole seconds.

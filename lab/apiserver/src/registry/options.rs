@@ -56,7 +56,7 @@ pub struct DeleteOptions {
     pub preconditions: Preconditions,
     /// The propagation policy. `None` selects the default, which is background deletion.
     pub propagation: Option<Propagation>,
-    /// Whether the response is a 202 if the object still exists. It is set by `orphanDependents=false`.
+    /// Whether to respond with 202 (Accepted) if the object still exists after the request. `orphanDependents=false` sets this option.
     pub waits: bool,
     /// Whether to compute the response without storing anything.
     pub dry_run: bool,

@@ -97,7 +97,7 @@ mod tests {
 
     use super::*;
 
-    fn created(index: &mut OwnerIndex, object: &Value) {
+    fn insert(index: &mut OwnerIndex, object: &Value) {
         index.apply(&ObjectChange { resource: ResourceId(0), old: None, new: Some(object) });
     }
 
@@ -108,15 +108,15 @@ mod tests {
             let references: Vec<Value> = uids.iter().map(|uid| json!({"uid": uid})).collect();
             json!({"metadata": {"name": name, "namespace": "n", "ownerReferences": references}})
         };
-        created(&mut index, &owned("a", &["1", "2"]));
-        created(&mut index, &owned("b", &["2"]));
-        created(&mut index, &owned("c", &[]));
+        insert(&mut index, &owned("a", &["1", "2"]));
+        insert(&mut index, &owned("b", &["2"]));
+        insert(&mut index, &owned("c", &[]));
         let names = |uid: &str| index.dependents(uid).map(|key| key.name.to_string()).collect::<Vec<_>>();
         assert_eq!(
             (names("1"), names("2"), names("3")),
             (vec!["a".into()], vec!["a".into(), "b".into()], vec![])
         );
-        created(&mut index, &owned("a", &["3"]));
+        insert(&mut index, &owned("a", &["3"]));
         assert!(!index.has_dependents("1"));
         assert!(index.has_dependents("3"));
     }

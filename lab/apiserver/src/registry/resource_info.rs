@@ -53,8 +53,8 @@ impl Verb {
         Self::Watch,
     ];
 
-    /// All verbs except `deletecollection`, which Kubernetes does not support for namespaces, and did not support for Services before
-    /// v1.23.
+    /// All verbs except `deletecollection`. Kubernetes does not support that verb for Namespace objects, and did not support it for
+    /// Services before v1.23.
     pub const NO_DELETE_COLLECTION: &[Self] =
         &[Self::Create, Self::Delete, Self::Get, Self::List, Self::Patch, Self::Update, Self::Watch];
 
@@ -168,7 +168,7 @@ pub struct ResourceInfo {
     /// For a view of another resource: that resource's group and plural name, and the form in which the view serves the objects.
     /// `None` for a resource that stores its own objects.
     pub view_of: Option<(&'static str, &'static str, &'static Representation)>,
-    /// The review that a create evaluates. `None` for a resource that stores objects.
+    /// If the resource is a review, which kind of review it is. `None` for a resource that stores objects.
     pub review: Option<Review>,
 }
 
@@ -215,18 +215,18 @@ impl ApiError {
     }
 
     /// 409: the stored object has another UID or a newer version than the request expects.
-    pub fn conflict(info: &ResourceInfo, name: &str, why: &str) -> Self {
-        status::conflict(info.group, info.resource, name, why).into()
+    pub fn conflict(info: &ResourceInfo, name: &str, detail: &str) -> Self {
+        status::conflict(info.group, info.resource, name, detail).into()
     }
 
-    /// 409 for a failed precondition of a delete, where upstream names the kind instead of the resource.
-    pub fn precondition(info: &ResourceInfo, name: &str, why: &str) -> Self {
-        status::conflict(info.group, info.kind, name, why).into()
+    /// 409: a precondition of a delete failed. As in upstream, this error names the kind instead of the resource.
+    pub fn precondition(info: &ResourceInfo, name: &str, detail: &str) -> Self {
+        status::conflict(info.group, info.kind, name, detail).into()
     }
 
     /// 403: a rule of the server forbids the request.
-    pub fn forbidden(info: &ResourceInfo, name: &str, why: &str) -> Self {
-        status::forbidden(info.group, info.resource, name, why).into()
+    pub fn forbidden(info: &ResourceInfo, name: &str, detail: &str) -> Self {
+        status::forbidden(info.group, info.resource, name, detail).into()
     }
 
     /// 422: the object is invalid.

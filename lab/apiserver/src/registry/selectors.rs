@@ -1,6 +1,6 @@
 //! Matches the selectors of a list, watch or collection delete against stored objects.
 //!
-//! `service_api` defines the grammar and the fields of each kind. This module avoids parsing an object where it can.
+//! `service_api` defines the grammar and the fields of each kind. This module parses an object only if a selector needs its body.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -65,9 +65,9 @@ impl Selection {
             "metadata.name" => Cow::Borrowed(&*object.name),
             "metadata.namespace" => Cow::Borrowed(&*object.namespace),
             other => {
-                let known = info.fields.iter().find(|known| known.label == other);
+                let selectable = info.fields.iter().find(|selectable| selectable.label == other);
                 let body = body.get_or_init(|| object::parse(&object.body));
-                known.map_or(Cow::Borrowed(""), |known| Cow::Owned((known.value)(body)))
+                selectable.map_or(Cow::Borrowed(""), |selectable| Cow::Owned((selectable.value)(body)))
             }
         })
     }

@@ -1,22 +1,25 @@
 //! The steps that are specific to a kind: defaulting, preparation, validation, allocation and cleanup after a delete.
 //!
-//! The generic verbs call these steps in upstream's order. Steps that take no transaction are pure. The other steps read and stage
-//! writes in the transaction that stores the object, and are rolled back with it if a later step rejects the request or if it is a
-//! dry run.
+//! The generic verbs call these steps in upstream's order. Steps that take no transaction are pure. The other steps read and write
+//! through the transaction that stores the object. Their writes are rolled back if a later step rejects the request, or if the request is
+//! a dry run.
 //!
 //! ```text
 //! create:  default -> managed fields -> check_create -> [tx: begin_create -> exists? -> put]
-//! update:  default -> managed fields -> check_update -> [tx: put
-//!                                            or, with the last finalizer gone, after_delete -> delete -> restore]
-//! delete:  [tx: refuse_delete -> mark or (after_delete -> delete -> restore)]
+//! update:  default -> managed fields -> check_update -> [tx: put, or remove if the last finalizer is gone]
+//! delete:  [tx: refuse_delete -> mark as being deleted, or remove]
 //!
+//! [tx: ...]    = steps that run in one transaction
+//! remove       = after_delete -> delete -> restore
 //! check_create = prepare_create -> validate_create -> warnings, and likewise check_update
 //! ```
 //!
-//! For a kind that allocates nothing, an object is validated before the transaction, against its current version, and the transaction
-//! checks that this version is still current. A kind that allocates uses `allocate_create` and `allocate_update` inside the
-//! transaction instead. A kind whose rules are written for a Rust type overrides these combined steps, so that it deserializes each
-//! version only once.
+//! Most writes are validated against the stored object before the transaction begins. The transaction then checks that the stored object
+//! has not changed. A kind that allocates values (the cluster IPs and node ports of a Service) is instead validated inside the
+//! transaction, by `allocate_create` and `allocate_update`.
+//!
+//! Some kinds have rules that work on a Rust type instead of JSON. Such a kind overrides the whole `check_*` or `allocate_*` step, so that
+//! the old and the new object are each deserialized only once.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -50,7 +53,7 @@ pub enum Subresource {
 /// The request context for the steps that run inside a transaction.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
-    /// All kinds, to find another kind's resource.
+    /// The registry of all kinds, in which a step can look up other resources.
     pub registry: &'a Registry,
     /// The time of the request, which is also used for creation timestamps.
     pub now: Timestamp,
@@ -89,13 +92,14 @@ pub trait Strategy: Send + Sync {
         false
     }
 
-    /// Returns the errors of an object that is too large to be validated during allocation. This runs before the transaction.
+    /// Runs before the transaction, and returns the errors that must be found early. For example, it rejects an object that is too large
+    /// to be validated during allocation.
     fn faults_at_sight(&self, _obj: &Value) -> FieldErrors {
         FieldErrors::new()
     }
 
-    /// Returns the additional errors of an object that was sent in another representation. `obj` is in its stored form, and
-    /// `live` is the currently stored object, if any.
+    /// Returns the additional errors of an object that was sent in a form other than the stored form, such as an `events.k8s.io/v1`
+    /// Event. `obj` is already converted to the stored form, and `live` is the currently stored object, if any.
     fn view_faults(&self, _obj: &Value, _live: Option<&Value>) -> FieldErrors {
         FieldErrors::new()
     }
@@ -186,14 +190,14 @@ pub trait Strategy: Send + Sync {
         false
     }
 
-    /// Repairs an object that an older release stored, before it is served or compared, like upstream's decorator. Returns
-    /// whether it changed the object.
+    /// Repairs an object that was stored by an older release. Like upstream's decorator, this runs before the object is served or
+    /// compared. Returns whether the object was changed.
     fn on_read(&self, _obj: &mut Value) -> bool {
         false
     }
 
-    /// The field manager of a controller that sets fields which kube-apiserver normally sets itself. No manager owns such fields, so
-    /// this controller's updates are not recorded in `managedFields`.
+    /// Returns the field manager whose updates are not recorded in `managedFields`. That manager is a controller which does work of
+    /// kube-apiserver. In Kubernetes, the fields that it sets have no owner.
     fn untracked_manager(&self) -> Option<&'static str> {
         None
     }
@@ -208,9 +212,9 @@ pub trait Strategy: Send + Sync {
         true
     }
 
-    /// Returns the grace period of a delete in seconds. `asked` is the request's `gracePeriodSeconds`. `None` means that the kind has
+    /// Returns the grace period of a delete in seconds. `requested` is the request's `gracePeriodSeconds`. `None` means that the kind has
     /// no graceful deletion, and `Some(0)` means that the object is deleted immediately.
-    fn grace_seconds(&self, _obj: &Value, _asked: Option<i64>) -> Option<i64> {
+    fn grace_seconds(&self, _obj: &Value, _requested: Option<i64>) -> Option<i64> {
         None
     }
 
@@ -228,12 +232,12 @@ pub trait Strategy: Send + Sync {
     fn mark_deleted(&self, _obj: &mut Value) {}
 
     /// Releases and deletes everything that belongs to the object, in the transaction that removes it. If an update removes the
-    /// last finalizer, this is called for both the old and the new version, so the related objects may already be gone.
+    /// last finalizer, this is called for both the old and the new version, so on the second call the related objects may already be gone.
     fn after_delete(&self, _old: &Value, _tx: &mut Tx<'_>, _ctx: &Context<'_>) -> Result<(), ApiError> {
         Ok(())
     }
 
-    /// Called in the same transaction right after the object is removed, to recreate it if another object still needs it.
+    /// Recreates a removed object if another object still needs it. This runs right after the removal, in the same transaction.
     fn restore(&self, _old: &Value, _tx: &mut Tx<'_>, _ctx: &Context<'_>) -> Result<(), ApiError> {
         Ok(())
     }

@@ -66,14 +66,14 @@ impl Lab {
     }
 
     pub(crate) fn create(&self, group: &str, resource: &str, object: Value) -> Result<Value, ApiError> {
-        self.create_as(group, resource, object, false)
+        self.create_or_dry_run(group, resource, object, false)
     }
 
     pub(crate) fn dry_run(&self, group: &str, resource: &str, object: Value) -> Result<Value, ApiError> {
-        self.create_as(group, resource, object, true)
+        self.create_or_dry_run(group, resource, object, true)
     }
 
-    fn create_as(
+    fn create_or_dry_run(
         &self,
         group: &str,
         resource: &str,
@@ -90,13 +90,13 @@ impl Lab {
         kind_strategy.default(&mut object);
         let ctx = self.context(dry_run);
         let work = |tx: &mut super::Tx<'_>| {
-            let Findings { faults, .. } =
+            let Findings { faults: field_errors, .. } =
                 kind_strategy.allocate_create(&mut object, Subresource::None, tx, &ctx)?;
             kind_strategy.begin_create(&mut object, tx, &ctx)?;
             let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
             let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default().to_owned();
-            if !faults.is_empty() {
-                return Err(ApiError::invalid(info, &name, faults));
+            if !field_errors.is_empty() {
+                return Err(ApiError::invalid(info, &name, field_errors));
             }
             if tx.get(id, &namespace, &name).is_some() {
                 return Err(ApiError::already_exists(info, &name));
@@ -121,52 +121,57 @@ impl Lab {
         kind_strategy.default(&mut new);
         let ctx = self.context(false);
         let stored = self.store.write(|tx| {
-            let Findings { faults, .. } = kind_strategy.allocate_update(&mut new, &old, sub, tx, &ctx)?;
-            if faults.is_empty() { Ok(tx.put(id, new)?) } else { Err(ApiError::invalid(info, name, faults)) }
+            let Findings { faults: field_errors, .. } =
+                kind_strategy.allocate_update(&mut new, &old, sub, tx, &ctx)?;
+            if field_errors.is_empty() {
+                Ok(tx.put(id, new)?)
+            } else {
+                Err(ApiError::invalid(info, name, field_errors))
+            }
         });
         Ok(serde_json::from_slice(&stored.map_err(ApiError::from)?.body).unwrap())
     }
 
-    /// Stores an object without any rules, as an older server might have stored it.
+    /// Stores an object without defaulting, validation or allocation, as an older server might have stored it.
     pub(crate) fn put_unchecked(&self, group: &str, resource: &str, object: &Value) {
         let id = self.registry.id(group, resource).unwrap();
         let info = self.registry.info(id);
         let mut object = object.clone();
         object["apiVersion"] = json!(info.api_version());
         object["kind"] = json!(info.kind);
-        let done: Result<(), crate::store::WriteError<ApiError>> =
+        let result: Result<(), crate::store::WriteError<ApiError>> =
             self.store.write(|tx| Ok(tx.put(id, object).map(|_| ())?));
-        done.unwrap();
+        result.unwrap();
     }
 
-    /// Removes an object without running any rules.
+    /// Removes an object from the store, and skips the steps that a delete normally takes.
     pub(crate) fn remove_unchecked(&self, group: &str, resource: &str, namespace: &str, name: &str) {
         let id = self.registry.id(group, resource).unwrap();
         let last = self.get(group, resource, namespace, name).unwrap();
-        let done: Result<(), crate::store::WriteError<ApiError>> =
+        let result: Result<(), crate::store::WriteError<ApiError>> =
             self.store.write(|tx| Ok(tx.delete(id, namespace, name, last).map(|_| ())?));
-        done.unwrap();
+        result.unwrap();
     }
 
     pub(crate) fn delete(&self, (group, resource, namespace, name): (&str, &str, &str, &str)) {
         let id = self.registry.id(group, resource).unwrap();
         let old = self.get(group, resource, namespace, name).unwrap();
         let ctx = self.context(false);
-        let done: Result<(), _> = self.store.write(|tx| {
+        let result: Result<(), _> = self.store.write(|tx| {
             let kind_strategy = &self.registry.info(id).strategy;
             kind_strategy.after_delete(&old, tx, &ctx)?;
             tx.delete(id, namespace, name, old.clone())?;
             kind_strategy.restore(&old, tx, &ctx)
         });
-        done.map_err(ApiError::from).unwrap();
+        result.map_err(ApiError::from).unwrap();
     }
 }
 
-/// Rebuilds the index from the lab's objects, and returns its usage.
+/// Rebuilds the allocation index from the lab's objects, and returns how many addresses and ports it counts as used and as free.
 pub(crate) fn reload(lab: &Lab, ranges: &[&str]) -> super::ledger_index::Usage {
     let copy = empty(ranges);
     let objects: Vec<_> = lab.store.read(|view| {
-        let ids = (0..).zip(lab.registry.entries()).map(|(at, _)| crate::store::ResourceId(at));
+        let ids = (0..).zip(lab.registry.entries()).map(|(index, _)| crate::store::ResourceId(index));
         ids.flat_map(|id| {
             view.list(id, None, None).map(move |stored| (id, stored.body.clone())).collect::<Vec<_>>()
         })

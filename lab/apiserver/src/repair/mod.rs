@@ -3,6 +3,8 @@
 //! The lab's own allocation cannot cause such inconsistencies. They come from manual edits of IPAddress objects, or from the data
 //! directories of older servers. [`service_allocators::audit()`] finds the inconsistencies. [`apply`] repairs each inconsistency that
 //! has an unambiguous fix, and reports the other inconsistencies in Events.
+//!
+//! An IPAddress is leaked if the allocator created it, and its Service no longer exists or does not have the address.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,16 +22,19 @@ use crate::registry::verbs::Api;
 use crate::registry::{Allocation, LabIndex, Registry, Tx};
 use crate::store::{Event, EventType, ListWatch, ResourceId, Store, Stored, Update, View, WriteError};
 
-/// The interval between repair passes, which is the same as upstream's.
+/// The interval between repair passes. Upstream uses the same interval.
 const INTERVAL: Duration = Duration::from_mins(3);
-/// The delay between seeing a leaked IPAddress and the repair pass that this triggers. Upstream keeps a leaked IPAddress for the same time.
+/// The delay between noticing a leaked IPAddress and running a repair pass. Upstream keeps a leaked IPAddress for the same time.
 const LEAK_GRACE_PERIOD: Duration = Duration::from_mins(1);
 
 /// Runs a repair pass at the start and every few minutes, until `closing` is cancelled.
 ///
-/// Deleting the IPAddress of a Service that still has the address triggers a pass immediately, to restore the record of the
-/// allocation. Creating an IPAddress for a Service that does not have the address triggers a pass after a minute, as in upstream. If
-/// a controller allocates the addresses, that controller also repairs them, and this function returns immediately.
+/// Two events trigger an additional pass:
+///
+/// - An IPAddress is deleted while its Service still has the address. The pass runs immediately, to recreate the IPAddress.
+/// - An IPAddress is created for a Service that does not have the address. The pass runs after a minute, as in upstream.
+///
+/// If a controller allocates the addresses, that controller also repairs them, and this function returns immediately.
 pub async fn run(api: Arc<Api>, closing: CancellationToken) {
     if api.store.read(|view| view.index().services.allocation) == Allocation::Reconcile {
         return;
@@ -47,10 +52,10 @@ pub async fn run(api: Arc<Api>, closing: CancellationToken) {
             update = address_watch.next() => match update {
                 Update::Listed(()) => {}
                 Update::Events(events) => {
-                    let seen = events.iter().map(|event| Trigger::of(&api.store, services, event)).max();
-                    match seen.unwrap_or(Trigger::None) {
+                    let most_urgent = events.iter().map(|event| Trigger::of(&api.store, services, event)).max();
+                    match most_urgent.unwrap_or(Trigger::None) {
                         Trigger::None => continue,
-                        Trigger::Later => {
+                        Trigger::AfterGracePeriod => {
                             leak_check_at.get_or_insert_with(|| Instant::now() + LEAK_GRACE_PERIOD);
                             continue;
                         }
@@ -60,10 +65,11 @@ pub async fn run(api: Arc<Api>, closing: CancellationToken) {
             },
         }
         leak_check_at = leak_check_at.filter(|due| *due > Instant::now());
-        let pass = Arc::clone(&api);
-        let done =
-            tokio::task::spawn_blocking(move || apply(&pass.store, &pass.registry, Timestamp::now())).await;
-        match done {
+        let task_api = Arc::clone(&api);
+        let result =
+            tokio::task::spawn_blocking(move || apply(&task_api.store, &task_api.registry, Timestamp::now()))
+                .await;
+        match result {
             Ok(Ok(findings)) => {
                 for finding in findings {
                     tracing::warn!(%finding, "found an inconsistent allocation");
@@ -79,8 +85,8 @@ pub async fn run(api: Arc<Api>, closing: CancellationToken) {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Trigger {
     None,
-    /// An IPAddress with the allocator's label names a Service that does not have the address.
-    Later,
+    /// The IPAddress has the allocator's label, but its Service does not have the address.
+    AfterGracePeriod,
     /// The IPAddress was deleted although its Service has the address.
     Now,
 }
@@ -102,7 +108,7 @@ impl Trigger {
         });
         match (exists, service_has_address) {
             (false, true) if event.ty == EventType::Deleted => Self::Now,
-            (true, false) if record.managed => Self::Later,
+            (true, false) if record.managed => Self::AfterGracePeriod,
             _ => Self::None,
         }
     }
@@ -160,6 +166,7 @@ impl Objects {
     /// Runs the audit. It keeps only the compared fields of each object, so that tens of thousands of parsed objects are never in
     /// memory together.
     fn audit_objects(&self, limits: &Limits) -> Vec<Finding> {
+        // A `Claim` has the addresses and ports of one Service, and an `AddressRecord` has the fields of one IPAddress.
         let claim = |stored: &Arc<Stored>| Some(Claim::of(&serde_json::from_slice(&stored.body).ok()?));
         let claims: Vec<Claim> = self.services.iter().filter_map(claim).collect();
         let records: Vec<AddressRecord> =
@@ -265,7 +272,7 @@ mod tests {
     use super::*;
     use crate::registry::testing::{Lab, lab};
 
-    fn pass(lab: &Lab) -> Vec<Finding> {
+    fn run_pass(lab: &Lab) -> Vec<Finding> {
         apply(&lab.store, &lab.registry, Timestamp::UNIX_EPOCH).unwrap()
     }
 
@@ -280,10 +287,10 @@ mod tests {
     fn a_consistent_store_has_no_findings() {
         let lab = lab(&["10.96.0.0/12", "fd00:10:96::/112"]);
         create(&lab, "a", &json!({"ports": [{"port": 80}], "ipFamilyPolicy": "PreferDualStack"}));
-        create(&lab, "h", &json!({"ports": [{"port": 80}], "clusterIP": "None"}));
+        create(&lab, "headless", &json!({"ports": [{"port": 80}], "clusterIP": "None"}));
         create(
             &lab,
-            "d",
+            "shared-node-port",
             &json!({"type": "NodePort", "ports": [
                 {"name": "t", "port": 53, "nodePort": 30053},
                 {"name": "u", "port": 53, "protocol": "UDP", "nodePort": 30053}
@@ -296,7 +303,7 @@ mod tests {
         );
         let before = lab.revision();
         for _ in 0..2 {
-            assert_eq!(pass(&lab), []);
+            assert_eq!(run_pass(&lab), []);
         }
         assert_eq!(lab.revision(), before);
     }
@@ -306,13 +313,13 @@ mod tests {
         let lab = lab(&["10.96.0.0/12"]);
         create(&lab, "a", &json!({"ports": [{"port": 80}], "clusterIP": "10.96.0.60"}));
         lab.remove_unchecked(ADDRESSES.0, ADDRESSES.1, "", "10.96.0.60");
-        assert!(matches!(&pass(&lab)[..], [Finding::AddressNotAllocated { .. }]));
+        assert!(matches!(&run_pass(&lab)[..], [Finding::AddressNotAllocated { .. }]));
         assert_eq!(
             lab.get(ADDRESSES.0, ADDRESSES.1, "", "10.96.0.60").unwrap()["spec"]["parentRef"]["name"],
             json!("a")
         );
         assert_eq!(lab.names("", "events"), ["a.clusteripnotallocated"]);
-        assert_eq!(pass(&lab), []);
+        assert_eq!(run_pass(&lab), []);
     }
 
     #[test]
@@ -330,7 +337,7 @@ mod tests {
         assert_eq!(
             triggers(),
             [Trigger::None; 2],
-            "creating or deleting both in one transaction triggers no repair"
+            "creating or deleting a Service together with its IPAddress triggers no repair"
         );
         create(&lab, "a", &spec);
         lab.remove_unchecked(ADDRESSES.0, ADDRESSES.1, "", "10.96.0.60");
@@ -341,7 +348,7 @@ mod tests {
             let object = json!({"metadata": {"name": name, "labels": labels}, "spec": {"parentRef": parent}});
             lab.create(ADDRESSES.0, ADDRESSES.1, object).unwrap();
         }
-        assert_eq!(triggers(), [Trigger::Later, Trigger::None]);
+        assert_eq!(triggers(), [Trigger::AfterGracePeriod, Trigger::None]);
     }
 
     #[test]
@@ -354,7 +361,7 @@ mod tests {
             lab.create(ADDRESSES.0, ADDRESSES.1, object).unwrap();
         }
         assert_eq!(
-            pass(&lab),
+            run_pass(&lab),
             [Finding::AddressLeaked {
                 address: "10.96.0.70".parse().unwrap(),
                 parent: ServiceKey::new("default", "gone")
@@ -372,7 +379,7 @@ mod tests {
         let address = json!({"metadata": {"name": "10.96.0.60"}, "spec": {"parentRef": parent}});
         lab.put_unchecked(ADDRESSES.0, ADDRESSES.1, &address);
         for _ in 0..2 {
-            let found = pass(&lab);
+            let found = run_pass(&lab);
             assert!(
                 matches!(&found[..], [Finding::AddressOfAnother { service, .. }] if service.name() == "a"),
                 "{found:?}"

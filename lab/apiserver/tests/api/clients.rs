@@ -8,7 +8,7 @@ use crate::support::{Client, client};
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
-/// Clients that are generated from the OpenAPI documents request discovery with a trailing slash.
+/// A client that is generated from the OpenAPI documents adds a trailing slash to the discovery paths.
 #[rstest]
 #[case("/version", 200)]
 #[case("/version/", 200)]
@@ -24,7 +24,7 @@ const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 #[case("/nothing", 404)]
 #[case("/apis/example.com/v1/things", 404)]
 #[tokio::test]
-async fn paths(#[case] path: &str, #[case] code: u16) {
+async fn discovery_paths_accept_a_trailing_slash(#[case] path: &str, #[case] code: u16) {
     let response = client().get(path).await;
     assert_eq!(response.code.as_u16(), code, "{}", response.text);
     if code == 404 {
@@ -33,7 +33,7 @@ async fn paths(#[case] path: &str, #[case] code: u16) {
 }
 
 #[rstest]
-#[case::known(
+#[case::unserved_kind(
     "GET",
     "/apis/storage.k8s.io/v1/csinodes",
     404,
@@ -97,7 +97,7 @@ async fn errors_name_the_unserved_resource(
     assert_eq!((&rejected["reason"], &rejected["message"]), (&json!(reason), &json!(message)));
 }
 
-async fn make_pod(client: &Client, name: &str) -> Value {
+async fn create_pod(client: &Client, name: &str) -> Value {
     let pod = json!({
         "metadata": {"name": name}, "spec": {"nodeName": "n", "containers": [{"name": "c", "image": "i"}]},
     });
@@ -105,9 +105,9 @@ async fn make_pod(client: &Client, name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn evictions() {
+async fn an_eviction_is_validated_and_then_deletes_the_pod() {
     let client = client();
-    let pod = make_pod(&client, "web").await;
+    let pod = create_pod(&client, "web").await;
     let path = format!("{PODS}/web/eviction");
     let rejected = client.post(&path, &json!({"metadata": {"name": "other"}})).await.expect(400);
     assert_eq!(rejected["message"], json!("name in URL does not match name in Eviction object"));
@@ -126,12 +126,13 @@ async fn evictions() {
     client.post(&path, &stale).await.expect(409);
     assert_eq!(client.revision(), before, "nothing is written");
     client.post(&path, &json!({"metadata": {"name": "web"}})).await.expect(201);
-    let left = client.get(&format!("{PODS}/web")).await.expect(200);
-    assert_eq!(left["metadata"]["uid"], pod["metadata"]["uid"]);
-    assert!(left["metadata"]["deletionTimestamp"].is_string(), "{left}");
-    assert_eq!(left["status"]["conditions"][0]["type"], json!("DisruptionTarget"));
-    let now = json!({"metadata": {"name": "web"}, "deleteOptions": {"gracePeriodSeconds": 0}});
-    client.post(&path, &now).await.expect(201);
+    let evicted = client.get(&format!("{PODS}/web")).await.expect(200);
+    assert_eq!(evicted["metadata"]["uid"], pod["metadata"]["uid"]);
+    assert!(evicted["metadata"]["deletionTimestamp"].is_string(), "{evicted}");
+    assert_eq!(evicted["status"]["conditions"][0]["type"], json!("DisruptionTarget"));
+    let without_grace_period =
+        json!({"metadata": {"name": "web"}, "deleteOptions": {"gracePeriodSeconds": 0}});
+    client.post(&path, &without_grace_period).await.expect(201);
     client.get(&format!("{PODS}/web")).await.expect(404);
 }
 
@@ -139,7 +140,7 @@ async fn evictions() {
 #[tokio::test]
 async fn pod_subresources_update_only_their_own_fields() {
     let client = client();
-    make_pod(&client, "p").await;
+    create_pod(&client, "p").await;
     let strategic = "application/strategic-merge-patch+json";
     let debugger =
         json!({"spec": {"hostname": "x", "ephemeralContainers": [{"name": "debugger", "image": "i"}]}});
@@ -160,7 +161,7 @@ async fn pod_subresources_update_only_their_own_fields() {
 
 /// Helm's default driver stores one Secret for each release, finds it by labels, and updates it with a PUT.
 #[tokio::test]
-async fn secrets_as_helm_writes_them() {
+async fn secrets_support_the_requests_that_helm_sends() {
     let client = client();
     let labels = json!({"name": "shop", "owner": "helm", "status": "deployed", "version": "1"});
     let release = json!({
@@ -181,9 +182,9 @@ async fn secrets_as_helm_writes_them() {
         client.put(&path, &next).await.expect(200)["metadata"]["labels"]["status"],
         json!("superseded")
     );
-    let other = client.merge(&path, &json!({"type": "Opaque"})).await.expect(422);
+    let type_change = client.merge_patch(&path, &json!({"type": "Opaque"})).await.expect(422);
     assert_eq!(
-        other["details"]["causes"][0]["message"],
+        type_change["details"]["causes"][0]["message"],
         json!("Invalid value: \"Opaque\": field is immutable")
     );
     let by_type =
@@ -202,11 +203,15 @@ async fn secret_values_are_stored_as_base64() {
     let rejected =
         client.post(SECRETS, &json!({"metadata": {"name": "t"}, "data": {"a": "no base64"}})).await;
     assert_eq!(rejected.code, 400, "{}", rejected.text);
-    let changed = client.merge(&format!("{SECRETS}/s"), &json!({"stringData": {"b": "w"}})).await.expect(200);
+    let changed =
+        client.merge_patch(&format!("{SECRETS}/s"), &json!({"stringData": {"b": "w"}})).await.expect(200);
     assert_eq!(changed["data"], json!({"a": "eQ==", "b": "dw=="}));
-    client.merge(&format!("{SECRETS}/s"), &json!({"immutable": true})).await.expect(200);
-    client.merge(&format!("{SECRETS}/s"), &json!({"data": {"b": null}})).await.expect(422);
-    client.merge(&format!("{SECRETS}/s"), &json!({"metadata": {"labels": {"a": "b"}}})).await.expect(200);
+    client.merge_patch(&format!("{SECRETS}/s"), &json!({"immutable": true})).await.expect(200);
+    client.merge_patch(&format!("{SECRETS}/s"), &json!({"data": {"b": null}})).await.expect(422);
+    client
+        .merge_patch(&format!("{SECRETS}/s"), &json!({"metadata": {"labels": {"a": "b"}}}))
+        .await
+        .expect(200);
 }
 
 /// Older clients (kubectl before 1.22) send evictions as `policy/v1beta1`.

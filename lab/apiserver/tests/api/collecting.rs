@@ -89,7 +89,10 @@ async fn a_foreground_deletion_waits_for_its_dependents() {
     };
     tokio::time::timeout(Duration::from_secs(20), marked).await.unwrap();
     client.get(&path(CONFIG_MAPS, "owner")).await.expect(200);
-    client.merge(&path(CONFIG_MAPS, "child"), &json!({"metadata": {"finalizers": null}})).await.expect(200);
+    client
+        .merge_patch(&path(CONFIG_MAPS, "child"), &json!({"metadata": {"finalizers": null}}))
+        .await
+        .expect(200);
     wait_for_deletion(&mut watch, "child").await;
     wait_for_deletion(&mut watch, "owner").await;
 }
@@ -125,7 +128,7 @@ async fn a_namespace_is_deleted_once_it_is_empty(#[case] has_finalizer: bool) {
     client.post("/api/v1/namespaces/shop/services", &service("a")).await.expect(201);
     client.delete("/api/v1/namespaces/shop").await.expect(200);
     if has_finalizer {
-        let deletion = async {
+        let reports_remaining_content = async {
             loop {
                 let event = watch.next().await.unwrap();
                 let text = event.to_string();
@@ -134,9 +137,9 @@ async fn a_namespace_is_deleted_once_it_is_empty(#[case] has_finalizer: bool) {
                 }
             }
         };
-        tokio::time::timeout(Duration::from_secs(20), deletion).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(20), reports_remaining_content).await.unwrap();
         let remove_finalizers = json!({"metadata": {"finalizers": null}});
-        client.merge("/api/v1/namespaces/shop/configmaps/a", &remove_finalizers).await.expect(200);
+        client.merge_patch("/api/v1/namespaces/shop/configmaps/a", &remove_finalizers).await.expect(200);
     }
     wait_for_deletion(&mut watch, "shop").await;
     client.get("/api/v1/namespaces/shop/services/a").await.expect(404);

@@ -18,14 +18,14 @@ async fn a_finalizer_blocks_deletion_until_a_put_or_patch_removes_it() {
         client.post(CONFIG_MAPS, &config_map_with_finalizer(name)).await.expect(201);
         let marked = client.delete(&object_path).await.expect(200);
         assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 0);
-        let again = client.delete(&object_path).await.expect(200);
-        assert_eq!(version(&again), version(&marked), "a second delete writes nothing");
-        let freed = if by_put {
+        let second_delete = client.delete(&object_path).await.expect(200);
+        assert_eq!(version(&second_delete), version(&marked), "a second delete writes nothing");
+        let without_finalizer = if by_put {
             client.put(&object_path, &config_map(name)).await
         } else {
-            client.merge(&object_path, &json!({"metadata": {"finalizers": null}})).await
+            client.merge_patch(&object_path, &json!({"metadata": {"finalizers": null}})).await
         };
-        assert_eq!(version(&freed.expect(200)), version(&marked));
+        assert_eq!(version(&without_finalizer.expect(200)), version(&marked));
         client.get(&object_path).await.expect(404);
     }
 }
@@ -37,7 +37,7 @@ async fn a_terminating_object_can_still_be_updated() {
     client.post(CONFIG_MAPS, &config_map_with_finalizer("a")).await.expect(201);
     client.delete(&object_path).await.expect(200);
     let patch = json!({"metadata": {"deletionTimestamp": null}, "data": {"x": "y"}});
-    let changed = client.merge(&object_path, &patch).await.expect(200);
+    let changed = client.merge_patch(&object_path, &patch).await.expect(200);
     assert_eq!(changed["data"]["x"], "y");
     assert!(changed["metadata"]["deletionTimestamp"].is_string());
 }
@@ -77,15 +77,16 @@ async fn a_bound_pod_gets_a_grace_period() {
     client.post(PODS, &pod("p", "node")).await.expect(201);
     let marked = client.delete(&object_path).await.expect(200);
     assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 30);
-    let again = client.delete(&object_path).await.expect(200);
-    assert_eq!(version(&again), version(&marked));
-    let sooner = client.delete_with(&object_path, &json!({"gracePeriodSeconds": 5})).await.expect(200);
-    assert_eq!(sooner["metadata"]["deletionGracePeriodSeconds"], 5);
+    let second_delete = client.delete(&object_path).await.expect(200);
+    assert_eq!(version(&second_delete), version(&marked));
+    let shortened = client.delete_with(&object_path, &json!({"gracePeriodSeconds": 5})).await.expect(200);
+    assert_eq!(shortened["metadata"]["deletionGracePeriodSeconds"], 5);
     assert!(
-        sooner["metadata"]["deletionTimestamp"].as_str() < marked["metadata"]["deletionTimestamp"].as_str()
+        shortened["metadata"]["deletionTimestamp"].as_str()
+            < marked["metadata"]["deletionTimestamp"].as_str()
     );
-    let later = client.delete(&format!("{object_path}?gracePeriodSeconds=60")).await.expect(200);
-    assert_eq!(later["metadata"]["deletionGracePeriodSeconds"], 5);
+    let not_extended = client.delete(&format!("{object_path}?gracePeriodSeconds=60")).await.expect(200);
+    assert_eq!(not_extended["metadata"]["deletionGracePeriodSeconds"], 5);
     client.delete(&format!("{object_path}?gracePeriodSeconds=0")).await.expect(200);
     client.get(&object_path).await.expect(404);
     client.post(PODS, &pod("q", "")).await.expect(201);
@@ -135,8 +136,8 @@ async fn delete_collection_applies_the_selector() {
     for name in ["a", "b", "c"] {
         client.post(CONFIG_MAPS, &config_map(name)).await.expect(201);
     }
-    let gone = client.delete(&format!("{CONFIG_MAPS}?fieldSelector=metadata.name!%3Db")).await.expect(200);
-    assert_eq!((&gone["kind"], names(&gone)), (&json!("ConfigMapList"), vec!["a", "c"]));
+    let deleted = client.delete(&format!("{CONFIG_MAPS}?fieldSelector=metadata.name!%3Db")).await.expect(200);
+    assert_eq!((&deleted["kind"], names(&deleted)), (&json!("ConfigMapList"), vec!["a", "c"]));
     assert_eq!(names(&client.get(CONFIG_MAPS).await.expect(200)), ["b"]);
     client.delete("/api/v1/configmaps").await.expect(405);
 }

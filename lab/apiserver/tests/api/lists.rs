@@ -21,7 +21,7 @@ async fn all_pages_are_read_at_the_revision_of_the_first() {
     let token = first["metadata"]["continue"].as_str().unwrap().to_owned();
     client.delete(&path(CONFIG_MAPS, "c")).await.expect(200);
     client.post(CONFIG_MAPS, &config_map("cc")).await.expect(201);
-    client.merge(&path(CONFIG_MAPS, "d"), &json!({"data": {"new": "1"}})).await.expect(200);
+    client.merge_patch(&path(CONFIG_MAPS, "d"), &json!({"data": {"new": "1"}})).await.expect(200);
     let second = client.get(&format!("{CONFIG_MAPS}?limit=2&continue={token}")).await.expect(200);
     assert_eq!(names(&second), ["c", "d"]);
     assert_eq!(second["items"][1]["data"], json!(null));
@@ -45,7 +45,7 @@ async fn a_full_page_has_a_continue_token_if_any_object_follows(
     let client = client_with_config_maps(&["a", "b", "c", "d"]).await;
     for name in ["b", "c"] {
         client
-            .merge(&path(CONFIG_MAPS, name), &json!({"metadata": {"labels": {"x": "1"}}}))
+            .merge_patch(&path(CONFIG_MAPS, name), &json!({"metadata": {"labels": {"x": "1"}}}))
             .await
             .expect(200);
     }
@@ -89,7 +89,7 @@ async fn an_expired_continue_token_returns_a_new_one() {
     // Write more events than the store's event log keeps, so that the token's revision expires.
     for round in 0..8200 {
         let patch = json!({"data": {"round": round.to_string()}});
-        client.merge(&path(CONFIG_MAPS, "a"), &patch).await.expect(200);
+        client.merge_patch(&path(CONFIG_MAPS, "a"), &patch).await.expect(200);
     }
     let gone = client.get(&format!("{CONFIG_MAPS}?limit=1&continue={token}")).await.expect(410);
     assert_eq!(gone["reason"], "Expired");
@@ -186,11 +186,11 @@ async fn invalid_and_conflicting_options_are_rejected() {
     "continue key is not valid: encoded start key empty (version meta.k8s.io/v1)"
 )]
 #[tokio::test]
-async fn a_malformed_continue_token_is_rejected(#[case] token: &str, #[case] why: &str) {
-    for more in ["", "&resourceVersion=5"] {
+async fn a_malformed_continue_token_is_rejected(#[case] token: &str, #[case] detail: &str) {
+    for extra_query in ["", "&resourceVersion=5"] {
         let rejected =
-            client().get(&format!("{CONFIG_MAPS}?limit=1&continue={token}{more}")).await.expect(400);
-        assert_eq!(rejected["message"], format!("invalid continue token: {why}"));
+            client().get(&format!("{CONFIG_MAPS}?limit=1&continue={token}{extra_query}")).await.expect(400);
+        assert_eq!(rejected["message"], format!("invalid continue token: {detail}"));
     }
 }
 

@@ -5,7 +5,7 @@ use http::Request;
 use rstest::rstest;
 use serde_json::{Value, json};
 
-use crate::support::{Client, client, guarded};
+use crate::support::{Client, client, client_requiring_token};
 
 const ACCESS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 const SUBJECT: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
@@ -55,7 +55,7 @@ async fn a_review_needs_no_kind() {
 }
 
 #[rstest]
-#[case::nothing(ACCESS, json!({}),
+#[case::no_attributes(ACCESS, json!({}),
     ".authorization.k8s.io \"\" is invalid: spec.resourceAttributes: Invalid value: null: exactly one of \
      nonResourceAttributes or resourceAttributes must be specified")]
 #[case::both(ACCESS, json!({"resourceAttributes": {}, "nonResourceAttributes": {"path": "/x", "verb": "get"}}),
@@ -63,7 +63,7 @@ async fn a_review_needs_no_kind() {
      cannot be specified in combination with resourceAttributes")]
 #[case::no_subject(SUBJECT, json!({"resourceAttributes": list_services()}),
     ".authorization.k8s.io \"\" is invalid: spec.user: Invalid value: \"\": at least one of user or group must be specified")]
-#[case::elsewhere(LOCAL, json!({"user": "bob", "resourceAttributes": {"namespace": "other"}}),
+#[case::other_namespace(LOCAL, json!({"user": "bob", "resourceAttributes": {"namespace": "other"}}),
     ".authorization.k8s.io \"\" is invalid: spec.resourceAttributes.namespace: Invalid value: \"other\": must match \
      metadata.namespace")]
 #[case::path(LOCAL, json!({"user": "bob", "nonResourceAttributes": {"path": "/x"}}),
@@ -91,7 +91,7 @@ async fn an_access_review_with_metadata_is_rejected() {
 #[case("wrong", json!({"user": {}, "error": "invalid bearer token"}))]
 #[tokio::test]
 async fn a_token_review_authenticates_only_the_valid_token(#[case] token: &str, #[case] expected: Value) {
-    let client = guarded("secret");
+    let client = client_requiring_token("secret");
     let body = json!({"spec": {"token": token, "audiences": ["a"]}});
     let (code, response) = send_as(&client, "POST", TOKENS, &[], &body).await;
     assert_eq!((code, &response["status"]), (201, &expected));
@@ -117,7 +117,7 @@ async fn subject_access_reviews_check_other_users(#[case] spec: Value, #[case] a
 /// An impersonated request has exactly the permissions of the impersonated user.
 #[tokio::test]
 async fn impersonation_uses_the_permissions_of_the_impersonated_user() {
-    let client = guarded("secret");
+    let client = client_requiring_token("secret");
     let bob = [("impersonate-user", "bob"), ("impersonate-group", "dev"), ("impersonate-uid", "7")];
     let (_, identity) = send_as(&client, "POST", WHOAMI, &bob, &json!({})).await;
     let expected = json!({"username": "bob", "uid": "7", "groups": ["dev", "system:authenticated"]});
@@ -130,11 +130,11 @@ async fn impersonation_uses_the_permissions_of_the_impersonated_user() {
     let services = "/api/v1/namespaces/shop/services";
     for (method, path, verb) in [("GET", services, "list"), ("POST", services, "create")] {
         let (code, rejected) = send_as(&client, method, path, &bob, &Value::Null).await;
-        let why = format!(
+        let detail = format!(
             "services is forbidden: User \"bob\" cannot {verb} resource \"services\" in API group \"\" in the namespace \
              \"shop\""
         );
-        assert_eq!((code, &rejected["message"]), (403, &json!(why)));
+        assert_eq!((code, &rejected["message"]), (403, &json!(detail)));
     }
     let (code, _) = send_as(&client, "GET", "/api/v1", &bob, &Value::Null).await;
     assert_eq!(code, 200);

@@ -6,7 +6,7 @@ use super::support::*;
 
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const WIDGETS: &str = "/apis/example.com/v1/namespaces/default/widgets";
-const OLD_WIDGETS: &str = "/apis/example.com/v1beta1/namespaces/default/widgets";
+const V1BETA1_WIDGETS: &str = "/apis/example.com/v1beta1/namespaces/default/widgets";
 
 fn definition(kind: &str) -> Value {
     let plural = format!("{}s", kind.to_lowercase());
@@ -59,17 +59,20 @@ async fn a_custom_resource_is_served_in_each_version_until_its_definition_is_del
     client.post(CRDS, &definition("Widget")).await.expect(201);
     assert!(client.get("/apis").await.text.contains("example.com/v1beta1"));
     assert_eq!(client.get("/apis/example.com/v1alpha1/widgets").await.code, 404);
-    let created = client.post(OLD_WIDGETS, &widget()).await.expect(201);
+    let created = client.post(V1BETA1_WIDGETS, &widget()).await.expect(201);
     assert_eq!(
         (&created["apiVersion"], &created["spec"]),
         (&json!("example.com/v1beta1"), &widget()["spec"])
     );
     let change = json!({"spec": {"size": 1}, "status": {"ok": true}});
-    let patched = client.merge(&path(OLD_WIDGETS, "a/status"), &change).await.expect(200);
+    let patched = client.merge_patch(&path(V1BETA1_WIDGETS, "a/status"), &change).await.expect(200);
     assert_eq!((&patched["spec"], &patched["status"]), (&widget()["spec"], &change["status"]));
-    assert_eq!(client.merge(&path(WIDGETS, "a"), &change).await.expect(200)["metadata"]["generation"], 2);
+    assert_eq!(
+        client.merge_patch(&path(WIDGETS, "a"), &change).await.expect(200)["metadata"]["generation"],
+        2
+    );
     assert_eq!(client.get(WIDGETS).await.expect(200)["items"][0]["apiVersion"], "example.com/v1");
-    let events = client.watch(&format!("{OLD_WIDGETS}?watch=true"), 1).await;
+    let events = client.watch(&format!("{V1BETA1_WIDGETS}?watch=true"), 1).await;
     assert_eq!(events[0]["object"]["apiVersion"], "example.com/v1beta1");
 
     client.delete(&path(CRDS, "widgets.example.com")).await.expect(200);
@@ -83,14 +86,15 @@ async fn custom_resources_survive_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let mut config = config("10.96.0.0/12");
     config.data_dir = Some(directory.path().join("data"));
-    let client = client_of(&config);
-    // A restart loads these definitions in the opposite order from the order in which they are created here.
+    let client = client_with_config(&config);
+    // A restart loads Gadget before Widget. Create them in the opposite order, to check that each kind finds its objects whatever the
+    // order of loading.
     for kind in ["Widget", "Gadget"] {
         client.post(CRDS, &definition(kind)).await.expect(201);
     }
     client.post(WIDGETS, &widget()).await.expect(201);
     drop(client);
-    let client = client_of(&config);
+    let client = client_with_config(&config);
     assert_eq!(names(&client.get(WIDGETS).await.expect(200)), ["a"]);
     assert!(names(&client.get("/apis/example.com/v1/gadgets").await.expect(200)).is_empty());
 }

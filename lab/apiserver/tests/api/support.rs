@@ -42,16 +42,17 @@ pub fn config(range: &str) -> LabConfig {
 }
 
 pub fn client() -> Client {
-    client_of(&config("10.96.0.0/16"))
+    client_with_config(&config("10.96.0.0/16"))
 }
 
-pub fn client_of(config: &LabConfig) -> Client {
+pub fn client_with_config(config: &LabConfig) -> Client {
     let lab = Portless::open(config).unwrap();
+    // This router does not check the bearer token.
     Client { router: lab.trusting(), api: lab.api() }
 }
 
 /// Starts a lab that requires this token.
-pub fn guarded(token: &str) -> Client {
+pub fn client_requiring_token(token: &str) -> Client {
     let config = LabConfig { token: Some(Token::new(token)), ..config("10.96.0.0/16") };
     let lab = Portless::open(&config).unwrap();
     Client { router: lab.router(), api: lab.api() }
@@ -99,7 +100,7 @@ impl Client {
         self.request("PUT", path, "application/json", &body.to_string()).await
     }
 
-    pub async fn merge(&self, path: &str, body: &Value) -> TestResponse {
+    pub async fn merge_patch(&self, path: &str, body: &Value) -> TestResponse {
         self.request("PATCH", path, "application/merge-patch+json", &body.to_string()).await
     }
 

@@ -20,7 +20,7 @@ async fn a_watch_sends_added_and_deleted_when_an_object_starts_or_stops_matching
     client.post(CONFIG_MAPS, &labelled("b", "2")).await.expect(201);
     for value in ["2", "2", "1"] {
         let patch = json!({"metadata": {"labels": {"x": value}}, "data": {"n": value}});
-        client.merge(&path(CONFIG_MAPS, "a"), &patch).await.expect(200);
+        client.merge_patch(&path(CONFIG_MAPS, "a"), &patch).await.expect(200);
     }
     client.delete(&path(CONFIG_MAPS, "a")).await.expect(200);
     let events = client
@@ -29,7 +29,7 @@ async fn a_watch_sends_added_and_deleted_when_an_object_starts_or_stops_matching
     assert_eq!(summarize(&events), [("ADDED", "a"), ("DELETED", "a"), ("ADDED", "a"), ("DELETED", "a")]);
     let versions: Vec<u64> = events.iter().map(|e| version(&e["object"]).parse().unwrap()).collect();
     assert!(versions.is_sorted_by(|a, b| a < b), "{versions:?}");
-    // When an object stops matching the selector, the `DELETED` event carries the last version of the object that matched.
+    // When an object stops matching the selector, the `DELETED` event carries the object's last matching version.
     assert_eq!(events[1]["object"]["metadata"]["labels"]["x"], "1");
 }
 
@@ -118,8 +118,8 @@ async fn one_object_is_watched_by_its_path() {
     client.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     client.post(CONFIG_MAPS, &config_map("b")).await.expect(201);
     // A GET of an object's normal path ignores the `watch` parameter.
-    let shown = client.get(&format!("{}?watch=1", path(CONFIG_MAPS, "b"))).await.expect(200);
-    assert_eq!(shown["metadata"]["name"], "b");
+    let returned = client.get(&format!("{}?watch=1", path(CONFIG_MAPS, "b"))).await.expect(200);
+    assert_eq!(returned["metadata"]["name"], "b");
     let old_form = client.watch("/api/v1/watch/namespaces/default/configmaps/a", 1).await;
     assert_eq!(summarize(&old_form), [("ADDED", "a")]);
 }

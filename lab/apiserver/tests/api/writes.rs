@@ -90,9 +90,9 @@ async fn an_update_needs_the_latest_version_or_none() {
     stale["data"] = json!({"n": "3"});
     client.put(&object_path, &stale).await.expect(409);
     let stale_patch = json!({"metadata": {"resourceVersion": version(&first)}, "data": {"n": "3"}});
-    client.merge(&object_path, &stale_patch).await.expect(409);
+    client.merge_patch(&object_path, &stale_patch).await.expect(409);
     let same = client.put(&object_path, &second).await.expect(200);
-    assert_eq!(version(&same), version(&second), "nothing changed, nothing is written");
+    assert_eq!(version(&same), version(&second), "an update without changes writes nothing");
     let mut unconditional = config_map("a");
     unconditional["data"] = json!({"n": "4"});
     let unconditional = client.put(&object_path, &unconditional).await.expect(200);
@@ -177,11 +177,11 @@ async fn a_wrong_namespace_is_reported_before_a_wrong_name() {
 async fn a_dry_run_returns_the_result_and_stores_nothing() {
     let client = client();
     let before = client.revision();
-    let shown = client.post(&format!("{SERVICES}?dryRun=All"), &service("a")).await.expect(201);
-    assert!(shown["spec"]["clusterIP"].is_string());
-    assert_eq!(shown["metadata"].get("resourceVersion"), None);
+    let returned = client.post(&format!("{SERVICES}?dryRun=All"), &service("a")).await.expect(201);
+    assert!(returned["spec"]["clusterIP"].is_string());
+    assert_eq!(returned["metadata"].get("resourceVersion"), None);
     let patch = json!({"metadata": {"labels": {"x": "y"}}});
-    client.merge(&format!("{SERVICES}/kubernetes?dryRun=All"), &patch).await.expect(200);
+    client.merge_patch(&format!("{SERVICES}/kubernetes?dryRun=All"), &patch).await.expect(200);
     assert_eq!(client.revision(), before);
 }
 
@@ -219,10 +219,10 @@ async fn names_are_generated_and_stay_unique() {
     }
 }
 
-/// Covers report P03 in `tests/reports`.
+/// A create that fails because the name is in use must not use up an address or a node port (see the bug report P03 in `tests/reports`).
 #[tokio::test]
 async fn a_duplicate_create_allocates_nothing() {
-    let client = client_of(&config("10.97.0.0/28"));
+    let client = client_with_config(&config("10.97.0.0/28"));
     client.post(SERVICES, &service("a1")).await.expect(201);
     let before = client.revision();
     for _ in 0..3 {
@@ -296,18 +296,18 @@ async fn scale_and_events_v1_are_views_of_stored_objects() {
     assert_eq!((&scale["kind"], &scale["spec"]["replicas"]), (&json!("Scale"), &json!(2)));
     scale["spec"]["replicas"] = json!(5);
     assert_eq!(client.put(&request_path, &scale).await.expect(200)["spec"]["replicas"], 5);
-    client.merge(&request_path, &json!({"spec": {"replicas": 7}})).await.expect(200);
+    client.merge_patch(&request_path, &json!({"spec": {"replicas": 7}})).await.expect(200);
     assert_eq!(client.get(&path(deployments, "d")).await.expect(200)["spec"]["replicas"], 7);
     let event = json!({
         "metadata": {"name": "e"}, "eventTime": "2026-01-01T00:00:00.000000Z", "reportingController": "c",
-        "reportingInstance": "i", "action": "A", "reason": "R", "type": "Normal", "note": "said",
+        "reportingInstance": "i", "action": "A", "reason": "R", "type": "Normal", "note": "hello",
         "regarding": {"kind": "Service", "namespace": "default", "name": "kubernetes"},
     });
     let events = "/apis/events.k8s.io/v1/namespaces/default/events";
-    assert_eq!(client.post(events, &event).await.expect(201)["note"], "said");
+    assert_eq!(client.post(events, &event).await.expect(201)["note"], "hello");
     let core = client.get("/api/v1/namespaces/default/events/e").await.expect(200);
-    assert_eq!((&core["message"], &core["apiVersion"]), (&json!("said"), &json!("v1")));
-    assert_eq!(client.get(events).await.expect(200)["items"][0]["note"], "said");
+    assert_eq!((&core["message"], &core["apiVersion"]), (&json!("hello"), &json!("v1")));
+    assert_eq!(client.get(events).await.expect(200)["items"][0]["note"], "hello");
 }
 
 /// The field names `kind` and `apiVersion` are matched case-insensitively.
@@ -351,18 +351,18 @@ async fn a_no_op_apply_adds_a_managed_fields_entry_without_a_timestamp() {
     let client = client();
     let body =
         json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"x": "y"}});
-    for (manager, timed) in [("one", true), ("two", false)] {
+    for (manager, has_timestamp) in [("one", true), ("two", false)] {
         let request_path = format!("{}?fieldManager={manager}", path(CONFIG_MAPS, "a"));
         let response =
             client.request("PATCH", &request_path, "application/apply-patch+yaml", &body.to_string()).await;
-        let shown = response.json();
-        let entries = shown["metadata"]["managedFields"].as_array().unwrap();
+        let returned = response.json();
+        let entries = returned["metadata"]["managedFields"].as_array().unwrap();
         let entry = entries.iter().find(|entry| entry["manager"] == manager).unwrap();
-        assert_eq!(entry.get("time").is_some(), timed, "{entry}");
+        assert_eq!(entry.get("time").is_some(), has_timestamp, "{entry}");
     }
 }
 
-/// events.k8s.io/v1 validates more strictly than core/v1, in which Events are stored.
+/// Events are stored as core/v1, but the events.k8s.io/v1 API still applies its own, stricter validation.
 #[tokio::test]
 async fn events_v1_is_validated_strictly() {
     let client = client();
@@ -392,9 +392,9 @@ async fn events_v1_is_validated_strictly() {
     changed["note"] = json!("new");
     let rejected = client.put(&path(events, "e"), &changed).await.expect(422);
     assert_eq!(rejected["details"]["causes"][0]["field"], json!("message"));
-    // As upstream, core/v1 allows the change.
+    // As in upstream, core/v1 allows the change.
     let core = "/api/v1/namespaces/default/events";
-    client.merge(&path(core, "e"), &json!({"message": "new"})).await.expect(200);
+    client.merge_patch(&path(core, "e"), &json!({"message": "new"})).await.expect(200);
     client
         .post(core, &json!({"metadata": {"name": "f"}, "involvedObject": incomplete["regarding"]}))
         .await

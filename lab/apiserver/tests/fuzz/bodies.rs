@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 
 /// The maximum number of repetitions in a large input. It is higher in the long runs that `hack/fuzz.sh` starts.
 static MAX_REPETITIONS: std::sync::LazyLock<usize> =
-    std::sync::LazyLock::new(|| if crate::long_run().is_some() { 20_000 } else { 1_000 });
+    std::sync::LazyLock::new(|| if crate::long_run_duration().is_some() { 20_000 } else { 1_000 });
 
 const NAMES: [&str; 26] = [
     "metadata",
@@ -79,7 +79,7 @@ fn value(rng: &mut StdRng, depth: usize) -> String {
 pub(crate) fn repeated(rng: &mut StdRng, item: &str) -> String {
     // The server rejects bodies above 3 MiB, so much longer inputs are pointless.
     let count = rng.random_range(1..*MAX_REPETITIONS).min(1 + 4_000_000 / (1 + item.len()));
-    let items: Vec<String> = (0..count).map(|at| item.replace('@', &at.to_string())).collect();
+    let items: Vec<String> = (0..count).map(|index| item.replace('@', &index.to_string())).collect();
     items.join(",")
 }
 
@@ -135,8 +135,10 @@ fn object(rng: &mut StdRng) -> String {
         4 => format!("{{\"containers\":[{{\"name\":\"{huge}\",\"env\":{}}}]}}", long_list_or_map(rng)),
         _ => nested(rng),
     };
-    let place = pick(rng, &["spec", "metadata", "data", "endpoints", "status"]);
-    format!(r#"{{"apiVersion":"{version}","kind":"{kind}","metadata":{{"name":"a"}},"{place}":{inner}}}"#)
+    let field_name = pick(rng, &["spec", "metadata", "data", "endpoints", "status"]);
+    format!(
+        r#"{{"apiVersion":"{version}","kind":"{kind}","metadata":{{"name":"a"}},"{field_name}":{inner}}}"#
+    )
 }
 
 fn nested(rng: &mut StdRng) -> String {
@@ -146,7 +148,7 @@ fn nested(rng: &mut StdRng) -> String {
 }
 
 /// Sometimes corrupts a few bytes of the text or truncates it.
-pub(crate) fn damaged(rng: &mut StdRng, text: String) -> Vec<u8> {
+pub(crate) fn maybe_corrupt(rng: &mut StdRng, text: String) -> Vec<u8> {
     let mut bytes = text.into_bytes();
     if rng.random_bool(0.3) {
         for _ in 0..rng.random_range(1..6) {
@@ -163,7 +165,7 @@ pub(crate) fn damaged(rng: &mut StdRng, text: String) -> Vec<u8> {
 
 pub(crate) fn json_body(rng: &mut StdRng) -> Vec<u8> {
     let text = object(rng);
-    damaged(rng, text)
+    maybe_corrupt(rng, text)
 }
 
 pub(crate) fn yaml_body(rng: &mut StdRng) -> Vec<u8> {
@@ -172,9 +174,9 @@ pub(crate) fn yaml_body(rng: &mut StdRng) -> Vec<u8> {
         // Each alias expands to ten copies of the previous alias.
         1 => {
             let mut text = "a0: &a0 x\n".to_owned();
-            for at in 1..rng.random_range(2..12) {
-                let uses = vec![format!("*a{}", at - 1); 10].join(",");
-                let _ = writeln!(text, "a{at}: &a{at} [{uses}]");
+            for index in 1..rng.random_range(2..12) {
+                let uses = vec![format!("*a{}", index - 1); 10].join(",");
+                let _ = writeln!(text, "a{index}: &a{index} [{uses}]");
             }
             text
         }
@@ -183,11 +185,11 @@ pub(crate) fn yaml_body(rng: &mut StdRng) -> Vec<u8> {
         4 => repeated(rng, "k@: v").replace(',', "\n"),
         _ => {
             let indent = rng.random_range(1..400);
-            let lines: Vec<String> = (0..indent).map(|at| " ".repeat(at) + "a:").collect();
+            let lines: Vec<String> = (0..indent).map(|index| " ".repeat(index) + "a:").collect();
             lines.join("\n")
         }
     };
-    damaged(rng, format!("apiVersion: v1\nkind: Service\n{text}"))
+    maybe_corrupt(rng, format!("apiVersion: v1\nkind: Service\n{text}"))
 }
 
 fn varint(mut number: usize) -> Vec<u8> {
@@ -214,8 +216,8 @@ fn message(rng: &mut StdRng, depth: usize) -> Vec<u8> {
             1 if depth > 0 => out.extend(field(number, &message(rng, depth - 1))),
             2 => out.extend(field(number, &vec![rng.random(); rng.random_range(0..60)])),
             _ => {
-                let one = field(number, &vec![0; rng.random_range(0..20)]);
-                out.extend(one.repeat(rng.random_range(1..200)));
+                let repeated_item = field(number, &vec![0; rng.random_range(0..20)]);
+                out.extend(repeated_item.repeat(rng.random_range(1..200)));
             }
         }
     }
@@ -272,11 +274,11 @@ pub(crate) fn json_patch(rng: &mut StdRng) -> Vec<u8> {
                 + &repeated(rng, r#"{"op":"add","path":"/spec/ports/0","value":1}"#)
         }
         _ => {
-            let one = operation(rng);
-            repeated(rng, &one)
+            let repeated_item = operation(rng);
+            repeated(rng, &repeated_item)
         }
     };
-    damaged(rng, format!("[{text}]"))
+    maybe_corrupt(rng, format!("[{text}]"))
 }
 
 pub(crate) fn strategic_patch(rng: &mut StdRng) -> Vec<u8> {
@@ -302,5 +304,5 @@ pub(crate) fn strategic_patch(rng: &mut StdRng) -> Vec<u8> {
             )
         }
     };
-    damaged(rng, text)
+    maybe_corrupt(rng, text)
 }

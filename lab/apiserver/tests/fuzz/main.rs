@@ -21,7 +21,7 @@ use crate::targets::{Target, targets};
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 
-/// The bytes of memory that a request may use for each byte of its input and of the object that it changes.
+/// A request may use this many bytes of memory for each byte of input. The existing object that the request changes counts as input too.
 const MEMORY_PER_BYTE: usize = 256;
 /// The additional memory allowed for each object or list. A `{}` takes three bytes in a list, but becomes a whole defaulted object.
 const MEMORY_PER_CONTAINER: usize = 2048;
@@ -36,8 +36,8 @@ fn run(target: &Target, seed: u64) -> Result<(), String> {
     let body = (target.input)(&mut rng);
     // In YAML, a hyphen can start a list item.
     let containers = body.iter().filter(|byte| matches!(byte, b'{' | b'[' | b'-')).count();
-    let allowed = target.base
-        + MEMORY_PER_BYTE * (body.len() + target.extra_bytes)
+    let allowed = target.base_memory
+        + MEMORY_PER_BYTE * (body.len() + target.existing_object_bytes)
         + MEMORY_PER_CONTAINER * containers.min(service_lab_machinery::decode::scan::MAX_CONTAINERS);
     let before = MEMORY.current_usage();
     MEMORY.reset_peak_usage();
@@ -46,10 +46,13 @@ fn run(target: &Target, seed: u64) -> Result<(), String> {
     let peak_bytes = MEMORY.peak_usage().saturating_sub(before);
     let time = processor_time().saturating_sub(started);
     if peak_bytes > allowed {
-        return Err(format!("{} bytes take {peak_bytes}, more than {allowed}", body.len()));
+        return Err(format!(
+            "an input of {} bytes used {peak_bytes} bytes of memory, but the limit is {allowed}",
+            body.len()
+        ));
     }
-    if long_run().is_some() && time > MAX_CPU_TIME {
-        return Err(format!("{} bytes take {time:?}", body.len()));
+    if long_run_duration().is_some() && time > MAX_CPU_TIME {
+        return Err(format!("an input of {} bytes used {time:?} of CPU time", body.len()));
     }
     Ok(())
 }
@@ -59,8 +62,8 @@ fn processor_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
-/// Returns how long to fuzz each target if this is a long run, which `hack/fuzz.sh` starts. Returns `None` in an ordinary test run.
-fn long_run() -> Option<Duration> {
+/// In a long run (started by `hack/fuzz.sh`), returns how long to fuzz each target. Returns `None` in an ordinary test run.
+fn long_run_duration() -> Option<Duration> {
     let minutes = std::env::var("FUZZ_MINUTES").ok()?.parse::<f64>().ok()?;
     Some(Duration::from_secs_f64(minutes * 60.0))
 }
@@ -68,10 +71,10 @@ fn long_run() -> Option<Duration> {
 /// Runs all cases of a target, and appends the failed cases to `failures`.
 fn run_all(target: &Target, failures: &mut Vec<String>) {
     let started = Instant::now();
-    let first = long_run().map_or(0, |_| rand::random::<u64>() >> 1);
+    let first_seed = long_run_duration().map_or(0, |_| rand::random::<u64>() >> 1);
     let mut cases = 0;
-    while long_run().map_or(cases < CASES, |time| started.elapsed() < time) {
-        let seed = first + cases;
+    while long_run_duration().map_or(cases < CASES, |time| started.elapsed() < time) {
+        let seed = first_seed + cases;
         cases += 1;
         // If the process aborts, this line is the only record of the input.
         if std::env::var_os("FUZZ_TRACE").is_some() {
@@ -80,13 +83,13 @@ fn run_all(target: &Target, failures: &mut Vec<String>) {
         // The input of a failed case can be regenerated from its seed.
         let outcome =
             std::panic::catch_unwind(|| run(target, seed)).unwrap_or_else(|_| Err("panic".to_owned()));
-        if let Err(fault) = outcome {
-            failures.push(format!("{} seed {seed}: {fault}", target.name));
+        if let Err(error) = outcome {
+            failures.push(format!("{} seed {seed}: {error}", target.name));
             eprintln!("{}", failures[failures.len() - 1]);
         }
     }
-    if long_run().is_some() {
-        eprintln!("{}: {cases} cases in {:?} of a processor", target.name, processor_time());
+    if long_run_duration().is_some() {
+        eprintln!("{}: {cases} cases in {:?} of CPU time", target.name, processor_time());
     }
 }
 

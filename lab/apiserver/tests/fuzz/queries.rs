@@ -5,7 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rand::prelude::*;
 use rand::rngs::StdRng;
 
-use crate::bodies::{damaged, pick, repeated};
+use crate::bodies::{maybe_corrupt, pick, repeated};
 
 /// Generated queries and headers are truncated to this length, because the server does not accept a longer request line.
 const MAX_INPUT_BYTES: usize = 60_000;
@@ -23,7 +23,7 @@ pub(crate) fn label_selector(rng: &mut StdRng) -> Vec<u8> {
     } else {
         repeated(rng, term)
     };
-    damaged(rng, text)
+    maybe_corrupt(rng, text)
 }
 
 pub(crate) fn field_selector(rng: &mut StdRng) -> Vec<u8> {
@@ -48,7 +48,7 @@ pub(crate) fn field_selector(rng: &mut StdRng) -> Vec<u8> {
         let terms: Vec<&str> = (0..rng.random_range(0..6)).map(|_| pick(rng, &TERMS)).collect();
         terms.join(",")
     };
-    damaged(rng, text)
+    maybe_corrupt(rng, text)
 }
 
 /// Generates a valid or nearly valid continue token.
@@ -62,7 +62,7 @@ fn token(rng: &mut StdRng) -> Vec<u8> {
         0 => "[".repeat(rng.random_range(0..20_000)),
         _ => format!(r#"{{"v":"{version}","rv":{revision},"start":"{start}"}}"#),
     };
-    damaged(rng, text)
+    maybe_corrupt(rng, text)
 }
 
 pub(crate) fn continue_token(rng: &mut StdRng) -> Vec<u8> {
@@ -72,7 +72,7 @@ pub(crate) fn continue_token(rng: &mut StdRng) -> Vec<u8> {
     } else {
         String::from_utf8_lossy(&inner).into_owned()
     };
-    let encoded = damaged(rng, text);
+    let encoded = maybe_corrupt(rng, text);
     truncate_input([b"limit=1&continue=".to_vec(), escaped(&encoded)].concat())
 }
 
@@ -167,7 +167,7 @@ pub(crate) fn accept(rng: &mut StdRng) -> Vec<u8> {
         let clauses: Vec<&str> = (0..rng.random_range(0..6)).map(|_| pick(rng, &CLAUSES)).collect();
         clauses.join(pick(rng, &[",", ", ", ";", ",,"]))
     };
-    let mut bytes = damaged(rng, text);
+    let mut bytes = maybe_corrupt(rng, text);
     bytes.retain(|byte| *byte == b'\t' || (*byte >= b' ' && *byte != 0x7f));
     truncate_input(bytes)
 }

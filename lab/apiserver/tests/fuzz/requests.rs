@@ -12,7 +12,7 @@ use service_lab_apiserver::server::{LabConfig, Portless};
 use tokio::runtime::Runtime;
 use tower::ServiceExt as _;
 
-use crate::targets::live;
+use crate::targets::existing_service;
 
 /// The maximum length of a response. The server holds only a few objects, so a longer response indicates a bug.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
@@ -32,6 +32,7 @@ fn start() -> Server {
         ..LabConfig::local()
     });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    // This router does not check the bearer token.
     let server = Server { router: lab.unwrap().trusting(), runtime };
     for name in ["a", "b", "c"] {
         let body = json!({"metadata": {"name": name, "labels": {"a0": "b"}}}).to_string();
@@ -42,7 +43,7 @@ fn start() -> Server {
             body.as_bytes(),
         );
     }
-    let mut service = live();
+    let mut service = existing_service();
     service["metadata"].as_object_mut().unwrap().remove("managedFields");
     let body = service.to_string();
     server.send_request(
@@ -75,8 +76,8 @@ impl Server {
             // The OpenAPI document gets a higher limit. Its size depends on the number of kinds, not on the request.
             let limit =
                 if path.starts_with("/openapi/") { 2 * MAX_RESPONSE_BYTES } else { MAX_RESPONSE_BYTES };
-            assert!(response_body.len() < limit, "a response of {} bytes", response_body.len());
-            // An invalid resource version is the only client error that gets a 500, as upstream.
+            assert!(response_body.len() < limit, "the response is too long: {} bytes", response_body.len());
+            // An invalid resource version is the only client error that gets a 500, as in upstream.
             let is_invalid_resource_version =
                 String::from_utf8_lossy(&response_body).contains("resourceVersion: Invalid value");
             assert!(

@@ -18,21 +18,21 @@ pub(crate) struct Target {
     pub(crate) input: fn(&mut StdRng) -> Vec<u8>,
     pub(crate) run: fn(&[u8]),
     /// The memory that an empty request may use.
-    pub(crate) base: usize,
+    pub(crate) base_memory: usize,
     /// The size of the existing object that the request changes.
-    pub(crate) extra_bytes: usize,
+    pub(crate) existing_object_bytes: usize,
 }
 
 pub(crate) fn targets() -> Vec<Target> {
-    let extra_bytes = live().to_string().len();
-    let target = |name, input, run| Target { name, input, run, base: 16 << 20, extra_bytes };
+    let existing_object_bytes = existing_service().to_string().len();
+    let target = |name, input, run| Target { name, input, run, base_memory: 16 << 20, existing_object_bytes };
     vec![
         target("json", bodies::json_body, |body| fuzz_decode(body, Media::Json)),
         target("yaml", bodies::yaml_body, |body| fuzz_decode(body, Media::Yaml)),
         target("protobuf", bodies::protobuf_body, |body| fuzz_decode(body, Media::Protobuf)),
         Target {
-            // As upstream, `copy` operations may add 3 MiB of JSON regardless of the size of the patch.
-            base: 96 << 20,
+            // As in upstream, `copy` operations may add 3 MiB of JSON regardless of the size of the patch.
+            base_memory: 96 << 20,
             ..target("json-patch", bodies::json_patch, |body| fuzz_patch(body, PatchForm::Json))
         },
         target("merge-patch", bodies::json_body, |body| fuzz_patch(body, PatchForm::Merge)),
@@ -46,7 +46,7 @@ pub(crate) fn targets() -> Vec<Target> {
         target("accept", queries::accept, requests::accept),
         target("create", bodies::json_body, requests::create),
         target("create-yaml", bodies::yaml_body, requests::create_yaml),
-        Target { base: 96 << 20, ..target("change", bodies::json_patch, requests::change) },
+        Target { base_memory: 96 << 20, ..target("change", bodies::json_patch, requests::change) },
         target("review", bodies::json_body, requests::review),
         target("delete-options", bodies::json_body, requests::delete),
     ]
@@ -62,8 +62,8 @@ fn kinds() -> [&'static KindSchema; 4] {
     ]
 }
 
-/// A Service with several ports, owners and managers.
-pub(crate) fn live() -> Value {
+/// Returns the existing Service that patches are applied to. It has two ports, an owner and two field managers.
+pub(crate) fn existing_service() -> Value {
     let entry = |manager: &str| {
         json!({"manager": manager, "operation": "Update", "apiVersion": "v1", "time": "2026-01-01T00:00:00Z",
                "fieldsType": "FieldsV1",
@@ -90,7 +90,7 @@ fn fuzz_decode(body: &[u8], media: Media) {
 }
 
 fn fuzz_patch(body: &[u8], form: PatchForm) {
-    assert_bounded_error(patch(kinds()[0], &live(), form, body, FieldValidation::Strict).err());
+    assert_bounded_error(patch(kinds()[0], &existing_service(), form, body, FieldValidation::Strict).err());
 }
 
 fn fuzz_apply(body: &[u8]) {
@@ -101,7 +101,7 @@ fn fuzz_apply(body: &[u8]) {
         now: "2026-01-01T00:00:00Z".parse().unwrap(),
         validation: FieldValidation::Strict,
     };
-    assert_bounded_error(apply(kinds()[0], Some(&live()), body, &context).err());
+    assert_bounded_error(apply(kinds()[0], Some(&existing_service()), body, &context).err());
     assert_bounded_error(apply(kinds()[0], None, body, &ApplyContext { force: true, ..context }).err());
 }
 
@@ -129,16 +129,16 @@ fn fuzz_field_selector(body: &[u8]) {
     }
 }
 
-/// Asserts that a selector's error message is at most a few times as long as the selector.
+/// Asserts that a selector's error message is shorter than 64 KiB plus eight times the length of the selector.
 fn assert_bounded_selector_error(error: &dyn std::fmt::Display, selector: &[u8]) {
     let length = error.to_string().len();
-    assert!(length < (64 << 10) + 8 * selector.len(), "a response of {length} bytes");
+    assert!(length < (64 << 10) + 8 * selector.len(), "the error is too long: {length} bytes");
 }
 
 /// Asserts that the size of an error response, including its causes, is bounded.
 fn assert_bounded_error<S: serde::Serialize>(rejected: Option<S>) {
     if let Some(status) = rejected {
         let length = serde_json::to_vec(&status).unwrap().len();
-        assert!(length < 1 << 20, "a response of {length} bytes");
+        assert!(length < 1 << 20, "the error is too long: {length} bytes");
     }
 }

@@ -34,7 +34,9 @@ impl<'a> Cursor<'a> {
     }
 
     /// Returns the next key of an object whose opening brace has been read, or `None` after the last key.
-    pub(super) fn next_member(&mut self, ended: &mut bool) -> Option<Cow<'a, str>> {
+    ///
+    /// `ended` is set once the closing brace has been read, so that later calls do not read past the object.
+    pub(super) fn next_key(&mut self, ended: &mut bool) -> Option<Cow<'a, str>> {
         if *ended {
             return None;
         }
@@ -67,24 +69,24 @@ impl<'a> Cursor<'a> {
     pub(super) fn string(&mut self) -> Cow<'a, str> {
         let start = self.offset;
         let mut end = start + 1;
-        let mut plain = true;
+        let mut is_escape_free = true;
         while let Some(c) = self.text.get(end) {
             match c {
                 b'"' => break,
                 b'\\' => {
-                    plain = false;
+                    is_escape_free = false;
                     end += 2;
                 }
                 _ => end += 1,
             }
         }
         self.offset = end + 1;
-        if plain {
+        if is_escape_free {
             return String::from_utf8_lossy(self.text.get(start + 1..end).unwrap_or_default());
         }
         let quoted = self.text.get(start..=end).unwrap_or_default();
         let quoted = String::from_utf8_lossy(quoted);
-        // A lone surrogate is the only escape that serde rejects and Go replaces.
+        // The JSON is valid, so serde fails only on a lone surrogate. Go replaces a lone surrogate with U+FFFD, and so does `unescape`.
         Cow::Owned(serde_json::from_str(&quoted).unwrap_or_else(|_| unescape(&quoted)))
     }
 
@@ -149,15 +151,15 @@ fn unescape(quoted: &str) -> String {
                 rest = &rest[at + 12..];
                 continue;
             }
-            let one = rest.get(at..end).unwrap_or_default();
+            let sequence = rest.get(at..end).unwrap_or_default();
             out.push_str(
-                &serde_json::from_str::<String>(&format!("\"{one}\""))
+                &serde_json::from_str::<String>(&format!("\"{sequence}\""))
                     .unwrap_or_else(|_| "\u{fffd}".to_owned()),
             );
             rest = rest.get(end..).unwrap_or_default();
         } else {
-            let one = rest.get(at..at + 2).unwrap_or_default();
-            out.push_str(&serde_json::from_str::<String>(&format!("\"{one}\"")).unwrap_or_default());
+            let sequence = rest.get(at..at + 2).unwrap_or_default();
+            out.push_str(&serde_json::from_str::<String>(&format!("\"{sequence}\"")).unwrap_or_default());
             rest = rest.get(at + 2..).unwrap_or_default();
         }
     }

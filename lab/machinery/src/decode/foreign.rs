@@ -2,13 +2,13 @@
 
 use crate::schema::{self, KindSchema};
 
-/// The group, version and kind of a body. A part that the body omits is taken from the requested resource.
+/// The group, version and kind of a body. If the body omits one of them, it is taken from the requested resource.
 #[derive(Debug)]
 pub(super) struct DeclaredKind {
     group: String,
     /// The version within the group.
     pub(super) version: String,
-    /// Kind.
+    /// The name of the kind, such as `Service`.
     pub(super) kind: String,
 }
 
@@ -22,15 +22,15 @@ impl DeclaredKind {
 /// The way in which a body does not match the resource.
 #[derive(Debug)]
 pub(super) enum KindMismatch {
-    /// The body has a different kind.
+    /// The body has a different kind. The string is the error message.
     Kind(String),
-    /// The body has the right kind in a different version.
+    /// The body has the right kind in a different version. The string is the error message.
     Version(String),
 }
 
-/// Kinds that upstream has registered. A body of such a kind gets a conversion error, not an unknown-kind error, even if the lab has no
-/// schema for the kind.
-const OTHER_KINDS: &[(&str, &str, &str)] = &[
+/// Kinds that upstream Kubernetes has registered, as (group, version, space-separated kinds). A body of such a kind gets a conversion
+/// error, not an unknown-kind error, even if this crate has no schema for the kind.
+const OTHER_UPSTREAM_KINDS: &[(&str, &str, &str)] = &[
     (
         "",
         "v1",
@@ -46,7 +46,8 @@ const OTHER_KINDS: &[(&str, &str, &str)] = &[
     ("storage.k8s.io", "v1", "StorageClass CSIDriver CSINode VolumeAttachment"),
 ];
 
-/// Older versions of served kinds that the API server still reads.
+/// Other versions of the served kinds, as (group, version, kind). A body in such a version gets a version-mismatch error, not an
+/// unknown-kind error.
 const OLDER_VERSIONS: &[(&str, &str, &str)] = &[
     ("discovery.k8s.io", "v1beta1", "EndpointSlice"),
     ("networking.k8s.io", "v1beta1", "ServiceCIDR"),
@@ -60,7 +61,7 @@ const OLDER_VERSIONS: &[(&str, &str, &str)] = &[
     ("", "v1", "Event"),
 ];
 
-/// Older versions that have the same fields as the served version and are accepted in place of the served version.
+/// Older versions that are accepted because they have the same fields as the served version.
 const COMPATIBLE_VERSIONS: &[(&str, &str, &str)] = &[("policy", "v1beta1", "Eviction")];
 
 /// Fills in a missing `apiVersion` or `kind` from the expected schema.
@@ -89,12 +90,12 @@ pub(super) fn check(expected: &'static KindSchema, declared: &DeclaredKind) -> R
     let is_listed = |list: &[(&str, &str, &str)], kind: &str| {
         list.iter().any(|(g, v, kinds)| g == group && v == version && kinds.split(' ').any(|k| k == kind))
     };
-    // A list kind is known if the kind of its items is known.
+    // A list kind counts as registered if the kind of its items is registered.
     let item = kind.strip_suffix("List").unwrap_or(kind);
-    let known = schema::find(group, version, item).is_some()
-        || is_listed(OTHER_KINDS, item)
+    let is_registered = schema::find(group, version, item).is_some()
+        || is_listed(OTHER_UPSTREAM_KINDS, item)
         || is_listed(OLDER_VERSIONS, item);
-    if !known {
+    if !is_registered {
         return Err(KindMismatch::Kind(format!(
             "no kind {kind:?} is registered for version {api_version:?} in scheme \"pkg/api/legacyscheme/scheme.go:30\""
         )));

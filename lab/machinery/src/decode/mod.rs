@@ -1,7 +1,7 @@
 //! Decodes JSON, YAML and protobuf request bodies into typed objects. It detects unknown fields, duplicate fields and type errors, and
 //! normalizes the object as a round trip through Go's types would.
 //!
-//! The module is pure. It uses the schema of a kind, but never its validation or defaulting rules.
+//! The module does no I/O. It uses the schema of a kind, but does not apply the kind's validation or defaulting rules.
 
 use std::borrow::Cow;
 
@@ -60,7 +60,7 @@ pub struct Decoded {
 
 /// Decodes a body into an object of `kind`.
 ///
-/// The body may omit `apiVersion` and `kind`. In the result, both fields are always set from the schema `kind`.
+/// The body may omit `apiVersion` and `kind`. In the result, both fields always have the values from the schema.
 ///
 /// # Errors
 /// Returns the API server's 400 `Status` if the body is not an object of this kind.
@@ -156,7 +156,7 @@ fn as_json<'a>(kind: &KindSchema, body: &'a [u8], media: Media) -> Result<JsonWi
     }
 }
 
-/// Converts an object that did not come from a request body to the serialized form of its kind.
+/// Normalizes an already parsed object, as a round trip through Go's types would.
 ///
 /// # Errors
 /// Returns Go's error message for the first value that does not match its type.
@@ -185,10 +185,10 @@ pub(crate) fn value(text: &[u8]) -> Result<Value, String> {
 }
 
 /// Converts floats without a fractional part to integers, as Go does when it fills a struct from a map.
-pub(crate) fn integral(value: &mut Value) {
+pub(crate) fn whole_floats_to_integers(value: &mut Value) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(integral),
-        Value::Object(map) => map.values_mut().for_each(integral),
+        Value::Array(items) => items.iter_mut().for_each(whole_floats_to_integers),
+        Value::Object(map) => map.values_mut().for_each(whole_floats_to_integers),
         Value::Number(number) => {
             if let Some(whole) = number.as_f64().filter(|f| number.is_f64() && f.fract() == 0.0) {
                 // A number outside the range of `i64` stays a float.

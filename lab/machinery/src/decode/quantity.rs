@@ -4,6 +4,7 @@
 const FORMAT_ERROR: &str =
     "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'";
 
+/// Each suffix with its power of ten. The last entry is not a real suffix, so `parse_exponent` skips it.
 const DECIMAL_SUFFIXES: [(&str, i32); 11] = [
     ("n", -9),
     ("u", -6),
@@ -17,6 +18,7 @@ const DECIMAL_SUFFIXES: [(&str, i32); 11] = [
     ("E", 18),
     ("", 21),
 ];
+/// Each suffix with its power of two.
 const BINARY_SUFFIXES: [(&str, u32); 6] =
     [("Ki", 10), ("Mi", 20), ("Gi", 30), ("Ti", 40), ("Pi", 50), ("Ei", 60)];
 
@@ -50,6 +52,7 @@ fn signed(sign: &str, text: String) -> String {
     if text == "0" { text } else { format!("{sign}{text}") }
 }
 
+/// Returns the power of ten that `suffix` stands for, and whether the suffix is in scientific notation (`e3`).
 fn parse_exponent(suffix: &str) -> Option<(i32, bool)> {
     if let Some((_, exponent)) = DECIMAL_SUFFIXES.iter().take(10).find(|(s, _)| *s == suffix) {
         return Some((*exponent, false));

@@ -15,7 +15,7 @@ pub enum SyntaxError {
     /// The input ends too early.
     #[error("unexpected end of JSON input")]
     End,
-    /// A byte that is not allowed at its position.
+    /// A byte that is not allowed at its position, and Go's description of that position.
     #[error("invalid character {} {}", quote(*.0), .1)]
     Character(u8, &'static str),
     /// The input is nested more than 10,000 levels deep.
@@ -45,11 +45,11 @@ fn quote(c: u8) -> String {
     }
 }
 
-const VALUE: &str = "looking for beginning of value";
+const EXPECTED_VALUE: &str = "looking for beginning of value";
 
 /// Checks that `text` is one JSON value.
 pub fn check(text: &[u8]) -> Result<(), SyntaxError> {
-    let mut scan = Scan { text, at: 0 };
+    let mut scan = Scanner { text, at: 0 };
     // One entry for each open container: `true` for an object, `false` for an array.
     let mut open: Vec<bool> = Vec::new();
     let mut containers = 0;
@@ -81,7 +81,7 @@ pub fn check(text: &[u8]) -> Result<(), SyntaxError> {
             b't' => scan.literal(b"true", "literal true")?,
             b'f' => scan.literal(b"false", "literal false")?,
             b'n' => scan.literal(b"null", "literal null")?,
-            c => return Err(SyntaxError::Character(c, VALUE)),
+            c => return Err(SyntaxError::Character(c, EXPECTED_VALUE)),
         }
         // A value has ended, so close every container that ends here.
         loop {
@@ -107,12 +107,12 @@ pub fn check(text: &[u8]) -> Result<(), SyntaxError> {
     }
 }
 
-struct Scan<'a> {
+struct Scanner<'a> {
     text: &'a [u8],
     at: usize,
 }
 
-impl Scan<'_> {
+impl Scanner<'_> {
     fn peek_token(&mut self) -> Option<u8> {
         while let Some(b' ' | b'\t' | b'\n' | b'\r') = self.text.get(self.at) {
             self.at += 1;
@@ -205,7 +205,7 @@ impl Scan<'_> {
         for (at, expected) in word.iter().enumerate().skip(1) {
             let c = self.next()?;
             if c != *expected {
-                return Err(SyntaxError::Character(c, expecting(name, at)));
+                return Err(SyntaxError::Character(c, literal_context(name, at)));
             }
         }
         Ok(())
@@ -213,7 +213,7 @@ impl Scan<'_> {
 }
 
 /// Returns Go's description of a position inside a literal.
-fn expecting(name: &'static str, at: usize) -> &'static str {
+fn literal_context(name: &'static str, at: usize) -> &'static str {
     match (name, at) {
         ("literal true", 1) => "in literal true (expecting 'r')",
         ("literal true", 2) => "in literal true (expecting 'u')",

@@ -20,11 +20,15 @@ pub(crate) fn micros(time: Timestamp) -> String {
     time.to_zoned(TimeZone::UTC).strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string()
 }
 
-/// One numeric component of a time: its number of digits, its part of Go's layout, and the separator that follows it. A component with a
-/// fixed range also has that range, and a name for the "out of range" error.
-type Part = (usize, &'static str, &'static str, Option<(RangeInclusive<u32>, &'static str)>);
+/// One numeric component of a time, such as the month. The fields are:
+///
+/// 1. The number of digits.
+/// 2. The component's placeholder in Go's layout string.
+/// 3. The separator that follows the component.
+/// 4. The valid range and the component's name for the "out of range" error, if the range is fixed.
+type Component = (usize, &'static str, &'static str, Option<(RangeInclusive<u32>, &'static str)>);
 
-const PARTS: [Part; 6] = [
+const COMPONENTS: [Component; 6] = [
     (4, "2006", "-", None),
     (2, "01", "-", Some((1..=12, "month"))),
     // The day has no fixed range. `parse_as` checks at the end whether the day exists in that month.
@@ -48,7 +52,7 @@ pub(super) fn parse_micros(text: &str) -> Result<Timestamp, String> {
 }
 
 fn parse_as(text: &str, layout: &str) -> Result<Timestamp, String> {
-    let failed = |rest: &str, part: &str| {
+    let cannot_parse = |rest: &str, part: &str| {
         Err(format!(
             "parsing time {} as {}: cannot parse {} as {}",
             quoted(text),
@@ -57,27 +61,27 @@ fn parse_as(text: &str, layout: &str) -> Result<Timestamp, String> {
             quoted(part)
         ))
     };
-    let rejected = |why: &str| format!("parsing time {}: {why}", quoted(text));
+    let invalid_time = |reason: &str| format!("parsing time {}: {reason}", quoted(text));
     let mut rest = text;
-    for (digits, part, separator, range) in PARTS {
+    for (digits, part, separator, range) in COMPONENTS {
         if rest.len() < digits || !rest.bytes().take(digits).all(|b| b.is_ascii_digit()) {
-            return failed(rest, part);
+            return cannot_parse(rest, part);
         }
         let number = rest[..digits].parse().unwrap_or(u32::MAX);
         if let Some((_, name)) = range.filter(|(range, _)| !range.contains(&number)) {
-            return Err(rejected(&format!("{name} out of range")));
+            return Err(invalid_time(&format!("{name} out of range")));
         }
         rest = &rest[digits..];
         match rest.strip_prefix(separator) {
             Some(tail) => rest = tail,
-            None => return failed(rest, separator),
+            None => return cannot_parse(rest, separator),
         }
     }
     let zone = match rest.strip_prefix('.') {
         fraction if layout == MICRO_LAYOUT => {
             let digits = fraction.and_then(|fraction| fraction.get(..MICRO_DIGITS));
             if !digits.is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_digit())) {
-                return failed(rest, ".000000");
+                return cannot_parse(rest, ".000000");
             }
             &rest[1 + MICRO_DIGITS..]
         }
@@ -86,12 +90,12 @@ fn parse_as(text: &str, layout: &str) -> Result<Timestamp, String> {
         }
         _ => rest,
     };
-    let Some(length) = zone_length(zone) else { return failed(zone, "Z07:00") };
+    let Some(length) = zone_length(zone) else { return cannot_parse(zone, "Z07:00") };
     let (_, extra) = zone.split_at(length);
     if !extra.is_empty() {
-        return Err(rejected(&format!("extra text: {}", quoted(extra))));
+        return Err(invalid_time(&format!("extra text: {}", quoted(extra))));
     }
-    text.parse().map_err(|_| rejected("day out of range"))
+    text.parse().map_err(|_| invalid_time("day out of range"))
 }
 
 /// Returns the length of the zone offset at the start of `text`.

@@ -12,7 +12,8 @@ use crate::schema::{Field, ListType, MapType, Omit, Scalar, StructType, Type};
 
 /// Go keeps at most this many strict decoding errors (unknown and duplicate fields).
 const MAX_STRICT_ERRORS: usize = 100;
-/// The maximum length of a field path in an error. Longer paths are truncated, because a body can cause one error for each of its keys.
+/// The maximum length of a field path in an error. Longer paths are truncated, because each error repeats its path and a body can cause
+/// many errors.
 const MAX_PATH: usize = 512;
 /// The maximum nesting depth of untyped values (`fieldsV1`). The schema limits the depth of typed values.
 const MAX_UNTYPED_DEPTH: usize = 200;
@@ -21,12 +22,12 @@ const MAX_UNTYPED_DEPTH: usize = 200;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TypeError {
     /// The JSON value has a different type than the Go field.
-    #[error("json: cannot unmarshal {value} into Go {} of type {go}", error_location(.strukt, .path))]
+    #[error("json: cannot unmarshal {value} into Go {} of type {go}", error_location(.go_struct, .path))]
     Mismatch {
         /// Go's description of the value that was sent, such as `string` or `number 80.5`.
         value: String,
         /// The name of the innermost Go struct that contains the value. It is empty at the top level.
-        strukt: &'static str,
+        go_struct: &'static str,
         /// JSON names of the fields down to the value, joined by dots.
         path: String,
         /// The Go type that was expected.
@@ -34,7 +35,7 @@ pub(crate) enum TypeError {
         /// The `reflect.Kind` of that type, such as `struct`, `slice` or `int32`. It is `json` for types with their own unmarshaler.
         kind: &'static str,
     },
-    /// A string that its Go type cannot parse.
+    /// Any other error, with its message, such as a string that is not a valid time or quantity.
     #[error("{0}")]
     Custom(String),
 }
@@ -49,7 +50,7 @@ impl TypeError {
     }
 
     /// Returns Go's message for a value that is converted from a map (as in a strategic merge patch) instead of parsed from JSON.
-    pub(crate) fn of_map(&self) -> String {
+    pub(crate) fn map_conversion_message(&self) -> String {
         let TypeError::Mismatch { value, go, kind, .. } = self else { return self.to_string() };
         let (sent, number) =
             value.split_once(' ').map_or((value.as_str(), ""), |(sent, number)| (sent, number));
@@ -72,8 +73,8 @@ impl TypeError {
     }
 }
 
-fn error_location(strukt: &str, path: &str) -> String {
-    if path.is_empty() { "value".to_owned() } else { format!("struct field {strukt}.{path}") }
+fn error_location(go_struct: &str, path: &str) -> String {
+    if path.is_empty() { "value".to_owned() } else { format!("struct field {go_struct}.{path}") }
 }
 
 /// The non-fatal problems found during decoding.
@@ -83,24 +84,24 @@ pub(crate) struct Findings {
     pub(crate) strict: Vec<String>,
 }
 
-/// Reads `text`, which must be valid JSON, as an instance of the Go struct `strukt`.
+/// Reads `text`, which must be valid JSON, as an instance of the Go struct `go_struct`.
 pub(crate) fn read(
-    strukt: &'static StructType,
+    go_struct: &'static StructType,
     text: &[u8],
 ) -> Result<(Map<String, Value>, Findings), TypeError> {
     let mut reader = Reader {
         cursor: Cursor::new(text),
         path: Vec::with_capacity(8),
-        strukt: "",
+        go_struct: "",
         findings: Findings::default(),
     };
     let map = match reader.cursor.peek() {
-        b'{' => reader.fields(strukt)?,
+        b'{' => reader.fields(go_struct)?,
         b'n' => {
             reader.cursor.skip();
-            strukt.always.clone()
+            go_struct.always.clone()
         }
-        _ => return Err(reader.mismatch(&Type::Scalar(Scalar::Any, strukt.name))),
+        _ => return Err(reader.mismatch(&Type::Scalar(Scalar::Any, go_struct.name))),
     };
     Ok((map, reader.findings))
 }
@@ -108,7 +109,7 @@ pub(crate) fn read(
 /// Returns the top-level `apiVersion` and `kind` of `text`, which must be valid JSON.
 pub(crate) fn type_meta(text: &[u8]) -> Result<(String, String), TypeError> {
     let mut reader =
-        Reader { cursor: Cursor::new(text), path: Vec::new(), strukt: "", findings: Findings::default() };
+        Reader { cursor: Cursor::new(text), path: Vec::new(), go_struct: "", findings: Findings::default() };
     let (mut api_version, mut kind) = (String::new(), String::new());
     match reader.cursor.peek() {
         b'{' => {}
@@ -120,7 +121,7 @@ pub(crate) fn type_meta(text: &[u8]) -> Result<(String, String), TypeError> {
     }
     reader.cursor.step();
     let mut ended = false;
-    while let Some(name) = reader.cursor.next_member(&mut ended) {
+    while let Some(name) = reader.cursor.next_key(&mut ended) {
         // Go reads these two fields in a separate pass, which is case-insensitive.
         let slot = if name.eq_ignore_ascii_case("apiVersion") {
             Some((&mut api_version, "apiVersion"))
@@ -141,10 +142,10 @@ pub(crate) fn type_meta(text: &[u8]) -> Result<(String, String), TypeError> {
     Ok((api_version, kind))
 }
 
-/// Returns Go's strict decoding errors for the duplicate keys at any depth of a patch. `text` must be valid JSON.
+/// Finds the duplicate keys at any depth of a patch, and returns them as Go's strict decoding errors. `text` must be valid JSON.
 pub(crate) fn duplicates(text: &[u8]) -> Vec<String> {
     let mut reader =
-        Reader { cursor: Cursor::new(text), path: Vec::new(), strukt: "", findings: Findings::default() };
+        Reader { cursor: Cursor::new(text), path: Vec::new(), go_struct: "", findings: Findings::default() };
     // The only possible error is that the depth limit was reached. It is ignored, and the duplicates found until then are returned.
     let _ = reader.untyped_value(0);
     reader.findings.strict
@@ -161,19 +162,20 @@ struct Reader<'a> {
     cursor: Cursor<'a>,
     path: Vec<Segment<'a>>,
     /// The innermost Go struct.
-    strukt: &'static str,
+    go_struct: &'static str,
     findings: Findings,
 }
 
 impl<'a> Reader<'a> {
-    fn fields(&mut self, strukt: &'static StructType) -> Result<Map<String, Value>, TypeError> {
-        let outer = std::mem::replace(&mut self.strukt, strukt.name);
+    fn fields(&mut self, go_struct: &'static StructType) -> Result<Map<String, Value>, TypeError> {
+        let outer = std::mem::replace(&mut self.go_struct, go_struct.name);
         let mut map = Map::new();
+        // One bit for each field of the struct, set once the field has been read.
         let mut seen = 0_u128;
         self.cursor.step();
         let mut ended = false;
-        while let Some(name) = self.cursor.next_member(&mut ended) {
-            let Some((at, field)) = strukt.field(&name) else {
+        while let Some(name) = self.cursor.next_key(&mut ended) {
+            let Some((at, field)) = go_struct.field(&name) else {
                 self.record_strict_error("unknown", Segment::Key(name));
                 self.cursor.skip();
                 continue;
@@ -189,12 +191,12 @@ impl<'a> Reader<'a> {
             self.path.pop();
             insert_field(&mut map, field, value, is_duplicate);
         }
-        for (name, zero) in &strukt.always {
+        for (name, zero) in &go_struct.always {
             if !map.contains_key(name) {
                 map.insert(name.clone(), zero.clone());
             }
         }
-        self.strukt = outer;
+        self.go_struct = outer;
         Ok(map)
     }
 
@@ -207,8 +209,8 @@ impl<'a> Reader<'a> {
         }
         match (ty, first) {
             (Type::Struct(_), b'{') => {
-                let strukt = ty.as_struct().ok_or_else(|| TypeError::Custom("no struct".to_owned()))?;
-                Ok(Some(Value::Object(self.fields(strukt)?)))
+                let go_struct = ty.as_struct().ok_or_else(|| TypeError::Custom("no struct".to_owned()))?;
+                Ok(Some(Value::Object(self.fields(go_struct)?)))
             }
             (Type::List(list), b'[') => self.list(list).map(Some),
             (Type::Map(map), b'{') => self.map(map).map(Some),
@@ -233,7 +235,7 @@ impl<'a> Reader<'a> {
         let mut entries = Map::new();
         self.cursor.step();
         let mut ended = false;
-        while let Some(key) = self.cursor.next_member(&mut ended) {
+        while let Some(key) = self.cursor.next_key(&mut ended) {
             let owned = key.clone().into_owned();
             if entries.contains_key(&owned) {
                 self.record_strict_error("duplicate", Segment::Key(key.clone()));
@@ -304,7 +306,7 @@ impl<'a> Reader<'a> {
                 let mut map = Map::new();
                 self.cursor.step();
                 let mut ended = false;
-                while let Some(key) = self.cursor.next_member(&mut ended) {
+                while let Some(key) = self.cursor.next_key(&mut ended) {
                     let owned = key.clone().into_owned();
                     if map.contains_key(&owned) {
                         self.record_strict_error("duplicate", Segment::Key(key.clone()));
@@ -347,7 +349,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn record_strict_error(&mut self, what: &str, last: Segment<'a>) {
+    fn record_strict_error(&mut self, problem: &str, last: Segment<'a>) {
         if self.findings.strict.len() >= MAX_STRICT_ERRORS {
             return;
         }
@@ -369,7 +371,7 @@ impl<'a> Reader<'a> {
             }
         }
         self.path.pop();
-        let text = format!("{what} field {path:?}");
+        let text = format!("{problem} field {path:?}");
         if !self.findings.strict.contains(&text) {
             self.findings.strict.push(text);
         }
@@ -395,7 +397,7 @@ impl<'a> Reader<'a> {
                 push_path_segment(&mut path, name);
             }
         }
-        TypeError::Mismatch { value, strukt: self.strukt, path, go: ty.go_name(), kind: go_kind(ty) }
+        TypeError::Mismatch { value, go_struct: self.go_struct, path, go: ty.go_name(), kind: go_kind(ty) }
     }
 }
 

@@ -21,10 +21,10 @@ const MAX_DEPTH: usize = 64;
 pub fn to_json(body: &[u8]) -> Result<(Vec<u8>, Vec<String>), String> {
     let text = std::str::from_utf8(body).map_err(|_| "yaml: invalid leading UTF-8 octet".to_owned())?;
     let text = first_document(text);
-    let mut findings = Vec::new();
+    let mut duplicate_key_errors = Vec::new();
     let value = match parse(text, DuplicateKeyPolicy::Error) {
         Err(Error::DuplicateMappingKey { key, location }) => {
-            findings.push(format!(
+            duplicate_key_errors.push(format!(
                 "{DUPLICATE_KEY_PREFIX}line {}: key {:?} already set in map",
                 location.line(),
                 key.unwrap_or_default()
@@ -35,9 +35,9 @@ pub fn to_json(body: &[u8]) -> Result<(Vec<u8>, Vec<String>), String> {
     };
     let mut value = value.map_err(|error| describe_error(&error))?;
     // Go writes a number without a fraction as an integer.
-    super::integral(&mut value);
+    super::whole_floats_to_integers(&mut value);
     let json = serde_json::to_vec(&value).map_err(|e| e.to_string())?;
-    Ok((json, findings))
+    Ok((json, duplicate_key_errors))
 }
 
 /// The prefix of a duplicate-key message when it is reported as an error.
@@ -81,7 +81,7 @@ fn describe_error(error: &Error) -> String {
     }
 }
 
-/// Returns the text up to the line that starts a second document or ends the first.
+/// Returns the first YAML document of `text`. It ends before a `...` line, or before the `---` line that starts a second document.
 fn first_document(text: &str) -> &str {
     let is_marker = |line: &str, marker: &str| {
         line.strip_prefix(marker).is_some_and(|rest| rest.is_empty() || rest.starts_with([' ', '\t']))
@@ -142,28 +142,28 @@ mod tests {
     #[case("---\n# none\n---\na: 1\n", "null")]
     #[case("a: |\n  x\n  ---\n  y\n...\nb: 2\n", r#"{"a":"x\n---\ny\n"}"#)]
     fn the_first_document_is_converted_to_json(#[case] yaml: &str, #[case] json: &str) {
-        let (text, findings) = to_json(yaml.as_bytes()).unwrap();
+        let (text, duplicate_key_errors) = to_json(yaml.as_bytes()).unwrap();
         assert_eq!(String::from_utf8(text).unwrap(), json);
-        assert!(findings.is_empty());
+        assert!(duplicate_key_errors.is_empty());
     }
 
     #[test]
     fn the_last_duplicate_key_wins() {
-        let (text, findings) = to_json(b"a: 1\nb: 2\na: 3\n").unwrap();
+        let (text, duplicate_key_errors) = to_json(b"a: 1\nb: 2\na: 3\n").unwrap();
         assert_eq!(text, br#"{"a":3,"b":2}"#);
-        assert_eq!(findings, ["yaml: unmarshal errors:\n  line 3: key \"a\" already set in map"]);
-        assert_eq!(warning(findings[0].clone()), "line 3: key \"a\" already set in map");
+        assert_eq!(duplicate_key_errors, ["yaml: unmarshal errors:\n  line 3: key \"a\" already set in map"]);
+        assert_eq!(warning(duplicate_key_errors[0].clone()), "line 3: key \"a\" already set in map");
     }
 
     #[test]
     fn excessive_alias_expansion_is_rejected() {
-        let mut doubling = vec!["a0: &a0 x".to_owned()];
+        let mut lines = vec!["a0: &a0 x".to_owned()];
         for at in 1..8 {
             let uses = vec![format!("*a{}", at - 1); 10].join(",");
-            doubling.push(format!("a{at}: &a{at} [{uses}]"));
+            lines.push(format!("a{at}: &a{at} [{uses}]"));
         }
         let excessive = "yaml: document contains excessive aliasing";
-        assert_eq!(to_json(doubling.join("\n").as_bytes()).unwrap_err(), excessive);
+        assert_eq!(to_json(lines.join("\n").as_bytes()).unwrap_err(), excessive);
         let long = format!("a: &a {}\nb: [{}]\n", "x".repeat(50_000), vec!["*a"; 90].join(","));
         assert_eq!(to_json(long.as_bytes()).unwrap_err(), excessive);
     }
@@ -171,8 +171,8 @@ mod tests {
     #[test]
     fn a_document_with_too_many_anchors_is_rejected() {
         let many: Vec<String> = (0..80_000).map(|at| format!("k{at}: &a{at} x")).collect();
-        let rejected = to_json(many.join("\n").as_bytes()).unwrap_err();
-        assert!(rejected.starts_with("yaml: document has too many nodes, anchors"), "{rejected}");
+        let error = to_json(many.join("\n").as_bytes()).unwrap_err();
+        assert!(error.starts_with("yaml: document has too many nodes, anchors"), "{error}");
     }
 
     #[rstest]
@@ -183,12 +183,12 @@ mod tests {
         let nested = |depth: usize| format!("a: {}1{}", open.repeat(depth), close.repeat(depth));
         let levels = open.matches(['[', '{']).count();
         // Three quarters of a thread's default stack are enough, even in an unoptimized build.
-        let deep = std::thread::Builder::new().stack_size(3 << 19);
-        let read = deep.spawn(move || to_json(nested((MAX_DEPTH - 1) / levels).as_bytes())).unwrap();
-        assert!(read.join().unwrap().is_ok());
+        let builder = std::thread::Builder::new().stack_size(3 << 19);
+        let parser = builder.spawn(move || to_json(nested((MAX_DEPTH - 1) / levels).as_bytes())).unwrap();
+        assert!(parser.join().unwrap().is_ok());
         let nested = |depth: usize| format!("a: {}1{}", open.repeat(depth), close.repeat(depth));
-        let rejected = to_json(nested(MAX_DEPTH).as_bytes()).unwrap_err();
-        assert_eq!(rejected, "yaml: exceeded max depth of 64");
+        let error = to_json(nested(MAX_DEPTH).as_bytes()).unwrap_err();
+        assert_eq!(error, "yaml: exceeded max depth of 64");
         assert!(to_json(nested(100_000).as_bytes()).is_err());
     }
 

@@ -25,7 +25,7 @@ impl Changes {
 }
 
 /// The metadata fields that the server controls. They have no field manager.
-const UNOWNED: [&str; 9] = [
+const SERVER_CONTROLLED_METADATA: [&str; 9] = [
     "name",
     "namespace",
     "creationTimestamp",
@@ -39,11 +39,11 @@ const UNOWNED: [&str; 9] = [
 
 /// Returns whether this field of `metadata` never has a field manager.
 pub(crate) fn is_unowned(name: &str) -> bool {
-    UNOWNED.contains(&name)
+    SERVER_CONTROLLED_METADATA.contains(&name)
 }
 
-/// Returns the paths that a write through `subresource` resets before the object is stored. The manager of the write does not become the
-/// owner of these paths.
+/// Returns the paths that cannot be changed through `subresource`, such as `spec` for the `status` subresource. The server resets these
+/// paths before it stores the object, so the manager of the write does not become their owner.
 pub(crate) fn reset_paths(
     kind: &KindSchema,
     subresource: Option<&str>,
@@ -60,7 +60,7 @@ pub(crate) fn reset_paths(
 }
 
 /// Compares two objects of a kind. The comparison ignores `kind`, `apiVersion`, the metadata that the server controls, and the fields that
-/// the write resets.
+/// cannot be changed through `subresource` (see [`reset_paths`]).
 pub(crate) fn compare(
     kind: &'static KindSchema,
     old: &Value,
@@ -75,7 +75,10 @@ pub(crate) fn compare(
             continue;
         }
         // A top-level field that is reset as a whole does not need to be compared.
-        if resets.iter().any(|path| matches!(path, [one] if one.strip_prefix("f:") == Some(field.name))) {
+        if resets
+            .iter()
+            .any(|path| matches!(path, [element] if element.strip_prefix("f:") == Some(field.name)))
+        {
             continue;
         }
         if field.name == "metadata" {
@@ -86,16 +89,16 @@ pub(crate) fn compare(
         }
     }
     for path in resets.iter().filter(|path| path.len() > 1) {
-        super::set::remove_below(&mut changes.changed, path);
-        super::set::remove_below(&mut changes.removed, path);
+        super::set::remove_subtree(&mut changes.changed, path);
+        super::set::remove_subtree(&mut changes.removed, path);
     }
     changes
 }
 
 fn compare_metadata(field: &Field, old: Option<&Value>, new: Option<&Value>, changes: &mut Changes) {
-    let Some(strukt) = field.ty.as_struct() else { return };
+    let Some(struct_type) = field.ty.as_struct() else { return };
     let mut inner = Changes::default();
-    for field in strukt.fields.iter().filter(|f| !is_unowned(f.name)) {
+    for field in struct_type.fields.iter().filter(|f| !is_unowned(f.name)) {
         let pair = (old.and_then(|o| o.get(field.name)), new.and_then(|n| n.get(field.name)));
         compare_member(&field.ty, pair, Element::Field(field.name), &mut inner);
     }
@@ -121,6 +124,7 @@ impl Element<'_> {
     }
 }
 
+/// The old and the new value at one path. `None` means that the value is absent.
 type Pair<'a> = (Option<&'a Value>, Option<&'a Value>);
 
 /// Compares one member of a struct, map or list, and records the difference under its path element.
@@ -142,6 +146,7 @@ fn compare_member(ty: &Type, pair: Pair<'_>, element: Element<'_>, out: &mut Cha
     }
 }
 
+/// Like `compare_values`, for a value that is compared as a whole.
 fn leaf_change(pair: Pair<'_>) -> (Node, Node) {
     match pair {
         (Some(_), None) => (Node::default(), Node::leaf()),
@@ -150,17 +155,18 @@ fn leaf_change(pair: Pair<'_>) -> (Node, Node) {
     }
 }
 
+/// Compares two different values. Returns the added or modified paths first, and the removed paths second.
 fn compare_values(ty: &Type, pair: Pair<'_>) -> (Node, Node) {
     let mut inner = Changes::default();
     match ty {
         Type::Scalar(..) => return leaf_change(pair),
         Type::Struct(_) => {
-            let Some(strukt) = ty.as_struct() else { return leaf_change(pair) };
+            let Some(struct_type) = ty.as_struct() else { return leaf_change(pair) };
             let (old, new) = maps(pair);
-            if strukt.atomic || (is_missing_or_empty(old) && is_missing_or_empty(new)) {
+            if struct_type.atomic || (is_missing_or_empty(old) && is_missing_or_empty(new)) {
                 return leaf_change(pair);
             }
-            compare_fields(strukt, old, new, &mut inner);
+            compare_fields(struct_type, old, new, &mut inner);
         }
         Type::Map(map) => {
             let (old, new) = maps(pair);
@@ -205,12 +211,12 @@ fn items(value: Option<&Value>) -> &[Value] {
 }
 
 fn compare_fields(
-    strukt: &'static StructType,
+    struct_type: &'static StructType,
     old: Option<&Map<String, Value>>,
     new: Option<&Map<String, Value>>,
     out: &mut Changes,
 ) {
-    for field in &strukt.fields {
+    for field in &struct_type.fields {
         let pair = (old.and_then(|o| o.get(field.name)), new.and_then(|n| n.get(field.name)));
         if let (None, None) = pair {
             continue;
@@ -220,10 +226,10 @@ fn compare_fields(
 }
 
 fn compare_lists(list: &ListType, old: &[Value], new: &[Value], out: &mut Changes) {
-    let (old, new) = (Keyed::of(list, old), Keyed::of(list, new));
+    let (old, new) = (GroupedItems::new(list, old), GroupedItems::new(list, new));
     for (key, new_items) in &new.items {
         match (old.get(key), new_items.as_slice()) {
-            ([], [one]) => compare_member(&list.item, (None, Some(one)), Element::Item(key), out),
+            ([], [item]) => compare_member(&list.item, (None, Some(item)), Element::Item(key), out),
             ([old], [new]) => compare_member(&list.item, (Some(old), Some(new)), Element::Item(key), out),
             // Items with the same key are compared as a group.
             (before, after) if before != after => Node::leaf().put(&mut out.changed, key.as_str()),
@@ -232,7 +238,7 @@ fn compare_lists(list: &ListType, old: &[Value], new: &[Value], out: &mut Change
     }
     for (key, old_items) in old.items.iter().filter(|(key, _)| new.get(key).is_empty()) {
         match old_items.as_slice() {
-            [one] => compare_member(&list.item, (Some(one), None), Element::Item(key), out),
+            [item] => compare_member(&list.item, (Some(item), None), Element::Item(key), out),
             _ => Node::leaf().put(&mut out.removed, key.as_str()),
         }
     }
@@ -240,32 +246,32 @@ fn compare_lists(list: &ListType, old: &[Value], new: &[Value], out: &mut Change
 
 /// The items of a list grouped by path element, in order of first appearance.
 #[derive(Debug)]
-pub(crate) struct Keyed<'a> {
+pub(crate) struct GroupedItems<'a> {
     /// Each path element with the items that have it.
     pub(crate) items: Vec<(String, SmallVec<[&'a Value; 1]>)>,
     /// The position of each element in `items`. The index is only built for lists that are too long for a linear search.
     index: HashMap<String, usize>,
 }
 
-impl<'a> Keyed<'a> {
+impl<'a> GroupedItems<'a> {
     const MAX_LINEAR_SEARCH: usize = 16;
 
     /// Groups the items of a list.
-    pub(crate) fn of(list: &ListType, items: &'a [Value]) -> Self {
-        let mut keyed = Keyed { items: Vec::with_capacity(items.len()), index: HashMap::new() };
+    pub(crate) fn new(list: &ListType, items: &'a [Value]) -> Self {
+        let mut grouped = GroupedItems { items: Vec::with_capacity(items.len()), index: HashMap::new() };
         for item in items {
             let key = item_element(list, item);
-            let known = keyed.position(&key);
-            if let Some((_, same)) = known.and_then(|at| keyed.items.get_mut(at)) {
-                same.push(item);
+            let position = grouped.position(&key);
+            if let Some((_, group)) = position.and_then(|at| grouped.items.get_mut(at)) {
+                group.push(item);
                 continue;
             }
             if items.len() > Self::MAX_LINEAR_SEARCH {
-                keyed.index.insert(key.clone(), keyed.items.len());
+                grouped.index.insert(key.clone(), grouped.items.len());
             }
-            keyed.items.push((key, smallvec![item]));
+            grouped.items.push((key, smallvec![item]));
         }
-        keyed
+        grouped
     }
 
     fn position(&self, key: &str) -> Option<usize> {
@@ -286,7 +292,7 @@ impl<'a> Keyed<'a> {
 pub(crate) fn item_element(list: &ListType, item: &Value) -> String {
     use std::fmt::Write as _;
     let ListKind::Map(keys) = &list.kind else { return format!("v:{item}") };
-    let strukt = list.item.as_struct();
+    let struct_type = list.item.as_struct();
     let mut element = String::with_capacity(40);
     element.push_str("k:{");
     for key in keys {
@@ -294,7 +300,7 @@ pub(crate) fn item_element(list: &ListType, item: &Value) -> String {
         let value = if let Some(value) = item.get(key) {
             value
         } else {
-            default = strukt.and_then(|s| key_default(s, key)).unwrap_or(Value::Null);
+            default = struct_type.and_then(|s| key_default(s, key)).unwrap_or(Value::Null);
             &default
         };
         if element.len() > 3 {
@@ -308,8 +314,8 @@ pub(crate) fn item_element(list: &ListType, item: &Value) -> String {
 }
 
 /// Returns the default for a key field that a list item omits, or `None` if the field has no default.
-pub(crate) fn key_default(strukt: &StructType, key: &str) -> Option<Value> {
-    let (_, field) = strukt.field(key)?;
+pub(crate) fn key_default(struct_type: &StructType, key: &str) -> Option<Value> {
+    let (_, field) = struct_type.field(key)?;
     match (field.key_default, &field.ty) {
         (Some(text), _) => Some(Value::from(text)),
         (None, Type::Scalar(scalar, _)) if field.omit == Omit::Never => Some(scalar.zero()),
@@ -353,7 +359,7 @@ mod tests {
     #[case::last_label_removed(
         json!({"metadata": {"labels": {"a": "1"}}}), json!({"metadata": {}}),
         json!({}), json!({"f:metadata": {"f:labels": {".": {}, "f:a": {}}}}))]
-    fn differences(
+    fn compare_returns_the_changed_and_removed_fields(
         #[case] mut old: Value,
         #[case] new: Value,
         #[case] changed: Value,

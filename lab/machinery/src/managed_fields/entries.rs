@@ -33,10 +33,10 @@ pub(crate) struct ManagedFieldsEntry {
 }
 
 /// The identity of a manager: its name, operation, subresource and, for `Update` entries, API version.
-type Manager = (String, Operation, String, String);
+type ManagerKey = (String, Operation, String, String);
 
 impl ManagedFieldsEntry {
-    fn key(&self) -> Manager {
+    fn key(&self) -> ManagerKey {
         let version =
             if self.operation == Operation::Apply { String::new() } else { self.api_version.clone() };
         (self.manager.clone(), self.operation, self.subresource.clone(), version)
@@ -51,27 +51,27 @@ impl ManagedFieldsEntry {
     }
 
     /// Formats the manager for a conflict message.
-    pub(crate) fn title(&self) -> String {
-        let through = match self.subresource.as_str() {
+    pub(crate) fn describe_manager(&self) -> String {
+        let subresource_clause = match self.subresource.as_str() {
             "" => String::new(),
             subresource => format!(" with subresource {subresource:?}"),
         };
-        let using = match self.operation {
+        let version_clause = match self.operation {
             Operation::Apply => String::new(),
             Operation::Update => format!(" using {}", self.api_version),
         };
-        format!("{:?}{through}{using}", self.manager)
+        format!("{:?}{subresource_clause}{version_clause}", self.manager)
     }
 }
 
 /// Returns whether the value is `[{}]`, which is the request to remove all managers.
 pub(crate) fn is_reset(managed: &Value) -> bool {
-    let [one] = managed.as_array().map_or(&[][..], Vec::as_slice) else { return false };
-    one.as_object().is_some_and(Map::is_empty)
+    let [entry] = managed.as_array().map_or(&[][..], Vec::as_slice) else { return false };
+    entry.as_object().is_some_and(Map::is_empty)
 }
 
 /// Reads entries that the server wrote itself.
-pub(crate) fn trusted(managed: Value) -> Vec<ManagedFieldsEntry> {
+pub(crate) fn parse_stored(managed: Value) -> Vec<ManagedFieldsEntry> {
     let Value::Array(entries) = managed else { return Vec::new() };
     entries.into_iter().filter_map(|entry| read(entry).ok()).collect()
 }
@@ -80,10 +80,10 @@ pub(crate) fn trusted(managed: Value) -> Vec<ManagedFieldsEntry> {
 ///
 /// # Errors
 /// Returns a description of the first invalid entry.
-pub(crate) fn untrusted(managed: Value) -> Result<Vec<ManagedFieldsEntry>, String> {
+pub(crate) fn parse_from_client(managed: Value) -> Result<Vec<ManagedFieldsEntry>, String> {
     let Value::Array(values) = managed else { return Ok(Vec::new()) };
     let mut entries: Vec<ManagedFieldsEntry> = Vec::with_capacity(values.len());
-    let mut known: HashMap<Manager, usize> = HashMap::with_capacity(values.len());
+    let mut index_by_manager: HashMap<ManagerKey, usize> = HashMap::with_capacity(values.len());
     for value in values {
         if value.get("fieldsType").and_then(Value::as_str) != Some("FieldsV1") {
             return Err("fieldsType must be `FieldsV1`".to_owned());
@@ -94,9 +94,9 @@ pub(crate) fn untrusted(managed: Value) -> Result<Vec<ManagedFieldsEntry>, Strin
         }
         entry.fields = set::parse(&Value::Object(entry.fields))?;
         let next = entries.len();
-        let at = *known.entry(entry.key()).or_insert(next);
+        let at = *index_by_manager.entry(entry.key()).or_insert(next);
         match entries.get_mut(at) {
-            Some(same) => *same = entry,
+            Some(existing) => *existing = entry,
             None => entries.push(entry),
         }
     }
@@ -159,15 +159,15 @@ fn write_one(entry: ManagedFieldsEntry) -> Value {
 /// Adds `entry`. If its manager already has an entry, the fields of the two entries are merged.
 pub(crate) fn add(entries: &mut Vec<ManagedFieldsEntry>, entry: ManagedFieldsEntry) {
     match entries.iter_mut().find(|e| e.same_manager(&entry)) {
-        Some(same) => {
-            set::union(&mut same.fields, &entry.fields);
-            same.time = entry.time;
+        Some(existing) => {
+            set::union(&mut existing.fields, &entry.fields);
+            existing.time = entry.time;
         }
         None => entries.push(entry),
     }
 }
 
-/// Merges the oldest `Update` entries of each API version into `ancient-changes` until the number of `Update` entries is within the limit.
+/// Limits the number of `Update` entries to `MAX_UPDATERS`, by merging the oldest entries of each API version into `ancient-changes`.
 pub(crate) fn cap(entries: &mut Vec<ManagedFieldsEntry>) {
     let mut updaters = entries.iter().filter(|e| e.operation == Operation::Update).count();
     if updaters <= MAX_UPDATERS {
@@ -188,17 +188,17 @@ pub(crate) fn cap(entries: &mut Vec<ManagedFieldsEntry>) {
             break;
         }
         let Some(entry) = entries.get(at).cloned() else { continue };
-        let Some(bucket) = oldest_by_version.get(&entry.api_version) else {
+        let Some(oldest_index) = oldest_by_version.get(&entry.api_version) else {
             oldest_by_version.insert(entry.api_version, at);
             continue;
         };
-        // The oldest entry of an API version is the bucket that collects newer entries. It is renamed to `ancient-changes` only when
-        // another entry is merged into it.
-        if let Some(bucket) = entries.get_mut(*bucket) {
-            ANCIENT_CHANGES.clone_into(&mut bucket.manager);
-            bucket.subresource.clear();
-            set::union(&mut bucket.fields, &entry.fields);
-            bucket.time = entry.time;
+        // Newer entries are merged into the oldest entry of their API version. The oldest entry keeps its own name until the
+        // first such merge, and is then renamed to `ancient-changes`.
+        if let Some(oldest) = entries.get_mut(*oldest_index) {
+            ANCIENT_CHANGES.clone_into(&mut oldest.manager);
+            oldest.subresource.clear();
+            set::union(&mut oldest.fields, &entry.fields);
+            oldest.time = entry.time;
         }
         if let Some(merged_away) = merged_away.get_mut(at) {
             *merged_away = true;
@@ -257,30 +257,30 @@ mod tests {
         let mut applier = entry("z", 9);
         applier.operation = Operation::Apply;
         let written = write(vec![entry("b", 2), entry("a", 2), entry("c", 1), applier.clone()]);
-        let names: Vec<String> = trusted(written.clone()).into_iter().map(|e| e.manager).collect();
+        let names: Vec<String> = parse_stored(written.clone()).into_iter().map(|e| e.manager).collect();
         assert_eq!(names, ["z", "c", "a", "b"]);
-        assert_eq!(untrusted(written.clone()).unwrap(), trusted(written));
+        assert_eq!(parse_from_client(written.clone()).unwrap(), parse_stored(written));
     }
 
     #[test]
     fn entries_from_clients_are_validated() {
         let good = json!({"manager": "a", "operation": "Update", "apiVersion": "v1", "fieldsType": "FieldsV1", "fieldsV1": {}});
-        assert!(untrusted(json!([good])).is_ok());
+        assert!(parse_from_client(json!([good])).is_ok());
         for (field, value) in [("operation", "Patch"), ("apiVersion", ""), ("fieldsType", "FieldsV2")] {
             let mut bad = good.clone();
             bad[field] = value.into();
-            assert!(untrusted(json!([bad])).is_err(), "{field}");
+            assert!(parse_from_client(json!([bad])).is_err(), "{field}");
         }
     }
 
     #[test]
     fn conflicts_name_managers_as_upstream_does() {
         let mut updater = entry("kubectl", 0);
-        assert_eq!(updater.title(), "\"kubectl\" using v1");
+        assert_eq!(updater.describe_manager(), "\"kubectl\" using v1");
         updater.subresource = "status".to_owned();
-        assert_eq!(updater.title(), "\"kubectl\" with subresource \"status\" using v1");
+        assert_eq!(updater.describe_manager(), "\"kubectl\" with subresource \"status\" using v1");
         updater.operation = Operation::Apply;
         updater.subresource.clear();
-        assert_eq!(updater.title(), "\"kubectl\"");
+        assert_eq!(updater.describe_manager(), "\"kubectl\"");
     }
 }

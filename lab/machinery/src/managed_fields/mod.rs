@@ -1,4 +1,4 @@
-//! Tracks which manager set which field in `metadata.managedFields` on every write, as upstream does.
+//! Updates `metadata.managedFields` on every write, as upstream does. This list records which manager set which field.
 //!
 //! These functions are pure: the caller passes the manager and the time. Field sets are processed in their stored form (see
 //! [`set`]), so a create needs only one walk over the object.
@@ -25,22 +25,27 @@ pub struct UpdateContext<'a> {
     pub manager: &'a str,
     /// The subresource the request addresses (`"status"`), if any.
     pub subresource: Option<&'a str>,
-    /// The timestamp for a `managedFields` entry that the write changes.
+    /// The time of the write. It is recorded in the manager's `managedFields` entry.
     pub now: Timestamp,
 }
 
 /// Computes `new`'s `managedFields` after a create (`old` is `None`), update or patch.
 ///
-/// Call it on the decoded and defaulted object before cluster IPs and node ports are allocated, as upstream does, so that the fields that
-/// the server fills in later have no owner. `new` may have the `managedFields` that the client sent: `[{}]` removes all managers, valid
-/// entries replace the stored entries, and anything else is ignored.
+/// Call this function after decoding and defaulting, but before cluster IPs and node ports are allocated. The allocated fields then have
+/// no owner, as in upstream Kubernetes.
+///
+/// The client may have sent `managedFields` in `new`:
+///
+/// - `[{}]` removes all managers.
+/// - Valid entries replace the stored entries.
+/// - Anything else is ignored.
 pub fn track_update(
     kind: &'static KindSchema,
     old: Option<&Value>,
     new: &mut Value,
     ctx: &UpdateContext<'_>,
 ) {
-    let sent = take_managed(new);
+    let sent = take_managed_fields(new);
     let stored = old.and_then(|o| o["metadata"].get("managedFields"));
     let reset = ctx.subresource.is_none() && sent.as_ref().is_some_and(entries::is_reset);
     let sent = sent.filter(|_| ctx.subresource.is_none() && !reset);
@@ -59,13 +64,14 @@ pub fn track_update(
         }
         return;
     }
-    let stored_entries = || stored.cloned().map(entries::trusted).unwrap_or_default();
+    let stored_entries = || stored.cloned().map(entries::parse_stored).unwrap_or_default();
     let mut managed = match sent {
         _ if reset => Vec::new(),
-        Some(sent) if entries_unchanged => entries::trusted(sent),
-        Some(sent) => {
-            entries::untrusted(sent).ok().filter(|sent| !sent.is_empty()).unwrap_or_else(stored_entries)
-        }
+        Some(sent) if entries_unchanged => entries::parse_stored(sent),
+        Some(sent) => entries::parse_from_client(sent)
+            .ok()
+            .filter(|sent| !sent.is_empty())
+            .unwrap_or_else(stored_entries),
         None => stored_entries(),
     };
     if managed.is_empty() && old.is_some() {
@@ -73,7 +79,7 @@ pub fn track_update(
     }
     managed.retain(|entry| crate::decode::is_version_of(kind, &entry.api_version));
     record_update(&mut managed, changes, kind, ctx);
-    put_managed(new, managed);
+    put_managed_fields(new, managed);
 }
 
 /// Removes the entries of `manager`, so that it no longer owns any field. Returns whether the manager had any entries.
@@ -85,13 +91,13 @@ pub fn remove_manager(object: &mut Value, manager: &str) -> bool {
     entries.retain(|entry| entry["manager"] != manager);
     let removed = entries.len() < count;
     if entries.is_empty() {
-        take_managed(object);
+        take_managed_fields(object);
     }
     removed
 }
 
 /// Returns a copy of an object without its `managedFields`, which can make up most of the object's size.
-pub(crate) fn clone_unmanaged(object: &Value) -> Value {
+pub(crate) fn clone_without_managed_fields(object: &Value) -> Value {
     let Value::Object(object) = object else { return object.clone() };
     let copy = object.iter().map(|(name, value)| match value {
         Value::Object(metadata) if name == "metadata" => {
@@ -133,12 +139,12 @@ pub(crate) fn record_update(
 }
 
 /// Removes `metadata.managedFields` from an object and returns it.
-pub(crate) fn take_managed(object: &mut Value) -> Option<Value> {
+pub(crate) fn take_managed_fields(object: &mut Value) -> Option<Value> {
     object.get_mut("metadata")?.as_object_mut()?.remove("managedFields")
 }
 
 /// Writes the entries to an object. If there are no entries, `managedFields` is not set.
-pub(crate) fn put_managed(object: &mut Value, managed: Vec<ManagedFieldsEntry>) {
+pub(crate) fn put_managed_fields(object: &mut Value, managed: Vec<ManagedFieldsEntry>) {
     if managed.is_empty() {
         return;
     }
@@ -164,8 +170,8 @@ pub fn settle_times(old: &Value, new: &mut Value) {
 }
 
 fn equal_ignoring_times(before: &Value, after: &Value) -> bool {
-    let mut before = entries::trusted(before.clone());
-    let mut after = entries::trusted(after.clone());
+    let mut before = entries::parse_stored(before.clone());
+    let mut after = entries::parse_stored(after.clone());
     for entry in before.iter_mut().chain(&mut after) {
         entry.time = None;
     }
@@ -184,8 +190,8 @@ fn equal_ignoring_managed_fields(old: &Value, new: &Value) -> bool {
         })
 }
 
-/// Returns the manager of a write: the `fieldManager` query parameter, or else the User-Agent up to its first `/`, limited to
-/// printable characters and 128 bytes.
+/// Returns the manager of a write, which is normally the `fieldManager` query parameter. If that parameter is empty, the name is the
+/// User-Agent up to its first `/`, without control characters and cut to 128 bytes.
 pub fn manager_name(field_manager: &str, user_agent: &str) -> String {
     if !field_manager.is_empty() {
         return field_manager.to_owned();

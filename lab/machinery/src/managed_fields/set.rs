@@ -10,9 +10,10 @@ use service_api::cut::cut_to;
 /// A set of field paths: the elements below the root.
 pub(crate) type FieldSet = Map<String, Value>;
 
+/// An element that has children gets this key if the element itself is also in the set.
 const SELF: &str = ".";
-/// The maximum length of a path element in a message. Longer elements are truncated, because the message for each descendant of an element
-/// repeats that element.
+/// The maximum length of a path element in a message. Longer elements are truncated, because an element is repeated in the path of every
+/// field below it.
 const MAX_ELEMENT_BYTES: usize = 512;
 
 /// A path element and its children, used while a set is being built.
@@ -30,7 +31,7 @@ impl Node {
         Node { member: true, children: FieldSet::new() }
     }
 
-    /// Returns whether neither the element nor any child is in the set.
+    /// Returns whether the node adds nothing to a set: the element is not a member and has no children.
     pub(crate) fn is_empty(&self) -> bool {
         !self.member && self.children.is_empty()
     }
@@ -139,13 +140,13 @@ fn subtract_value(ours: &mut Value, theirs: &Value) -> (bool, bool) {
 }
 
 /// Removes everything at and below `path` from `set`.
-pub(crate) fn remove_below(set: &mut FieldSet, path: &[&str]) {
+pub(crate) fn remove_subtree(set: &mut FieldSet, path: &[&str]) {
     let Some((first, rest)) = path.split_first() else { return };
     if rest.is_empty() {
         set.remove(*first);
     } else if let Some(Value::Object(inner)) = set.get_mut(*first) {
         let member = inner.is_empty() || inner.contains_key(SELF);
-        remove_below(inner, rest);
+        remove_subtree(inner, rest);
         inner.remove(SELF);
         if inner.is_empty() && !member {
             set.remove(*first);
@@ -306,16 +307,16 @@ pub(super) mod tests {
 
     proptest! {
         #[test]
-        fn set_algebra(a in sets(), b in sets()) {
-            let (ma, mb) = (members(&a), members(&b));
-            let mut union_ = a.clone();
-            union(&mut union_, &b);
-            prop_assert_eq!(members(&union_), &ma | &mb);
+        fn union_intersection_and_subtraction_match_btree_set(a in sets(), b in sets()) {
+            let (members_a, members_b) = (members(&a), members(&b));
+            let mut combined = a.clone();
+            union(&mut combined, &b);
+            prop_assert_eq!(members(&combined), &members_a | &members_b);
             let both = intersection(&a, &b);
-            prop_assert_eq!(members(&both), &ma & &mb);
+            prop_assert_eq!(members(&both), &members_a & &members_b);
             let mut rest = a.clone();
             let removed_any = subtract(&mut rest, &b);
-            prop_assert_eq!(members(&rest), &ma - &mb);
+            prop_assert_eq!(members(&rest), &members_a - &members_b);
             prop_assert_eq!(removed_any, !both.is_empty());
             // Equal sets have the same representation, regardless of how they were built.
             union(&mut rest, &both);
@@ -352,8 +353,8 @@ pub(super) mod tests {
         let mut set = field_set(
             &json!({"f:status": {"f:x": {}}, "f:metadata": {"f:labels": {".": {}, "f:a": {}}, "f:uid": {}}}),
         );
-        remove_below(&mut set, &["f:status"]);
-        remove_below(&mut set, &["f:metadata", "f:labels"]);
+        remove_subtree(&mut set, &["f:status"]);
+        remove_subtree(&mut set, &["f:metadata", "f:labels"]);
         assert_eq!(set, field_set(&json!({"f:metadata": {"f:uid": {}}})));
     }
 }

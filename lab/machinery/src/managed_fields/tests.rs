@@ -124,7 +124,7 @@ fn entries_that_cannot_be_read_are_ignored(#[case] sent: Value) {
 }
 
 #[test]
-fn a_client_may_write_the_entries() {
+fn valid_entries_from_a_client_replace_the_stored_entries() {
     let old = created();
     let mut new = old.clone();
     new["metadata"]["managedFields"] = json!([{

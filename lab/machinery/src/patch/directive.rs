@@ -20,7 +20,7 @@ pub(super) enum PatchError {
     /// A list of lists.
     #[error("lists of lists are not supported")]
     ListOfLists,
-    /// A change that could refer to several items.
+    /// The target of a change is unclear, because several items have the same merge key.
     #[error("{0}")]
     Ambiguous(String),
     /// Any other error. Upstream reports these as internal errors.
@@ -40,7 +40,7 @@ impl PatchError {
     }
 
     /// Prepends `field` to the path of the error.
-    pub(super) fn below(mut self, field: &str) -> Self {
+    pub(super) fn prepend_field(mut self, field: &str) -> Self {
         if let Self::Other { path, .. } = &mut self {
             path.insert(0, field.to_owned());
         }
@@ -66,8 +66,8 @@ impl PatchError {
     }
 }
 
-/// The identities of the items in the live list, the patch's list and the `$setElementOrder` list. An identity is a string that is derived
-/// from the item's merge key. Items with the same identity are merged.
+/// The identities of the items in three lists: the list in the stored (live) object, the list in the patch, and the `$setElementOrder`
+/// list. An identity is a string that is derived from the item's merge key. Items with the same identity are merged.
 #[derive(Debug, Default)]
 pub(super) struct Identities {
     /// The identities of the live items.
@@ -80,7 +80,7 @@ pub(super) struct Identities {
 }
 
 /// Returns the error for an item that is missing the merge key of its list.
-pub(super) fn no_key(item: &Value, key: &str) -> PatchError {
+pub(super) fn missing_merge_key(item: &Value, key: &str) -> PatchError {
     PatchError::other(format!("map: {} does not contain declared merge key: {key}", go::text(item)))
 }
 

@@ -1,7 +1,7 @@
 //! Removes a live Service port when a different port with the same name is applied. The removed port is called displaced.
 //!
-//! Server-side apply identifies ports by number and protocol. A port that is applied with a new number would therefore be added alongside
-//! the port of the same name that another manager set, and a Service cannot have two ports with the same name.
+//! Server-side apply identifies ports by number and protocol. If a manager applies a port with a new number, and another manager owns the
+//! old port, the merged Service has both ports. That Service would be invalid, because port names must be unique.
 
 use std::collections::HashSet;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::schema::KindSchema;
 
 /// Removes from `object` the live ports that the patch displaces. Returns a partial object that has only those ports.
-pub(super) fn take(kind: &KindSchema, live: &Value, patch: &Value, object: &mut Value) -> Value {
+pub(super) fn remove_ports(kind: &KindSchema, live: &Value, patch: &Value, object: &mut Value) -> Value {
     let Some(applied) = patch["spec"]["ports"].as_array().filter(|_| kind.kind == "Service") else {
         return Value::Null;
     };
@@ -29,12 +29,14 @@ pub(super) fn take(kind: &KindSchema, live: &Value, patch: &Value, object: &mut 
     json!({"spec": {"ports": displaced}})
 }
 
-/// Returns a partial object with the displaced ports whose number and protocol also occur in `other`. The ports keep all their fields.
-pub(super) fn also_in(displaced: &Value, other: &Value) -> Value {
+/// Returns a partial object with each displaced port that is also in `other`. Ports are matched by number and protocol, and the returned
+/// ports keep all their fields.
+pub(super) fn ports_also_in(displaced: &Value, other: &Value) -> Value {
     let ports = |object: &Value| object["spec"]["ports"].as_array().cloned().unwrap_or_default();
     let others = ports(other);
-    let known: HashSet<Key> = others.iter().map(key).collect();
-    let common: Vec<Value> = ports(displaced).into_iter().filter(|port| known.contains(&key(port))).collect();
+    let other_keys: HashSet<Key> = others.iter().map(key).collect();
+    let common: Vec<Value> =
+        ports(displaced).into_iter().filter(|port| other_keys.contains(&key(port))).collect();
     json!({"spec": {"ports": common}})
 }
 

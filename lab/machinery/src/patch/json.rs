@@ -6,10 +6,10 @@ use serde_json::Value;
 use super::{go_kind, not_applicable, operations};
 use crate::decode::{self, FieldValidation, bad_request, failure, typed};
 
-/// The maximum number of operations in a patch, as upstream.
+/// The maximum number of operations in a patch. Upstream has the same limit.
 const MAX_OPERATIONS: usize = 10_000;
 
-/// The members of an operation.
+/// The fields that an operation may have.
 const MEMBERS: [&str; 4] = ["op", "path", "from", "value"];
 
 /// Applies a patch atomically to a copy of `live`. Also returns the unknown and duplicate fields of the patch.
@@ -28,13 +28,13 @@ pub(super) fn apply(
     };
     let patch = decode::value(body).map_err(|e| unreadable(&e))?;
     let type_error = |value: &Value, is_operation: bool| {
-        let go = match (validates_fields, is_operation) {
+        let go_type = match (validates_fields, is_operation) {
             (true, true) => "handlers.jsonPatchOp",
             (true, false) => "[]handlers.jsonPatchOp",
             (false, true) => "jsonpatch.Operation",
             (false, false) => "jsonpatch.Patch",
         };
-        unreadable(&format_args!("json: cannot unmarshal {} into Go value of type {go}", go_kind(value)))
+        unreadable(&format_args!("json: cannot unmarshal {} into Go value of type {go_type}", go_kind(value)))
     };
     let operations = match patch {
         Value::Array(operations) => operations,
@@ -65,18 +65,19 @@ pub(super) fn apply(
             ),
         ));
     }
-    let findings = if validates_fields { findings(&operations, body) } else { Vec::new() };
+    let errors = if validates_fields { strict_errors(&operations, body) } else { Vec::new() };
     let mut patched = live.clone();
     operations::apply(&mut patched, &operations).map_err(|_| not_applicable())?;
-    Ok((patched, findings))
+    Ok((patched, errors))
 }
 
-fn findings(operations: &[Value], body: &[u8]) -> Vec<String> {
+/// Returns a message for each unknown or duplicate field in the patch's operations.
+fn strict_errors(operations: &[Value], body: &[u8]) -> Vec<String> {
     let unknown = operations.iter().enumerate().flat_map(|(at, operation)| {
         let members = operation.as_object().into_iter().flatten().map(|(name, _)| name);
         members
             .filter(|name| !MEMBERS.contains(&name.as_str()))
             .map(move |name| format!("unknown field {:?}", format!("[{at}].{name}")))
     });
-    unknown.chain(typed::duplicates(body)).map(|finding| format!("json patch {finding}")).collect()
+    unknown.chain(typed::duplicates(body)).map(|error| format!("json patch {error}")).collect()
 }

@@ -5,7 +5,7 @@ use serde_json::Value;
 use service_api::cut::cut_to;
 
 use crate::decode::{self, Decoded, FieldValidation, failure, typed};
-use crate::managed_fields::clone_unmanaged;
+use crate::managed_fields::clone_without_managed_fields;
 use crate::schema::KindSchema;
 
 pub mod apply;
@@ -32,7 +32,8 @@ pub enum PatchForm {
 
 /// Applies a patch to `live` and decodes the result as `kind`.
 ///
-/// The result is in its serialized form, but has no defaults yet. It has the `managedFields` of `live`, unless the patch changes them.
+/// The result is normalized as a round trip through Go's types would normalize it, but has no defaults yet. It has the `managedFields` of
+/// `live`, unless the patch changes them.
 ///
 /// # Errors
 /// Returns the API server's `Status`: 400 if the patch cannot be parsed, and 422 if it cannot be applied or the result is not an object of
@@ -44,14 +45,14 @@ pub fn patch(
     body: &[u8],
     validation: FieldValidation,
 ) -> Result<Decoded, Box<Status>> {
-    // `managedFields` can make up most of the object. If the patch does not mention that field, the patch is applied to a copy without the
-    // field, and the live `managedFields` are put back afterwards.
+    // `managedFields` can make up most of the object. Unless the patch mentions them, they are left out while patching and restored
+    // afterwards.
     let mentions_managed_fields =
         body.windows(MANAGED_FIELDS.len()).any(|window| window == MANAGED_FIELDS.as_bytes());
     if mentions_managed_fields {
-        return patch_whole(kind, live, form, body, validation);
+        return apply_and_decode(kind, live, form, body, validation);
     }
-    let mut decoded = patch_whole(kind, &clone_unmanaged(live), form, body, validation)?;
+    let mut decoded = apply_and_decode(kind, &clone_without_managed_fields(live), form, body, validation)?;
     if let (Some(managed), Some(metadata)) = (
         live["metadata"].get(MANAGED_FIELDS),
         decoded.value.get_mut("metadata").and_then(Value::as_object_mut),
@@ -63,7 +64,7 @@ pub fn patch(
 
 const MANAGED_FIELDS: &str = "managedFields";
 
-fn patch_whole(
+fn apply_and_decode(
     kind: &'static KindSchema,
     live: &Value,
     form: PatchForm,
@@ -83,35 +84,43 @@ fn patch_whole(
         }
         PatchForm::Strategic => {
             let (patch, duplicates) = strategic::read(body, validation)?;
-            let quoted = |_: &Value| go::text(&serde_json::from_slice(body).unwrap_or_default());
+            let format_object = |_: &Value| go::text(&serde_json::from_slice(body).unwrap_or_default());
             let patched = strategic::apply(kind, live, patch)?;
-            decode_patched(kind, &patched, duplicates, validation, &quoted, typed::TypeError::of_map)
+            decode_patched(
+                kind,
+                &patched,
+                duplicates,
+                validation,
+                &format_object,
+                typed::TypeError::map_conversion_message,
+            )
         }
     }
 }
 
-/// Decodes the patched object. `quoted` formats the object for an error message, and `detail` formats a type error.
+/// Decodes the patched object. `strict_errors` has the messages about unknown and duplicate fields in the patch itself.
+/// `format_object` formats the object for an error message, and `format_type_error` formats a type error.
 fn decode_patched(
     kind: &'static KindSchema,
     patched: &Value,
-    mut strict: Vec<String>,
+    mut strict_errors: Vec<String>,
     validation: FieldValidation,
-    quoted: &dyn Fn(&Value) -> String,
-    detail: fn(&typed::TypeError) -> String,
+    format_object: &dyn Fn(&Value) -> String,
+    format_type_error: fn(&typed::TypeError) -> String,
 ) -> Result<Decoded, Box<Status>> {
-    let invalid = |fault: &str| invalid_patch(&quoted(patched), fault);
+    let invalid = |fault: &str| invalid_patch(&format_object(patched), fault);
     let json = serde_json::to_vec(patched).map_err(|e| failure(500, "InternalError", e.to_string()))?;
-    let (map, mut findings) = typed::read(kind.root(), &json).map_err(|e| invalid(&detail(&e)))?;
+    let (map, mut findings) = typed::read(kind.root(), &json).map_err(|e| invalid(&format_type_error(&e)))?;
     findings.strict.sort_unstable();
-    strict.extend(findings.strict);
+    strict_errors.extend(findings.strict);
     match validation {
-        FieldValidation::Strict if !strict.is_empty() => {
-            return Err(invalid(&format!("strict decoding error: {}", strict.join(", "))));
+        FieldValidation::Strict if !strict_errors.is_empty() => {
+            return Err(invalid(&format!("strict decoding error: {}", strict_errors.join(", "))));
         }
-        FieldValidation::Ignore => strict.clear(),
+        FieldValidation::Ignore => strict_errors.clear(),
         _ => {}
     }
-    Ok(Decoded { value: decode::with_type_meta(kind, map), warnings: strict })
+    Ok(Decoded { value: decode::with_type_meta(kind, map), warnings: strict_errors })
 }
 
 /// Checks that the patch did not change `apiVersion` or `kind`. If the patch removes `kind`, the object keeps its original kind. Strategic
@@ -132,12 +141,13 @@ fn check_type_unchanged(kind: &KindSchema, patched: &Value) -> Result<(), Box<St
     Err(invalid_patch(&patched.to_string(), &fault))
 }
 
-/// The maximum number of bytes of an object that a message quotes.
+/// An error message quotes at most this many bytes of an object.
 const MAX_QUOTED: usize = 8 << 10;
 
-/// Returns the 422 for a patch whose result is not an object of the kind.
-fn invalid_patch(quoted: &str, fault: &str) -> Box<Status> {
-    let message = format!("Invalid value: {:?}: {}", cut_to(quoted, MAX_QUOTED), cut_to(fault, MAX_QUOTED));
+/// Returns the 422 for a patched object that cannot be decoded as the expected kind.
+fn invalid_patch(object_text: &str, fault: &str) -> Box<Status> {
+    let message =
+        format!("Invalid value: {:?}: {}", cut_to(object_text, MAX_QUOTED), cut_to(fault, MAX_QUOTED));
     let mut status = failure(422, "Invalid", format!(" \"\" is invalid: patch: {message}"));
     status.details = Some(StatusDetails {
         causes: Some(vec![StatusCause {
@@ -155,14 +165,14 @@ fn invalid_patch(quoted: &str, fault: &str) -> Box<Status> {
 pub(crate) struct PatchFieldError {
     /// The field, such as `spec.ports`. It may be empty.
     pub(crate) field: String,
-    /// The machine-readable reason of a cause.
+    /// The `reason` of the error's `StatusCause`, such as `FieldValueInvalid`.
     pub(crate) reason: &'static str,
     /// The error message.
     pub(crate) detail: String,
 }
 
-/// Returns a 422 with upstream's message for an error that upstream reports as an internal error (500). The lab uses 422 because the user
-/// can correct the fields, and clients must not retry the same request.
+/// Returns a 422 for invalid fields in a patch. Upstream sends the same message as an internal error (500). This API server uses 422
+/// because the user can correct the fields, and clients must not retry the same request.
 pub(crate) fn user_error(
     kind: &KindSchema,
     name: &str,

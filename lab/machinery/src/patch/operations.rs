@@ -1,14 +1,18 @@
 //! The operations of a JSON patch, with the API server's lenient interpretation of RFC 6902.
 //!
-//! `replace` accepts a missing member, a missing member equals `null`, a negative index counts from the end of a list, and anything before
-//! the first slash of a path is ignored. Each operation is translated to strict RFC 6902 for the current state of the document, and the
-//! `json_patch` crate then applies the translated operation. This module is independent of kinds.
+//! - `replace` accepts a missing member.
+//! - A missing member equals `null`.
+//! - A negative index counts from the end of a list.
+//! - Anything before the first slash of a path is ignored.
+//!
+//! Each operation is translated to strict RFC 6902 for the current state of the document, and then applied by the `json_patch` crate.
+//! This module is independent of kinds.
 
 use json_patch::jsonptr::PointerBuf;
 use json_patch::{AddOperation, PatchOperation, RemoveOperation, ReplaceOperation, TestOperation};
 use serde_json::Value;
 
-/// The maximum number of JSON bytes that all `copy` operations of a patch may add. As upstream, it equals the request body limit.
+/// The `copy` operations of a patch may add at most this many JSON bytes in total. Upstream also uses the request body limit for this.
 const MAX_COPIED: usize = 3 << 20;
 /// The maximum depth of the document, so that recursing into it cannot overflow the stack.
 const MAX_DEPTH: usize = 256;
@@ -16,19 +20,19 @@ const MAX_DEPTH: usize = 256;
 /// shift a list of a million items.
 const MAX_WORK: usize = 1 << 24;
 
-/// An operation cannot be applied. As upstream, the error does not tell the user why.
+/// An operation cannot be applied. Like upstream's error, this error does not tell the user why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("an operation does not apply")]
+#[error("a JSON patch operation cannot be applied")]
 pub(super) struct NotApplicable;
 
 /// Applies all operations in order. After an error, `document` is partly patched and must be discarded.
 pub(super) fn apply(document: &mut Value, operations: &[Value]) -> Result<(), NotApplicable> {
-    let mut patching = Patching { document, copied: 0, work: 0 };
-    operations.iter().try_for_each(|operation| patching.apply(operation))
+    let mut patcher = Patcher { document, copied: 0, work: 0 };
+    operations.iter().try_for_each(|operation| patcher.apply(operation))
 }
 
 /// A document that is being patched, and the cost so far.
-struct Patching<'a> {
+struct Patcher<'a> {
     document: &'a mut Value,
     /// The number of JSON bytes copied.
     copied: usize,
@@ -36,27 +40,27 @@ struct Patching<'a> {
     work: usize,
 }
 
-impl Patching<'_> {
+impl Patcher<'_> {
     fn apply(&mut self, operation: &Value) -> Result<(), NotApplicable> {
         let text = |member: &str| operation.get(member).and_then(Value::as_str).ok_or(NotApplicable);
         let value = operation.get("value");
-        let given = || value.cloned().unwrap_or_default();
+        let value_or_null = || value.cloned().unwrap_or_default();
         match text("op")? {
-            "add" => self.add(text("path")?, given()),
+            "add" => self.add(text("path")?, value_or_null()),
             "remove" => self.remove(text("path")?),
-            "replace" => self.replace(text("path")?, given()),
+            "replace" => self.replace(text("path")?, value_or_null()),
             "test" => self.test(text("path")?, value.ok_or(NotApplicable)?),
             "move" => {
-                let from = pointer(self.document, text("from")?, 0)?;
+                let from = strict_pointer(self.document, text("from")?, 0)?;
                 let moved = self.document.pointer_mut(&from).ok_or(NotApplicable)?.take();
                 self.remove(text("from")?)?;
                 self.add(text("path")?, moved)
             }
             "copy" => {
-                let from = pointer(self.document, text("from")?, 0)?;
-                let source = read(self.document, &from)?.unwrap_or(&Value::Null);
-                let left = MAX_COPIED.checked_sub(self.copied).ok_or(NotApplicable)?;
-                self.copied += json_length(source, left).ok_or(NotApplicable)?;
+                let from = strict_pointer(self.document, text("from")?, 0)?;
+                let source = value_at(self.document, &from)?.unwrap_or(&Value::Null);
+                let remaining = MAX_COPIED.checked_sub(self.copied).ok_or(NotApplicable)?;
+                self.copied += json_length(source, remaining).ok_or(NotApplicable)?;
                 let copied = source.clone();
                 self.add(text("path")?, copied)
             }
@@ -65,16 +69,16 @@ impl Patching<'_> {
     }
 
     fn add(&mut self, path: &str, value: Value) -> Result<(), NotApplicable> {
-        let path = pointer(self.document, path, 1)?;
+        let path = strict_pointer(self.document, path, 1)?;
         self.check_depth(&path, &value)?;
         self.count_shift_work(&path)?;
-        self.apply_operation(PatchOperation::Add(AddOperation { path: parsed(path)?, value }))
+        self.apply_operation(PatchOperation::Add(AddOperation { path: parse_pointer(path)?, value }))
     }
 
     fn remove(&mut self, path: &str) -> Result<(), NotApplicable> {
-        let path = pointer(self.document, path, 0)?;
+        let path = strict_pointer(self.document, path, 0)?;
         self.count_shift_work(&path)?;
-        self.apply_operation(PatchOperation::Remove(RemoveOperation { path: parsed(path)? }))
+        self.apply_operation(PatchOperation::Remove(RemoveOperation { path: parse_pointer(path)? }))
     }
 
     /// Replaces a value. The whole document can only be replaced with a map or a list.
@@ -86,10 +90,10 @@ impl Patching<'_> {
             *self.document = value;
             return Ok(());
         }
-        let path = pointer(self.document, path, 0)?;
+        let path = strict_pointer(self.document, path, 0)?;
         self.check_depth(&path, &value)?;
-        let existed = read(self.document, &path)?.is_some();
-        let path = parsed(path)?;
+        let existed = value_at(self.document, &path)?.is_some();
+        let path = parse_pointer(path)?;
         self.apply_operation(if existed {
             PatchOperation::Replace(ReplaceOperation { path, value })
         } else {
@@ -98,12 +102,12 @@ impl Patching<'_> {
     }
 
     fn test(&mut self, path: &str, value: &Value) -> Result<(), NotApplicable> {
-        let path = if path.is_empty() { String::new() } else { pointer(self.document, path, 0)? };
-        if value.is_null() && read(self.document, &path)?.is_none() {
+        let path = if path.is_empty() { String::new() } else { strict_pointer(self.document, path, 0)? };
+        if value.is_null() && value_at(self.document, &path)?.is_none() {
             return Ok(());
         }
         let value = value.clone();
-        self.apply_operation(PatchOperation::Test(TestOperation { path: parsed(path)?, value }))
+        self.apply_operation(PatchOperation::Test(TestOperation { path: parse_pointer(path)?, value }))
     }
 
     fn apply_operation(&mut self, operation: PatchOperation) -> Result<(), NotApplicable> {
@@ -133,14 +137,14 @@ impl Patching<'_> {
 
 /// Returns the total number of values in `value`, and its depth.
 fn size_and_depth(value: &Value) -> (usize, usize) {
-    let below = |inner: &mut dyn Iterator<Item = &Value>| {
-        inner
-            .map(size_and_depth)
-            .fold((1, 1), |(values, depth), (more, deep)| (values + more, depth.max(deep + 1)))
+    let combine = |inner: &mut dyn Iterator<Item = &Value>| {
+        inner.map(size_and_depth).fold((1, 1), |(values, depth), (child_values, child_depth)| {
+            (values + child_values, depth.max(child_depth + 1))
+        })
     };
     match value {
-        Value::Array(items) => below(&mut items.iter()),
-        Value::Object(map) => below(&mut map.values()),
+        Value::Array(items) => combine(&mut items.iter()),
+        Value::Object(map) => combine(&mut map.values()),
         _ => (1, 1),
     }
 }
@@ -166,12 +170,12 @@ fn json_length(value: &Value, limit: usize) -> Option<usize> {
     Some(counter.length)
 }
 
-fn parsed(path: String) -> Result<PointerBuf, NotApplicable> {
+fn parse_pointer(path: String) -> Result<PointerBuf, NotApplicable> {
     PointerBuf::parse(path).map_err(|_| NotApplicable)
 }
 
 /// Returns the value at a pointer, or `None` if the parent is a map without that key.
-fn read<'a>(document: &'a Value, pointer: &str) -> Result<Option<&'a Value>, NotApplicable> {
+fn value_at<'a>(document: &'a Value, pointer: &str) -> Result<Option<&'a Value>, NotApplicable> {
     let (parent, _) = pointer.rsplit_once('/').unwrap_or_default();
     match (document.pointer(pointer), document.pointer(parent)) {
         (Some(value), _) => Ok(Some(value)),
@@ -182,7 +186,7 @@ fn read<'a>(document: &'a Value, pointer: &str) -> Result<Option<&'a Value>, Not
 
 /// Converts a path to a strict JSON pointer. If the last segment is a list index, a negative index is resolved as if the list had `extra`
 /// more items. `add` passes 1, so that the index -1 appends.
-fn pointer(document: &Value, path: &str, extra: usize) -> Result<String, NotApplicable> {
+fn strict_pointer(document: &Value, path: &str, extra: usize) -> Result<String, NotApplicable> {
     let (_, path) = path.split_once('/').ok_or(NotApplicable)?;
     let mut out = String::with_capacity(path.len() + 1);
     let mut parts = path.split('/').peekable();
@@ -192,7 +196,9 @@ fn pointer(document: &Value, path: &str, extra: usize) -> Result<String, NotAppl
         let start = out.len();
         out.push('/');
         match (current, part.parse::<i64>()) {
-            (Some(Value::Array(list)), Ok(number)) => out += &index(number, list.len() + extra)?.to_string(),
+            (Some(Value::Array(list)), Ok(number)) => {
+                out += &resolve_index(number, list.len() + extra)?.to_string();
+            }
             _ => out += part,
         }
         current = current.and_then(|value| value.pointer(&out[start..]));
@@ -201,7 +207,7 @@ fn pointer(document: &Value, path: &str, extra: usize) -> Result<String, NotAppl
 }
 
 /// Resolves a possibly negative index in a list of `length` items.
-fn index(number: i64, length: usize) -> Result<usize, NotApplicable> {
+fn resolve_index(number: i64, length: usize) -> Result<usize, NotApplicable> {
     let length = i64::try_from(length).map_err(|_| NotApplicable)?;
     usize::try_from(if number < 0 { number + length } else { number }).map_err(|_| NotApplicable)
 }
@@ -213,7 +219,7 @@ mod tests {
     use rstest::rstest;
     use serde_json::json;
 
-    fn applied(operations: Value) -> Option<Value> {
+    fn apply_to_sample(operations: Value) -> Option<Value> {
         let mut document = json!({"a": {"b": "1", "n": null}, "l": [1, 2, 3], "x/y": {"~": 1}});
         apply(&mut document, operations.as_array().unwrap()).ok().map(|()| document)
     }
@@ -241,7 +247,7 @@ mod tests {
         #[case] pointer: &str,
         #[case] expected: Value,
     ) {
-        let document = applied(json!([operation])).unwrap();
+        let document = apply_to_sample(json!([operation])).unwrap();
         assert_eq!(document.pointer(pointer), Some(&expected));
     }
 
@@ -275,27 +281,28 @@ mod tests {
     #[case(json!({"path": "/a"}))]
     #[case(Value::Null)]
     fn invalid_operations_are_rejected(#[case] operation: Value) {
-        assert_eq!(applied(json!([operation])), None);
+        assert_eq!(apply_to_sample(json!([operation])), None);
     }
 
+    /// Applies the operations. Returns the result and the cost, which is the sum of `Patcher::work` and `Patcher::copied`.
     fn cost_of(operations: &[Value], document: &mut Value) -> (Result<(), NotApplicable>, usize) {
-        let mut patching = Patching { document, copied: 0, work: 0 };
-        let done = operations.iter().try_for_each(|operation| patching.apply(operation));
-        (done, patching.work + patching.copied)
+        let mut patcher = Patcher { document, copied: 0, work: 0 };
+        let result = operations.iter().try_for_each(|operation| patcher.apply(operation));
+        (result, patcher.work + patcher.copied)
     }
 
     #[test]
     fn copies_that_double_the_document_stop_at_the_limit() {
-        let doubling = |copies: usize| {
+        let copy_repeatedly = |copies: usize| {
             let copy = |at: usize| json!({"op": "copy", "from": "/m", "path": format!("/m/k{at}")});
             let mut document = json!({"m": {"x": "x".repeat(1000)}});
             let operations: Vec<Value> = (0..copies).map(copy).collect();
             cost_of(&operations, &mut document)
         };
-        assert_eq!(doubling(5).0, Ok(()));
+        assert_eq!(copy_repeatedly(5).0, Ok(()));
         for copies in [18, 30, 10_000] {
-            let (done, cost) = doubling(copies);
-            assert_eq!(done, Err(NotApplicable), "{copies}");
+            let (result, cost) = copy_repeatedly(copies);
+            assert_eq!(result, Err(NotApplicable), "{copies}");
             assert!(cost < 2 * MAX_COPIED, "{cost}");
         }
     }
@@ -306,8 +313,8 @@ mod tests {
     #[case::moves(json!({"op": "move", "from": "/l", "path": "/l"}))]
     fn repeated_shifts_of_a_long_list_stop_at_the_limit(#[case] operation: Value) {
         let mut document = json!({"l": vec![0; 100_000]});
-        let (done, cost) = cost_of(&vec![operation; 10_000], &mut document);
-        assert_eq!(done, Err(NotApplicable));
+        let (result, cost) = cost_of(&vec![operation; 10_000], &mut document);
+        assert_eq!(result, Err(NotApplicable));
         assert!(cost <= MAX_WORK + 200_000, "{cost}");
     }
 
@@ -327,6 +334,6 @@ mod tests {
     #[test]
     fn a_path_of_a_million_segments_is_rejected_in_linear_time() {
         let path = "/a".repeat(1_000_000);
-        assert_eq!(applied(json!([{"op": "add", "path": path, "value": 1}])), None);
+        assert_eq!(apply_to_sample(json!([{"op": "add", "path": path, "value": 1}])), None);
     }
 }

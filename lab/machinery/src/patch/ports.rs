@@ -1,8 +1,9 @@
 //! Merges ports in strategic merge patches, treating two protocols on the same port number as two entries.
 //!
-//! Upstream merges ports by number only, so it silently loses one of two ports that share a number. Clients compute their patches with that
-//! merge key. The number therefore identifies a port as long as only one entry has that number. If several entries share a number, the
-//! number and the protocol together identify the port.
+//! Upstream merges ports by number only, so it silently loses one of two ports that share a number. Clients also compute their patches by
+//! number. This module therefore identifies a port by its number if only one entry has that number, and by its number and protocol
+//! otherwise. Each entry is then given an "identity", such as `80/TCP`, and entries with the same identity are merged. The "order list"
+//! is the patch's `$setElementOrder/ports`.
 //!
 //! In a patch from `kubectl apply`, the entries for ports that share a number are ambiguous or missing, so this module rebuilds those
 //! entries from the last-applied annotation in the patch. `kubectl edit` sends no such annotation, so a change that could refer to several
@@ -13,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use serde_json::{Map, Value, json};
 use service_api::cut::cut;
 
-use super::directive::{DIRECTIVE, Identities, PatchError, is_delete, is_replace, no_key};
+use super::directive::{DIRECTIVE, Identities, PatchError, is_delete, is_replace, missing_merge_key};
 use crate::schema::KindSchema;
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -25,7 +26,7 @@ const NUMBER: &str = "port";
 /// The maximum number of entries with the same port number. A valid object has at most three, one for each protocol.
 const MAX_PER_NUMBER: usize = 16;
 
-/// Rebuilds the entries of a `kubectl apply` patch for ports that share a number, so that they match the applied configuration.
+/// If several ports share a number, rebuilds their entries in a `kubectl apply` patch from the applied configuration.
 pub(super) fn rebuild_shared_ports(
     kind: &KindSchema,
     live: &Map<String, Value>,
@@ -34,49 +35,50 @@ pub(super) fn rebuild_shared_ports(
     if kind.kind != "Service" {
         return;
     }
-    let Some(wanted) = applied_ports(patch) else { return };
+    let Some(desired) = applied_ports(patch) else { return };
     let Value::Object(spec) = patch.entry("spec").or_insert_with(|| json!({})) else { return };
     let patch_entries = match spec.get(PORTS) {
         None => Vec::new(),
         Some(Value::Array(patch_entries)) => patch_entries.clone(),
         Some(_) => return,
     };
-    let before = applied_ports(live).unwrap_or_default();
+    let previous = applied_ports(live).unwrap_or_default();
     let live_ports = live.get("spec").and_then(|spec| spec[PORTS].as_array()).cloned().unwrap_or_default();
-    let apply = Apply { wanted, before, live_ports, patch_entries };
-    let shared = apply.shared();
-    if shared.is_empty() || !apply.can_rebuild() {
+    let lists = PortLists { desired, previous, live_ports, patch_entries };
+    let shared = lists.shared_numbers();
+    if shared.is_empty() || !lists.can_rebuild() {
         return;
     }
     // Validation rejects a configuration in which too many ports share a number, so the patch can stay as it is.
-    let Some(entries) = apply.entries(&shared) else { return };
-    spec.insert(ORDER.to_owned(), Value::Array(apply.order(&shared)));
+    let Some(entries) = lists.entries(&shared) else { return };
+    spec.insert(ORDER.to_owned(), Value::Array(lists.order(&shared)));
     spec.insert(PORTS.to_owned(), Value::Array(entries));
 }
 
 /// The ports that `kubectl apply` works with.
-struct Apply {
+struct PortLists {
     /// The ports of the configuration that is being applied.
-    wanted: Vec<Value>,
+    desired: Vec<Value>,
     /// The ports of the previously applied configuration.
-    before: Vec<Value>,
+    previous: Vec<Value>,
     /// The ports of the live object.
     live_ports: Vec<Value>,
     /// The entries of the patch.
     patch_entries: Vec<Value>,
 }
 
-impl Apply {
-    /// Returns whether the lists contain only entries that have a port number, and no directive that replaces the list.
+impl PortLists {
+    /// Returns whether the entries can be rebuilt. Every entry of the patch and of both configurations must have a port number, and must
+    /// not be a `$patch: replace` directive.
     fn can_rebuild(&self) -> bool {
-        let mut all = self.wanted.iter().chain(&self.before).chain(&self.patch_entries);
+        let mut all = self.desired.iter().chain(&self.previous).chain(&self.patch_entries);
         all.all(|item| item.get(NUMBER).is_some() && !is_replace(item))
     }
 
     /// Returns the numbers that several ports share in any of the four lists.
-    fn shared(&self) -> BTreeSet<String> {
+    fn shared_numbers(&self) -> BTreeSet<String> {
         let mut shared = BTreeSet::new();
-        for ports in [&self.wanted, &self.before, &self.live_ports, &self.patch_entries] {
+        for ports in [&self.desired, &self.previous, &self.live_ports, &self.patch_entries] {
             let mut seen = BTreeSet::new();
             let numbers = ports.iter().filter(|port| !is_delete(port)).map(|port| port[NUMBER].to_string());
             shared.extend(numbers.filter(|number| !seen.insert(number.clone())));
@@ -94,14 +96,14 @@ impl Apply {
                 json!({NUMBER: number})
             }
         };
-        self.wanted.iter().map(item).collect()
+        self.desired.iter().map(item).collect()
     }
 
     /// Returns the entries of the patch, with the entries for shared port numbers rebuilt from the applied configuration. Returns `None` if
     /// too many ports share a number.
     fn entries(&self, shared: &BTreeSet<String>) -> Option<Vec<Value>> {
         let is_shared = |port: &Value| shared.contains(&port[NUMBER].to_string());
-        let (wanted, before) = (ByNumber::of(&self.wanted)?, ByNumber::of(&self.before)?);
+        let (desired, previous) = (ByNumber::new(&self.desired)?, ByNumber::new(&self.previous)?);
         let mut changes: HashMap<String, usize> = HashMap::new();
         for (at, item) in
             self.patch_entries.iter().enumerate().filter(|(_, item)| !is_shared(item) && !is_delete(item))
@@ -110,9 +112,9 @@ impl Apply {
         }
         let mut placed = vec![false; self.patch_entries.len()];
         let mut entries = Vec::new();
-        for port in &self.wanted {
+        for port in &self.desired {
             if is_shared(port) {
-                entries.push(entry_for_port(port, before.of_number(port)));
+                entries.push(entry_for_port(port, previous.with_same_number(port)));
             } else if let Some(at) = changes.remove(&port[NUMBER].to_string()) {
                 placed[at] = true;
                 entries.push(self.patch_entries[at].clone());
@@ -122,10 +124,10 @@ impl Apply {
         entries.extend(rest.map(|(item, _)| item.clone()));
         let deletes = self.patch_entries.iter().filter(|item| is_delete(item));
         let deleted: BTreeSet<String> = deletes.map(|item| item[NUMBER].to_string()).collect();
-        // A live port is deleted if it was applied before and is no longer desired. Ports that other clients added stay.
+        // A live port is deleted if it was applied before and is no longer desired. A port that another client added is kept.
         let is_removed = |port: &&Value| {
-            let known = deleted.contains(&port[NUMBER].to_string()) || before.has(port);
-            is_shared(port) && !wanted.has(port) && known
+            let was_applied = deleted.contains(&port[NUMBER].to_string()) || previous.has(port);
+            is_shared(port) && !desired.has(port) && was_applied
         };
         let delete =
             |port: &Value| json!({DIRECTIVE: "delete", NUMBER: port[NUMBER], PROTOCOL: protocol(port)});
@@ -139,7 +141,7 @@ struct ByNumber<'a>(HashMap<String, Vec<&'a Value>>);
 
 impl<'a> ByNumber<'a> {
     /// Returns `None` if too many ports share a number.
-    fn of(ports: &'a [Value]) -> Option<Self> {
+    fn new(ports: &'a [Value]) -> Option<Self> {
         let mut by_number: HashMap<String, Vec<&Value>> = HashMap::new();
         for port in ports {
             let same = by_number.entry(port[NUMBER].to_string()).or_default();
@@ -151,12 +153,12 @@ impl<'a> ByNumber<'a> {
         Some(Self(by_number))
     }
 
-    fn of_number(&self, port: &Value) -> &[&'a Value] {
+    fn with_same_number(&self, port: &Value) -> &[&'a Value] {
         self.0.get(&port[NUMBER].to_string()).map_or(&[], Vec::as_slice)
     }
 
     fn has(&self, port: &Value) -> bool {
-        self.of_number(port).iter().any(|other| is_same(other, port))
+        self.with_same_number(port).iter().any(|other| is_same_port(other, port))
     }
 }
 
@@ -170,18 +172,19 @@ fn applied_ports(object: &Map<String, Value>) -> Option<Vec<Value>> {
     }
 }
 
-/// Returns the patch entry that turns a port into `wanted`. It clears previously applied fields that are no longer desired.
-fn entry_for_port(wanted: &Value, before: &[&Value]) -> Value {
+/// Returns the patch entry that turns a port into `desired`. The entry sets a field to null if the field was applied before and is no
+/// longer desired.
+fn entry_for_port(desired: &Value, previous: &[&Value]) -> Value {
     let mut entry = Map::new();
-    for port in before.iter().filter(|port| is_same(port, wanted)) {
+    for port in previous.iter().filter(|port| is_same_port(port, desired)) {
         entry.extend(port.as_object().into_iter().flatten().map(|(field, _)| (field.clone(), Value::Null)));
     }
-    entry.extend(wanted.as_object().cloned().unwrap_or_default());
-    entry.insert(PROTOCOL.to_owned(), protocol(wanted).into());
+    entry.extend(desired.as_object().cloned().unwrap_or_default());
+    entry.insert(PROTOCOL.to_owned(), protocol(desired).into());
     Value::Object(entry)
 }
 
-fn is_same(one: &Value, other: &Value) -> bool {
+fn is_same_port(one: &Value, other: &Value) -> bool {
     one.get(NUMBER) == other.get(NUMBER) && protocol(one) == protocol(other)
 }
 
@@ -216,7 +219,7 @@ pub(super) fn resolve(
     patch_entries: &[Value],
     order: Option<&[Value]>,
 ) -> Result<Identities, PatchError> {
-    let number_of = |item: &'_ Value| item.get(key).cloned().ok_or_else(|| no_key(item, key));
+    let number_of = |item: &'_ Value| item.get(key).cloned().ok_or_else(|| missing_merge_key(item, key));
     let mut numbers: BTreeMap<String, NumberEntries<'_>> = BTreeMap::new();
     let register_number = |numbers: &mut BTreeMap<String, NumberEntries<'_>>, number: &Value| {
         let entry = numbers.entry(number.to_string()).or_default();
@@ -250,7 +253,7 @@ pub(super) fn resolve(
     };
     if let Some((number, _)) = numbers.iter().find(|(_, same_number)| has_too_many(same_number)) {
         return Err(PatchError::Ambiguous(format!(
-            "there are more than {MAX_PER_NUMBER} entries of port {}",
+            "there are more than {MAX_PER_NUMBER} entries for port {}",
             cut(number)
         )));
     }
@@ -278,7 +281,7 @@ pub(super) fn resolve(
         let mut id = match same_number.candidate_ports(key, item).as_slice() {
             [] => same_number.changed_identity(&number, item, added.len()),
             [id] => id.clone(),
-            several if key == NUMBER => return Err(ambiguous(&number, several)),
+            candidates if key == NUMBER => return Err(ambiguous_port_error(&number, candidates)),
             _ => same_number.changed_identity(&number, item, added.len()),
         };
         // A duplicate port stays a separate entry, so that validation rejects it. Merging the duplicates would silently lose one of them.
@@ -291,23 +294,23 @@ pub(super) fn resolve(
         added.push(id.clone());
         out.patch_ids.push(vec![id]);
     }
-    out.order = order_of(key, order.unwrap_or_default(), &numbers, &added);
+    out.order = order_identities(key, order.unwrap_or_default(), &numbers, &added);
     Ok(out)
 }
 
 impl NumberEntries<'_> {
     /// Returns whether the number alone identifies the entry.
     fn is_unique_number(&self, entry: &Value) -> bool {
-        let single =
+        let appears_once =
             self.live_ports.len() <= 1 && self.entries.len() <= 1 && self.order_count.is_none_or(|n| n <= 1);
         // Without an order list, an entry with an existing number but a different name and protocol is a second port.
-        let second = self.order_count.is_none()
+        let is_second_port = self.order_count.is_none()
             && self.live_ports.first().is_some_and(|live_port| {
                 protocol(live_port) != protocol(entry)
                     && entry.get(PROTOCOL).is_some()
                     && entry.get("name").is_some_and(|name| live_port.get("name") != Some(name))
             });
-        single && !second
+        appears_once && !is_second_port
     }
 
     /// Returns how often the number appears in the order list, if a client computed that list with the number as the merge key. Returns
@@ -329,9 +332,12 @@ impl NumberEntries<'_> {
         }
     }
 
+    /// Returns the identity of one of the two entries that `adds_second_protocol` describes. The first entry gets the identity of the live
+    /// port. The second entry gets an arbitrary suffix, so that it matches no live port and is added.
     fn second_protocol_identity(&self, number: &Value, position: usize) -> String {
-        let ours = self.live_ports.first().map(|ours| identity(number, protocol(ours))).unwrap_or_default();
-        if position == 0 { ours } else { format!("{ours} like") }
+        let live_id =
+            self.live_ports.first().map(|port| identity(number, protocol(port))).unwrap_or_default();
+        if position == 0 { live_id } else { format!("{live_id} like") }
     }
 
     /// Returns whether every patch entry adds a port. That is the case if the order list has one item for each live port and one for each
@@ -344,14 +350,15 @@ impl NumberEntries<'_> {
         self.entries.iter().all(|entry| entry.get(PROTOCOL).is_none())
     }
 
-    /// Returns the live ports that an entry could change, if the order list shows that the entry changes one of several ports.
+    /// Returns the identities of the live ports that an entry could refer to. The result is empty unless the entries omit the protocol and
+    /// the order list shows that only some of the ports with this number change.
     ///
     /// A client such as `kubectl edit` computes the entry as the difference between the old and the new port. A port that already has one
     /// of the entry's values is therefore not a candidate.
     fn candidate_ports(&self, key: &str, entry: &Value) -> Vec<String> {
-        let changes = self.computed_order_count() == Some(self.live_ports.len())
+        let changes_some_ports = self.computed_order_count() == Some(self.live_ports.len())
             && self.entries.len() < self.live_ports.len();
-        if !changes || !self.entries_omit_protocol() {
+        if !changes_some_ports || !self.entries_omit_protocol() {
             return Vec::new();
         }
         let could_be_changed = |live_port: &&&Value| {
@@ -367,11 +374,11 @@ impl NumberEntries<'_> {
             .collect()
     }
 
-    /// Returns the identity that a patch entry changes or adds. `position` is the entry's position among the entries with this number.
+    /// Returns the identity of the port that `entry` changes or adds. `position` is the entry's position among the entries with this
+    /// number.
     ///
-    /// If there are several entries and no entry has a protocol, each entry refers to a different live port, by position. If the patch has
-    /// an order list, the entries are in reverse order, because the client sorted them by number with a comparison that reverses equal
-    /// items.
+    /// Several entries that all omit the protocol are matched to the live ports by position. A client that computes an order list sends
+    /// these entries in reverse order, because its sort reverses items with the same number.
     fn changed_identity(&self, number: &Value, entry: &Value, position: usize) -> String {
         let by_position = self.entries.len() > 1 && self.entries_omit_protocol();
         let is_reversed =
@@ -386,13 +393,13 @@ impl NumberEntries<'_> {
         }
     }
 
-    /// Returns the identities that a delete of this number removes.
+    /// Returns the identities of the ports that the delete directive `entry` removes.
     fn deleted_identities(&self, number: &Value, entry: &Value) -> Vec<String> {
         if entry.get(PROTOCOL).is_some() {
             return vec![identity(number, protocol(entry))];
         }
-        // The order list shows how many ports stay. A patch that a client computed keeps the ports whose protocol one of its entries names.
-        // If more ports must stay, the last of the remaining live ports are kept.
+        // Without an order list, all ports with this number are deleted. Otherwise, the order list shows how many ports to keep. First keep
+        // the ports whose protocol appears in a patch entry, then the last ports of the live list.
         let protocol_in_patch = |live_port: &&&Value| {
             self.entries.iter().any(|entry| entry.get(PROTOCOL) == live_port.get(PROTOCOL))
         };
@@ -407,16 +414,16 @@ impl NumberEntries<'_> {
     }
 }
 
-fn ambiguous(number: &Value, several: &[String]) -> PatchError {
+fn ambiguous_port_error(number: &Value, candidates: &[String]) -> PatchError {
     PatchError::Ambiguous(format!(
-        "the patch changes port {number} without its protocol, and may mean any of {}; name the protocol, or replace the \
-         whole object",
-        several.join(", ")
+        "the patch changes port {number} but specifies no protocol, so it may mean any of {}; add the protocol to the \
+         patch, or replace the whole object",
+        candidates.join(", ")
     ))
 }
 
 /// Returns the identities for the order list, whose items may have only the number.
-fn order_of(
+fn order_identities(
     key: &str,
     order: &[Value],
     numbers: &BTreeMap<String, NumberEntries<'_>>,
@@ -432,11 +439,11 @@ fn order_of(
             }
             let queue = queues.entry(number.to_string()).or_insert_with(|| {
                 let same_number = numbers.get(&number.to_string());
-                let live_ports = same_number.map(|a| a.live_ports.as_slice()).unwrap_or_default();
-                let known = live_ports.iter().map(|live_port| identity(number, protocol(live_port)));
+                let live_ports = same_number.map(|entries| entries.live_ports.as_slice()).unwrap_or_default();
+                let live_ids = live_ports.iter().map(|live_port| identity(number, protocol(live_port)));
                 let added = added.get(&number.to_string()).cloned().unwrap_or_default();
                 let mut ids: Vec<String> = Vec::new();
-                for id in known.chain(added) {
+                for id in live_ids.chain(added) {
                     if !ids.contains(&id) {
                         ids.push(id);
                     }

@@ -5,9 +5,9 @@ use std::collections::{HashMap, HashSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde_json::{Map, Value};
 
-use super::directive::{DIRECTIVE, Identities, PatchError, is_replace, no_key};
+use super::directive::{DIRECTIVE, Identities, PatchError, is_replace, missing_merge_key};
 use super::{go, go_kind, ports};
-use crate::decode::{self, FieldValidation, bad_request, integral, typed};
+use crate::decode::{self, FieldValidation, bad_request, typed, whole_floats_to_integers};
 use crate::schema::{Field, KindSchema, ListKind, Scalar, Type};
 
 const RETAIN_KEYS: &str = "$retainKeys";
@@ -20,7 +20,7 @@ const ORDER_PREFIX: &str = "$setElementOrder/";
 /// Returns 400 if the body is not a JSON object.
 pub(super) fn read(body: &[u8], validation: FieldValidation) -> Result<(Value, Vec<String>), Box<Status>> {
     let mut patch = decode::value(body).map_err(bad_request)?;
-    integral(&mut patch);
+    whole_floats_to_integers(&mut patch);
     match patch {
         Value::Object(_) => {}
         Value::Null => return Ok((Value::Object(Map::new()), Vec::new())),
@@ -44,40 +44,42 @@ pub(super) fn apply(kind: &'static KindSchema, live: &Value, patch: Value) -> Re
     let mut patched = live.as_object().cloned().unwrap_or_default();
     let Value::Object(mut patch) = patch else { return Ok(live.clone()) };
     ports::rebuild_shared_ports(kind, &patched, &mut patch);
-    let fields = Fields::Struct(kind.root());
+    let fields = ObjectSchema::Struct(kind.root());
     merge_map(&fields, &mut patched, patch).map_err(|error| error.status(kind, live))?;
     Ok(Value::Object(patched))
 }
 
-/// Where the types of a map's members come from.
+/// The schema of a JSON object: a struct with named fields, a map whose values all have one type, or unknown.
 #[derive(Clone, Copy)]
-enum Fields<'a> {
+enum ObjectSchema<'a> {
     Struct(&'static crate::schema::StructType),
     Values(&'a Type),
     Unknown,
 }
 
-impl Fields<'static> {
+impl ObjectSchema<'static> {
     fn field(&self, name: &str) -> Option<&'static Field> {
         match self {
-            Fields::Struct(strukt) => strukt.field(name).map(|(_, field)| field),
+            ObjectSchema::Struct(struct_type) => struct_type.field(name).map(|(_, field)| field),
             _ => None,
         }
     }
 
-    fn below(&self, name: &str) -> Fields<'static> {
+    fn child(&self, name: &str) -> ObjectSchema<'static> {
         match self {
-            Fields::Struct(_) => self.field(name).map_or(Fields::Unknown, |field| Fields::of(&field.ty)),
-            Fields::Values(ty) => Fields::of(ty),
-            Fields::Unknown => Fields::Unknown,
+            ObjectSchema::Struct(_) => {
+                self.field(name).map_or(ObjectSchema::Unknown, |field| ObjectSchema::for_type(&field.ty))
+            }
+            ObjectSchema::Values(ty) => ObjectSchema::for_type(ty),
+            ObjectSchema::Unknown => ObjectSchema::Unknown,
         }
     }
 
-    fn of(ty: &'static Type) -> Fields<'static> {
+    fn for_type(ty: &'static Type) -> ObjectSchema<'static> {
         match ty {
-            Type::Struct(_) => ty.as_struct().map_or(Fields::Unknown, Fields::Struct),
-            Type::Map(map) => Fields::Values(&map.value),
-            _ => Fields::Unknown,
+            Type::Struct(_) => ty.as_struct().map_or(ObjectSchema::Unknown, ObjectSchema::Struct),
+            Type::Map(map) => ObjectSchema::Values(&map.value),
+            _ => ObjectSchema::Unknown,
         }
     }
 }
@@ -88,25 +90,25 @@ struct ListRule {
     key: Option<&'static str>,
     /// Whether items are identified by their protocol in addition to the key.
     by_protocol: bool,
-    items: Fields<'static>,
+    items: ObjectSchema<'static>,
 }
 
 impl ListRule {
-    fn of(field: Option<&'static Field>) -> Self {
+    fn for_field(field: Option<&'static Field>) -> Self {
         let Some(field) = field else {
-            return ListRule { key: None, by_protocol: false, items: Fields::Unknown };
+            return ListRule { key: None, by_protocol: false, items: ObjectSchema::Unknown };
         };
         let Type::List(list) = &field.ty else {
-            return ListRule { key: None, by_protocol: false, items: Fields::Unknown };
+            return ListRule { key: None, by_protocol: false, items: ObjectSchema::Unknown };
         };
         let by_protocol = matches!((&list.kind, field.merge.key), (ListKind::Map(keys), Some(key))
             if keys.len() == 2 && keys.contains(&key) && keys.contains(&"protocol"));
-        ListRule { key: field.merge.key, by_protocol, items: Fields::of(&list.item) }
+        ListRule { key: field.merge.key, by_protocol, items: ObjectSchema::for_type(&list.item) }
     }
 }
 
 fn merge_map(
-    fields: &Fields<'static>,
+    fields: &ObjectSchema<'static>,
     original: &mut Map<String, Value>,
     mut patch: Map<String, Value>,
 ) -> Result<(), PatchError> {
@@ -125,7 +127,7 @@ fn merge_map(
     check_list_directives(fields, &patch)?;
     merge_ordered_lists(fields, original, &mut patch)?;
     for (key, value) in patch {
-        let (key, deletes) = match key.strip_prefix(DELETE_PREFIX) {
+        let (key, is_delete_directive) = match key.strip_prefix(DELETE_PREFIX) {
             Some(key) => (key.to_owned(), true),
             None => (key, false),
         };
@@ -135,21 +137,22 @@ fn merge_map(
         }
         match (original.get_mut(&key), value) {
             (Some(Value::Object(live_value)), Value::Object(patch_value)) => {
-                merge_map(&fields.below(&key), live_value, patch_value).map_err(|error| error.below(&key))?;
+                merge_map(&fields.child(&key), live_value, patch_value)
+                    .map_err(|error| error.prepend_field(&key))?;
             }
             (Some(Value::Array(live_value)), Value::Array(patch_value)) => {
-                let rule = ListRule::of(fields.field(&key));
-                if deletes {
+                let rule = ListRule::for_field(fields.field(&key));
+                if is_delete_directive {
                     let to_delete: HashSet<String> = patch_value.iter().map(ToString::to_string).collect();
                     live_value.retain(|item| !to_delete.contains(&item.to_string()));
                 } else if rule.key.is_some() {
                     let merged = merge_list(&rule, std::mem::take(live_value), patch_value, None);
-                    *live_value = merged.map_err(|error| error.below(&key))?;
+                    *live_value = merged.map_err(|error| error.prepend_field(&key))?;
                 } else {
                     *live_value = patch_value;
                 }
             }
-            (_, value) if !deletes => match without_directives(value) {
+            (_, value) if !is_delete_directive => match without_directives(value) {
                 Some(value) => {
                     original.insert(key, value);
                 }
@@ -169,31 +172,36 @@ fn bad_directive(directive: &Value, map: &Map<String, Value>) -> PatchError {
 }
 
 /// Checks that each list directive is well-formed and refers to a field of this map.
-fn check_list_directives(fields: &Fields<'static>, patch: &Map<String, Value>) -> Result<(), PatchError> {
+fn check_list_directives(
+    fields: &ObjectSchema<'static>,
+    patch: &Map<String, Value>,
+) -> Result<(), PatchError> {
     for (name, value) in patch {
-        let (prefix, format) = if name.starts_with(ORDER_PREFIX.trim_end_matches('/')) {
+        let (prefix, format_error) = if name.starts_with(ORDER_PREFIX.trim_end_matches('/')) {
             (ORDER_PREFIX, "invalid patch format of setElementOrder list")
         } else if name.starts_with(DELETE_PREFIX.trim_end_matches('/')) {
             (DELETE_PREFIX, "invalid patch format of primitive list")
         } else {
             continue;
         };
-        let field = name.strip_prefix(prefix).ok_or(PatchError::Format(format))?;
-        let Fields::Struct(strukt) = fields else { continue };
-        let Some(known) = fields.field(field) else {
-            let detail =
-                format!("unable to find api field in struct {} for the json field {field:?}", strukt.name);
+        let field = name.strip_prefix(prefix).ok_or(PatchError::Format(format_error))?;
+        let ObjectSchema::Struct(struct_type) = fields else { continue };
+        let Some(schema_field) = fields.field(field) else {
+            let detail = format!(
+                "unable to find api field in struct {} for the json field {field:?}",
+                struct_type.name
+            );
             return Err(PatchError::other(detail));
         };
-        let has_item_type = |item: &Value| match &known.ty {
+        let has_item_type = |item: &Value| match &schema_field.ty {
             Type::List(list) if matches!(list.item, Type::Struct(_)) => item.is_object(),
             Type::List(list) if matches!(list.item, Type::Scalar(Scalar::String, _)) => item.is_string(),
             _ => true,
         };
-        let given = value.as_array().map_or(&[][..], Vec::as_slice);
-        if prefix == DELETE_PREFIX && !given.iter().all(has_item_type) {
+        let items = value.as_array().map_or(&[][..], Vec::as_slice);
+        if prefix == DELETE_PREFIX && !items.iter().all(has_item_type) {
             let detail = format!("list element types are not identical: {}", go::text(value));
-            return Err(PatchError::other(detail).below(field));
+            return Err(PatchError::other(detail).prepend_field(field));
         }
     }
     Ok(())
@@ -201,9 +209,9 @@ fn check_list_directives(fields: &Fields<'static>, patch: &Map<String, Value>) -
 
 /// Drops the fields of `original` that `$retainKeys` does not list.
 fn retain_keys(original: &mut Map<String, Value>, patch: &mut Map<String, Value>) -> Result<(), PatchError> {
-    const BAD: PatchError = PatchError::Format("invalid patch format of retainKeys");
+    const INVALID_FORMAT: PatchError = PatchError::Format("invalid patch format of retainKeys");
     let Some(keys) = patch.remove(RETAIN_KEYS) else { return Ok(()) };
-    let Value::Array(keys) = keys else { return Err(BAD) };
+    let Value::Array(keys) = keys else { return Err(INVALID_FORMAT) };
     let keys: HashSet<&str> = keys.iter().filter_map(Value::as_str).collect();
     let listed = |name: &String| keys.contains(name.as_str());
     let has_unlisted_field = patch.iter().any(|(name, value)| {
@@ -213,7 +221,7 @@ fn retain_keys(original: &mut Map<String, Value>, patch: &mut Map<String, Value>
             && !listed(name)
     });
     if has_unlisted_field {
-        return Err(BAD);
+        return Err(INVALID_FORMAT);
     }
     original.retain(|name, _| listed(name));
     Ok(())
@@ -221,7 +229,7 @@ fn retain_keys(original: &mut Map<String, Value>, patch: &mut Map<String, Value>
 
 /// Merges the lists that have a `$setElementOrder` directive, and removes those lists and their directives from the patch.
 fn merge_ordered_lists(
-    fields: &Fields<'static>,
+    fields: &ObjectSchema<'static>,
     original: &mut Map<String, Value>,
     patch: &mut Map<String, Value>,
 ) -> Result<(), PatchError> {
@@ -232,18 +240,18 @@ fn merge_ordered_lists(
         let Value::Array(order) = order else {
             return Err(PatchError::Format("invalid patch format of setElementOrder list"));
         };
-        let rule = ListRule::of(fields.field(&key));
+        let rule = ListRule::for_field(fields.field(&key));
         let list_of = |value: Option<Value>| match value {
             None | Some(Value::Null) => Ok(None),
             Some(Value::Array(items)) => Ok(Some(items)),
             Some(_) => Err(PatchError::Format("invalid patch format of setElementOrder list")),
         };
-        let nulled = patch.get(&key).is_some_and(Value::is_null);
+        let is_set_to_null = patch.get(&key).is_some_and(Value::is_null);
         let patch_items = list_of(patch.remove(&key))?;
-        let live_items = if nulled { None } else { list_of(original.get(&key).cloned())? };
+        let live_items = if is_set_to_null { None } else { list_of(original.get(&key).cloned())? };
         let merged = match (live_items, patch_items) {
             (None, None) => {
-                if nulled {
+                if is_set_to_null {
                     original.remove(&key);
                 }
                 continue;
@@ -251,7 +259,7 @@ fn merge_ordered_lists(
             (None, Some(patch_items)) => patch_items.into_iter().filter_map(without_directives).collect(),
             (Some(live_items), patch_items) if rule.key.is_some() => {
                 merge_list(&rule, live_items, patch_items.unwrap_or_default(), Some(&order))
-                    .map_err(|error| error.below(&key))?
+                    .map_err(|error| error.prepend_field(&key))?
             }
             (Some(live_items), patch_items) => patch_items.unwrap_or(live_items),
         };
@@ -260,7 +268,7 @@ fn merge_ordered_lists(
     Ok(())
 }
 
-/// A list item and its identity.
+/// A list item and its identity, which is a string derived from the item's merge key. Items with the same identity are merged.
 struct Item {
     id: String,
     value: Value,
@@ -289,18 +297,19 @@ fn merge_list(
     let resolved = if rule.by_protocol {
         ports::resolve(key, &live_items, &patch_items, order)?
     } else {
-        by_key(key, &live_items, &patch_items, order)?
+        identities_by_key(key, &live_items, &patch_items, order)?
     };
     merge_items(rule, live_items, patch_items, order, resolved)
 }
 
-fn by_key(
+fn identities_by_key(
     key: &str,
     live_items: &[Value],
     patch_items: &[Value],
     order: Option<&[Value]>,
 ) -> Result<Identities, PatchError> {
-    let id = |item: &Value| item.get(key).map(ToString::to_string).ok_or_else(|| no_key(item, key));
+    let id =
+        |item: &Value| item.get(key).map(ToString::to_string).ok_or_else(|| missing_merge_key(item, key));
     Ok(Identities {
         // Live items without the key match nothing.
         live_ids: live_items
@@ -322,7 +331,7 @@ fn merge_items(
     order: Option<&[Value]>,
     ids: Identities,
 ) -> Result<Vec<Value>, PatchError> {
-    let server_order = ids.live_ids.clone();
+    let live_order = ids.live_ids.clone();
     let mut items: Vec<Option<Item>> =
         ids.live_ids.into_iter().zip(live_items).map(|(id, value)| Some(Item { id, value })).collect();
     let mut position: HashMap<String, usize> = HashMap::new();
@@ -370,7 +379,7 @@ fn merge_items(
             items.push(without_directives(Value::Object(map)).map(|value| Item { id, value }));
         }
     }
-    Ok(arrange(items.into_iter().flatten().collect(), &patch_order, &server_order))
+    Ok(order_items(items.into_iter().flatten().collect(), &patch_order, &live_order))
 }
 
 /// Checks that the patch's items are in the order of its `$setElementOrder` list. Only the merge key is compared.
@@ -391,11 +400,11 @@ fn check_order(
     )))
 }
 
-/// Orders a merged list. The items that the patch names follow the patch's order, and the other items follow the live order.
+/// Orders a merged list. Items in `patch_order` are sorted in that order, and the remaining items are sorted in `live_order`.
 ///
-/// When the two sequences are interleaved, an item that the patch does not name goes before the next named item only if it also preceded
-/// that item in the live list.
-fn arrange(items: Vec<Item>, patch_order: &[String], server_order: &[String]) -> Vec<Value> {
+/// The two sequences are then interleaved by comparing their next items. The patch's item goes first, unless it came after the other item
+/// in the live list.
+fn order_items(items: Vec<Item>, patch_order: &[String], live_order: &[String]) -> Vec<Value> {
     let rank = |order: &[String]| {
         let mut ranks: HashMap<String, usize> = HashMap::with_capacity(order.len());
         for (at, id) in order.iter().enumerate() {
@@ -403,15 +412,15 @@ fn arrange(items: Vec<Item>, patch_order: &[String], server_order: &[String]) ->
         }
         ranks
     };
-    let (patch_rank, server_rank) = (rank(patch_order), rank(server_order));
+    let (patch_rank, live_rank) = (rank(patch_order), rank(live_order));
     let (mut patched, mut kept): (Vec<Item>, Vec<Item>) =
         items.into_iter().partition(|item| patch_rank.contains_key(&item.id));
     patched.sort_by_key(|item| patch_rank.get(&item.id).copied());
-    kept.sort_by_key(|item| server_rank.get(&item.id).copied().unwrap_or(usize::MAX));
+    kept.sort_by_key(|item| live_rank.get(&item.id).copied().unwrap_or(usize::MAX));
     let mut out = Vec::with_capacity(patched.len() + kept.len());
     let (mut kept, mut patched) = (kept.into_iter().peekable(), patched.into_iter().peekable());
     while let (Some(left), Some(right)) = (kept.peek(), patched.peek()) {
-        let ranks = (server_rank.get(&left.id), server_rank.get(&right.id));
+        let ranks = (live_rank.get(&left.id), live_rank.get(&right.id));
         let left_first = matches!(ranks, (Some(l), Some(r)) if l < r);
         out.extend(if left_first { kept.next() } else { patched.next() });
     }
@@ -422,7 +431,7 @@ fn arrange(items: Vec<Item>, patch_order: &[String], server_order: &[String]) ->
 
 fn merge_scalars(live_items: Vec<Value>, patch_items: Vec<Value>, order: Option<&[Value]>) -> Vec<Value> {
     let id = ToString::to_string;
-    let server_order: Vec<String> = live_items.iter().map(id).collect();
+    let live_order: Vec<String> = live_items.iter().map(id).collect();
     let patch_order: Vec<String> = order.unwrap_or(&patch_items).iter().map(id).collect();
     let mut seen = HashSet::new();
     let items = live_items
@@ -431,10 +440,10 @@ fn merge_scalars(live_items: Vec<Value>, patch_items: Vec<Value>, order: Option<
         .map(|value| Item { id: value.to_string(), value })
         .filter(|item| seen.insert(item.id.clone()))
         .collect();
-    arrange(items, &patch_order, &server_order)
+    order_items(items, &patch_order, &live_order)
 }
 
-/// Strips nulls and directives from a patch value that has no live counterpart, because they have nothing to act on. Returns `None` if the
+/// Strips nulls and directives from a value that the patch adds, because there is no live value for them to act on. Returns `None` if the
 /// value itself is a delete directive.
 fn without_directives(value: Value) -> Option<Value> {
     match value {

@@ -1,4 +1,4 @@
-//! Decodes protobuf request bodies, which kubectl's typed commands (`create service`, `create namespace`, ...) send.
+//! Decodes protobuf request bodies. Some kubectl commands, such as `create service` and `create namespace`, send such bodies.
 //!
 //! A body is converted to the equivalent JSON and then handled like a JSON body. Responses are never encoded as protobuf, because every
 //! client that sends protobuf also accepts JSON. The field numbers are in `messages.txt`, with one message on each line.
@@ -62,8 +62,8 @@ impl<'a> Envelope<'a> {
     }
 }
 
-/// Converts a protobuf body to JSON. If the body has no `apiVersion` or `kind`, the argument of the same name is used. For a kind without a
-/// known message, the result has only those two fields.
+/// Converts a protobuf body to JSON. If the body has no `apiVersion` or `kind`, the argument of the same name is used. If `messages.txt`
+/// has no message for the kind, the result has only `apiVersion` and `kind`.
 ///
 /// # Errors
 /// Fails if the body is malformed.

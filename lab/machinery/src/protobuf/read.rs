@@ -61,8 +61,8 @@ fn read_field(
             items(field, token, depth, list)?;
         }
     } else {
-        let before = out.remove(field.name);
-        let value = value(field, token, depth, before)?;
+        let previous = out.remove(field.name);
+        let value = value(field, token, depth, previous)?;
         out.insert(field.name.to_owned(), value);
     }
     Ok(())
@@ -96,27 +96,27 @@ fn items(field: &Field, token: &Token<'_>, depth: usize, list: &mut Vec<Value>) 
 /// Decodes one map entry, which is a message with a key and a value.
 fn entry(field: &Field, token: &Token<'_>, depth: usize) -> Result<(String, Value), Fault> {
     let Token::Bytes(bytes) = token else { return Err(wrong_wire_type(field, token)) };
-    let (mut key, mut found) = (String::new(), None);
+    let (mut key, mut entry_value) = (String::new(), None);
     for token in Reader::new("Entry", bytes) {
         match token? {
             (1, Token::Bytes(text)) => utf8(text)?.clone_into(&mut key),
-            (2, token) => found = Some(value(field, &token, depth, None)?),
+            (2, token) => entry_value = Some(value(field, &token, depth, None)?),
             _ => {}
         }
     }
-    let found = found.unwrap_or_else(|| match field.ty {
+    let entry_value = entry_value.unwrap_or_else(|| match field.ty {
         Type::Message(_) => json!({}),
-        Type::Texts => json!([]),
+        Type::StringList => json!([]),
         Type::Quantity => json!("0"),
         _ => json!(""),
     });
-    Ok((key, found))
+    Ok((key, entry_value))
 }
 
-/// Decodes one value. `before` is the value from an earlier occurrence of the same field.
-fn value(field: &Field, token: &Token<'_>, depth: usize, before: Option<Value>) -> Result<Value, Fault> {
+/// Decodes one value. `previous` is the value from an earlier occurrence of the same field.
+fn value(field: &Field, token: &Token<'_>, depth: usize, previous: Option<Value>) -> Result<Value, Fault> {
     Ok(match (field.ty, token) {
-        (Type::Text, Token::Bytes(bytes)) => json!(utf8(bytes)?),
+        (Type::String, Token::Bytes(bytes)) => json!(utf8(bytes)?),
         (Type::Bytes, Token::Bytes(bytes)) => json!(STANDARD.encode(bytes)),
         // Negative numbers are sign-extended to 64 bits, whatever the field's width.
         (Type::Integer, Token::Varint(number)) => json!(number.cast_signed()),
@@ -125,9 +125,9 @@ fn value(field: &Field, token: &Token<'_>, depth: usize, before: Option<Value>) 
         (Type::IntOrString, Token::Bytes(bytes)) => int_or_string(bytes)?,
         (Type::Quantity, Token::Bytes(bytes)) => quantity(bytes)?,
         (Type::Json, Token::Bytes(bytes)) => raw_json(bytes)?,
-        (Type::Texts, Token::Bytes(bytes)) => texts(bytes)?,
+        (Type::StringList, Token::Bytes(bytes)) => string_list(bytes)?,
         (Type::Message(name), Token::Bytes(bytes)) => {
-            let mut object = match before {
+            let mut object = match previous {
                 Some(Value::Object(object)) => object,
                 _ => Map::new(),
             };
@@ -146,8 +146,8 @@ fn int_or_string(bytes: &[u8]) -> Result<Value, Fault> {
     for token in Reader::new("IntOrString", bytes) {
         match token? {
             (1, Token::Varint(kind)) => is_text = kind == 1,
-            (2, Token::Varint(given)) => number = given.cast_signed(),
-            (3, Token::Bytes(given)) => text = utf8(given)?,
+            (2, Token::Varint(content)) => number = content.cast_signed(),
+            (3, Token::Bytes(content)) => text = utf8(content)?,
             _ => {}
         }
     }
@@ -158,15 +158,15 @@ fn int_or_string(bytes: &[u8]) -> Result<Value, Fault> {
 fn quantity(bytes: &[u8]) -> Result<Value, Fault> {
     let mut text = "";
     for token in Reader::new("Quantity", bytes) {
-        if let (1, Token::Bytes(given)) = token? {
-            text = utf8(given)?;
+        if let (1, Token::Bytes(content)) = token? {
+            text = utf8(content)?;
         }
     }
     Ok(json!(if text.is_empty() { "0" } else { text }))
 }
 
 /// Decodes a message that wraps a list of strings.
-fn texts(bytes: &[u8]) -> Result<Value, Fault> {
+fn string_list(bytes: &[u8]) -> Result<Value, Fault> {
     let mut list = Vec::new();
     for token in Reader::new("ExtraValue", bytes) {
         if let (1, Token::Bytes(text)) = token? {
@@ -180,8 +180,8 @@ fn texts(bytes: &[u8]) -> Result<Value, Fault> {
 fn raw_json(bytes: &[u8]) -> Result<Value, Fault> {
     let mut raw: &[u8] = b"null";
     for token in Reader::new("FieldsV1", bytes) {
-        if let (1, Token::Bytes(given)) = token? {
-            raw = given;
+        if let (1, Token::Bytes(content)) = token? {
+            raw = content;
         }
     }
     serde_json::from_slice(raw).map_err(|_| Fault::Json)

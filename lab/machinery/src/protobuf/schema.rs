@@ -15,7 +15,7 @@ static MESSAGES: LazyLock<HashMap<&'static str, Message>> =
 /// The type of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Type {
-    Text,
+    String,
     Bytes,
     Integer,
     Bool,
@@ -26,14 +26,14 @@ pub(super) enum Type {
     Quantity,
     Json,
     /// A message that wraps a list of strings. In JSON it is just the list.
-    Texts,
+    StringList,
     Message(&'static str),
 }
 
 impl Type {
     fn parse(text: &'static str) -> Self {
         match text {
-            "string" => Self::Text,
+            "string" => Self::String,
             "bytes" => Self::Bytes,
             "int" => Self::Integer,
             "bool" => Self::Bool,
@@ -42,7 +42,7 @@ impl Type {
             "IntOrString" => Self::IntOrString,
             "Quantity" => Self::Quantity,
             "FieldsV1" => Self::Json,
-            "texts" => Self::Texts,
+            "texts" => Self::StringList,
             message => Self::Message(message),
         }
     }
@@ -75,12 +75,12 @@ impl Field {
     }
 }
 
-/// A message.
+/// The definition of a protobuf message.
 #[derive(Debug)]
 pub(super) struct Message {
-    /// Its name in Go.
+    /// The name of the message's Go type.
     pub(super) name: &'static str,
-    /// Its fields, by number.
+    /// The fields of the message.
     pub(super) fields: Vec<Field>,
 }
 
@@ -91,7 +91,7 @@ impl Message {
         Some((name, Self { name: name.rsplit('.').next().unwrap_or(name), fields }))
     }
 
-    /// Returns the field with this number. Newer clients may send unknown fields.
+    /// Returns the field with this number, or `None` for an unknown field, which a newer client may send.
     pub(super) fn field(&self, number: u64) -> Option<&Field> {
         self.fields.iter().find(|field| field.number == number)
     }
@@ -113,6 +113,6 @@ pub(super) fn of_kind(group: &str, kind: &str) -> Option<&'static Message> {
 
 /// Returns the number of lines in `messages.txt` and the number of messages parsed from them.
 #[cfg(test)]
-pub(super) fn size() -> (usize, usize) {
+pub(super) fn line_and_message_counts() -> (usize, usize) {
     (TEXT.lines().count(), MESSAGES.len())
 }

@@ -1,4 +1,5 @@
-//! Tests the message table against each kind's schema, round trips of bodies, and malformed input.
+//! Tests that the message table (`messages.txt`) matches each kind's schema, that bodies survive a round trip, and that malformed input
+//! is rejected.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,7 +12,7 @@ use serde_json::{Map, Value, json};
 use crate::decode::{FieldValidation, Media, decode};
 use crate::schema::{self as kinds, Scalar, StructType};
 
-use super::schema::{Field, Message, Type, named, of_kind, size};
+use super::schema::{Field, Message, Type, line_and_message_counts, named, of_kind};
 use super::*;
 
 /// The group, version and kind of each protobuf message that the property tests cover.
@@ -75,34 +76,34 @@ fn body(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
 }
 
 /// Encodes a JSON object as protobuf.
-fn write(message: &Message, object: &Map<String, Value>) -> Vec<u8> {
+fn encode_message(message: &Message, object: &Map<String, Value>) -> Vec<u8> {
     let mut out = Vec::new();
     for field in &message.fields {
         if field.inline {
             let Type::Message(inner) = field.ty else { panic!("{} is not a message", field.name) };
-            out.extend(bytes(field.number, &write(named(inner).unwrap(), object)));
+            out.extend(bytes(field.number, &encode_message(named(inner).unwrap(), object)));
             continue;
         }
         match object.get(field.name) {
             None => {}
             Some(Value::Array(items)) if field.repeated => {
-                out.extend(items.iter().flat_map(|item| write_one(field.number, field.ty, item)));
+                out.extend(items.iter().flat_map(|item| encode_value(field.number, field.ty, item)));
             }
             Some(Value::Object(map)) if field.map => {
                 for (key, value) in map {
-                    let entry = [bytes(1, key.as_bytes()), write_one(2, field.ty, value)].concat();
+                    let entry = [bytes(1, key.as_bytes()), encode_value(2, field.ty, value)].concat();
                     out.extend(bytes(field.number, &entry));
                 }
             }
-            Some(value) => out.extend(write_one(field.number, field.ty, value)),
+            Some(value) => out.extend(encode_value(field.number, field.ty, value)),
         }
     }
     out
 }
 
-fn write_one(field_number: u64, ty: Type, value: &Value) -> Vec<u8> {
+fn encode_value(field_number: u64, ty: Type, value: &Value) -> Vec<u8> {
     match ty {
-        Type::Text => bytes(field_number, value.as_str().unwrap().as_bytes()),
+        Type::String => bytes(field_number, value.as_str().unwrap().as_bytes()),
         Type::Bytes => bytes(field_number, &STANDARD.decode(value.as_str().unwrap()).unwrap()),
         Type::Integer => number(field_number, value.as_i64().unwrap()),
         Type::Bool => number(field_number, i64::from(value.as_bool().unwrap())),
@@ -114,48 +115,50 @@ fn write_one(field_number: u64, ty: Type, value: &Value) -> Vec<u8> {
         }
         Type::IntOrString => {
             let text = value.as_str().unwrap_or_default();
-            let (is_text, given) = (value.is_string(), value.as_i64().unwrap_or_default());
-            let parts = [number(1, is_text.into()), number(2, given), bytes(3, text.as_bytes())];
+            let (is_text, integer) = (value.is_string(), value.as_i64().unwrap_or_default());
+            let parts = [number(1, is_text.into()), number(2, integer), bytes(3, text.as_bytes())];
             bytes(field_number, &parts.concat())
         }
         Type::Quantity => bytes(field_number, &bytes(1, value.as_str().unwrap().as_bytes())),
         Type::Json => bytes(field_number, &bytes(1, value.to_string().as_bytes())),
-        Type::Texts => {
+        Type::StringList => {
             let texts =
                 value.as_array().unwrap().iter().map(|text| bytes(1, text.as_str().unwrap().as_bytes()));
             bytes(field_number, &texts.collect::<Vec<_>>().concat())
         }
-        Type::Message(name) => bytes(field_number, &write(named(name).unwrap(), value.as_object().unwrap())),
+        Type::Message(name) => {
+            bytes(field_number, &encode_message(named(name).unwrap(), value.as_object().unwrap()))
+        }
     }
 }
 
 /// Generates a random object for a message.
-fn any_object(message: &Message, rng: &mut StdRng, out: &mut Map<String, Value>) {
+fn fill_random_object(message: &Message, rng: &mut StdRng, out: &mut Map<String, Value>) {
     for field in &message.fields {
         if field.inline {
             let Type::Message(inner) = field.ty else { panic!("{} is not a message", field.name) };
-            any_object(named(inner).unwrap(), rng, out);
+            fill_random_object(named(inner).unwrap(), rng, out);
         } else if rng.random_bool(0.6) {
-            let value = any_field(field, rng);
+            let value = random_field(field, rng);
             out.insert(field.name.to_owned(), value);
         }
     }
 }
 
-fn any_field(field: &Field, rng: &mut StdRng) -> Value {
-    let several = rng.random_range(1..3);
+fn random_field(field: &Field, rng: &mut StdRng) -> Value {
+    let count = rng.random_range(1..3);
     if field.map {
-        (0..several).map(|at| (format!("key-{at}"), any_value(field.ty, rng))).collect::<Map<_, _>>().into()
+        (0..count).map(|at| (format!("key-{at}"), random_value(field.ty, rng))).collect::<Map<_, _>>().into()
     } else if field.repeated {
-        (0..several).map(|_| any_value(field.ty, rng)).collect()
+        (0..count).map(|_| random_value(field.ty, rng)).collect()
     } else {
-        any_value(field.ty, rng)
+        random_value(field.ty, rng)
     }
 }
 
-fn any_value(ty: Type, rng: &mut StdRng) -> Value {
+fn random_value(ty: Type, rng: &mut StdRng) -> Value {
     match ty {
-        Type::Text => json!(["", "a", "ä€", "10.0.0.1"][rng.random_range(0..4)]),
+        Type::String => json!(["", "a", "ä€", "10.0.0.1"][rng.random_range(0..4)]),
         Type::Bytes => json!(STANDARD.encode(rng.random::<[u8; 5]>())),
         Type::Integer => json!(rng.random::<i32>()),
         Type::Bool => json!(rng.random::<bool>()),
@@ -166,10 +169,10 @@ fn any_value(ty: Type, rng: &mut StdRng) -> Value {
         Type::IntOrString => [json!(rng.random::<i32>()), json!("25%")][rng.random_range(0..2)].clone(),
         Type::Quantity => json!("100m"),
         Type::Json => json!({"f:spec": {".": {}}}),
-        Type::Texts => json!(["a", ""]),
+        Type::StringList => json!(["a", ""]),
         Type::Message(name) => {
             let mut object = Map::new();
-            any_object(named(name).unwrap(), rng, &mut object);
+            fill_random_object(named(name).unwrap(), rng, &mut object);
             object.into()
         }
     }
@@ -181,10 +184,10 @@ fn assert_same_type(ty: Type, other: &kinds::Type, path: &str) {
         (Type::Message(name), kinds::Type::Struct(_)) => {
             return assert_same_fields(named(name).unwrap(), other.as_struct().unwrap(), path);
         }
-        (Type::Texts, kinds::Type::List(list)) => list.item.as_scalar() == Some(Scalar::String),
+        (Type::StringList, kinds::Type::List(list)) => list.item.as_scalar() == Some(Scalar::String),
         (_, kinds::Type::Scalar(scalar, _)) => matches!(
             (ty, scalar),
-            (Type::Text, Scalar::String)
+            (Type::String, Scalar::String)
                 | (Type::Bytes, Scalar::Bytes)
                 | (Type::Integer, Scalar::Int32 | Scalar::Int64)
                 | (Type::Bool, Scalar::Bool)
@@ -196,10 +199,10 @@ fn assert_same_type(ty: Type, other: &kinds::Type, path: &str) {
         ),
         _ => false,
     };
-    assert!(fits, "{path} is {ty:?} here and {} there", other.go_name());
+    assert!(fits, "{path} is {ty:?} in messages.txt, but {} in the kind's schema", other.go_name());
 }
 
-/// Feature-gated fields that are newer than the published messages.
+/// Feature-gated fields that are missing from `messages.txt` because they are newer than the published protobuf definitions.
 const NEWER_FIELDS: &[&str] = &[
     "CSIDriverSpec.preventPodSchedulingIfMissing",
     "ClusterTrustBundleProjection.user",
@@ -236,26 +239,31 @@ fn flattened_fields(message: &Message) -> Vec<&Field> {
     message.fields.iter().flat_map(flatten_field).collect()
 }
 
-fn assert_same_fields(message: &Message, strukt: &'static StructType, path: &str) {
+fn assert_same_fields(message: &Message, struct_type: &'static StructType, path: &str) {
     let depth = path.matches('.').count();
     let fields = flattened_fields(message);
     for field in &fields {
         let path = format!("{path}.{}", field.name);
-        match strukt.field(field.name).map(|(_, found)| &found.ty) {
+        match struct_type.field(field.name).map(|(_, found)| &found.ty) {
             Some(kinds::Type::List(list)) if field.repeated => assert_same_type(field.ty, &list.item, &path),
             Some(kinds::Type::Map(map)) if field.map => assert_same_type(field.ty, &map.value, &path),
             Some(other) if !field.repeated && !field.map => assert_same_type(field.ty, other, &path),
-            Some(other) => panic!("{path} is {other:?} there"),
+            Some(other) => {
+                panic!("{path} is a list or map in messages.txt, but {other:?} in the kind's schema")
+            }
             None => panic!("{path} is not in the schema"),
         }
     }
-    for field in &strukt.fields {
-        let known = fields.iter().any(|message_field| message_field.name == field.name);
-        let key = format!("{}.{}", strukt.name, field.name);
-        // A kind can be nested in another kind, such as the options of an Eviction or a claim template.
-        let is_kind = depth == 0 || matches!(strukt.name, "DeleteOptions" | "PersistentVolumeClaim");
+    for field in &struct_type.fields {
+        let is_in_message = fields.iter().any(|message_field| message_field.name == field.name);
+        let key = format!("{}.{}", struct_type.name, field.name);
+        // A kind can be nested in another kind, such as the options of an Eviction or a PersistentVolumeClaim template.
+        let is_kind = depth == 0 || matches!(struct_type.name, "DeleteOptions" | "PersistentVolumeClaim");
         let is_type_meta = is_kind && matches!(field.name, "apiVersion" | "kind");
-        assert!(known || is_type_meta || NEWER_FIELDS.contains(&key.as_str()), "{key} has no number");
+        assert!(
+            is_in_message || is_type_meta || NEWER_FIELDS.contains(&key.as_str()),
+            "{key} is missing from messages.txt"
+        );
     }
 }
 
@@ -270,7 +278,7 @@ fn the_table_and_the_schema_have_the_same_fields() {
 
 #[test]
 fn every_served_kind_can_be_decoded() {
-    let (lines, messages) = size();
+    let (lines, messages) = line_and_message_counts();
     assert_eq!(lines, messages);
     for kind in kinds::kinds() {
         // This project's CRDs have no protobuf encoding, like all custom resources.
@@ -279,10 +287,10 @@ fn every_served_kind_can_be_decoded() {
         // A Status only appears in responses.
         let is_status = kind.kind == "Status";
         // The schemas in a CRD are stored as plain JSON.
-        let definition = kind.kind == "CustomResourceDefinition";
+        let is_crd_kind = kind.kind == "CustomResourceDefinition";
         assert!(
-            is_project_crd || is_status || definition || of_kind(kind.group, kind.kind).is_some(),
-            "{} of {:?}",
+            is_project_crd || is_status || is_crd_kind || of_kind(kind.group, kind.kind).is_some(),
+            "messages.txt has no message for {} in group {:?}",
             kind.kind,
             kind.group
         );
@@ -298,7 +306,7 @@ fn a_service_is_read_as_kubectl_writes_it() {
         "spec": {"ports": [port], "selector": {"app": "a"}, "clusterIP": "", "type": "NodePort"},
         "status": {"loadBalancer": {}},
     });
-    let raw = write(message_of("", "Service"), service.as_object().unwrap());
+    let raw = encode_message(message_of("", "Service"), service.as_object().unwrap());
     assert_eq!(to_json(&body("v1", "Service", &raw), "", "").unwrap(), service);
     let kind = kinds::find("", "v1", "Service").unwrap();
     let decoded =
@@ -337,11 +345,11 @@ fn split_messages_and_packed_numbers_are_decoded() {
     appear to be a protobuf message, expected prefix [107 56 115 0] ({})")]
 #[case::only_the_prefix(MAGIC.to_vec(),
     "the object provided is unrecognized (must be of type Service): empty body (6b387300)")]
-#[case::cut_envelope([MAGIC, &[0x0a, 5]].concat(),
+#[case::truncated_envelope([MAGIC, &[0x0a, 5]].concat(),
     "the object provided is unrecognized (must be of type Service): unexpected EOF (6b3873000a05)")]
-#[case::cut_object(body("v1", "Service", &[0x0a, 5, 1]),
+#[case::truncated_object(body("v1", "Service", &[0x0a, 5, 1]),
     "Service in version \"v1\" cannot be handled as a Service: unexpected EOF")]
-#[case::wrong_shape(body("v1", "Service", &number(1, 1)),
+#[case::wrong_wire_type(body("v1", "Service", &number(1, 1)),
     "Service in version \"v1\" cannot be handled as a Service: proto: wrong wireType = 0 for field ObjectMeta")]
 #[case::field_number_zero(body("v1", "Service", &[0, 0]),
     "Service in version \"v1\" cannot be handled as a Service: proto: Service: illegal tag 0 (wire type 0)")]
@@ -380,8 +388,8 @@ proptest! {
         let (group, version, kind) = WITH_PROTOBUF[at];
         let message = message_of(group, kind);
         let mut object = Map::new();
-        any_object(message, &mut StdRng::seed_from_u64(seed), &mut object);
-        let raw = write(message, &object);
+        fill_random_object(message, &mut StdRng::seed_from_u64(seed), &mut object);
+        let raw = encode_message(message, &object);
         let read = to_json(&body(&api_version(group, version), kind, &raw), "", "").unwrap();
         object.insert("apiVersion".to_owned(), api_version(group, version).into());
         object.insert("kind".to_owned(), kind.into());
@@ -389,15 +397,15 @@ proptest! {
     }
 
     #[test]
-    fn a_truncated_or_corrupted_body_causes_no_panic(at in 0..WITH_PROTOBUF.len(), seed: u64, cut: prop::sample::Index, flip: u8) {
+    fn a_truncated_or_corrupted_body_causes_no_panic(at in 0..WITH_PROTOBUF.len(), seed: u64, cut: prop::sample::Index, flipped_bits: u8) {
         let (group, version, kind) = WITH_PROTOBUF[at];
         let message = message_of(group, kind);
         let mut object = Map::new();
-        any_object(message, &mut StdRng::seed_from_u64(seed), &mut object);
-        let mut body = body(&api_version(group, version), kind, &write(message, &object));
+        fill_random_object(message, &mut StdRng::seed_from_u64(seed), &mut object);
+        let mut body = body(&api_version(group, version), kind, &encode_message(message, &object));
         let at = cut.index(body.len());
         let _ = to_json(&body[..at], "v1", "Service");
-        body[at] ^= flip;
+        body[at] ^= flipped_bits;
         let _ = to_json(&body, "v1", "Service");
     }
 

@@ -6,14 +6,14 @@ use serde_json::{Value, json};
 use super::fault::Fault;
 use super::wire::{Reader, Token};
 
-/// Decodes a time to the API's JSON format. A zero time is null. `micros` keeps the fraction, for a `MicroTime`.
+/// Decodes a time to the API's JSON format. A zero time is null. Set `micros` for a `MicroTime`, which keeps its microseconds.
 pub(super) fn read(bytes: &[u8], micros: bool) -> Result<Value, Fault> {
     let (mut seconds, mut nanos) = (0, 0);
     for token in Reader::new("Timestamp", bytes) {
         match token? {
-            (1, Token::Varint(given)) => seconds = given.cast_signed(),
-            (2, Token::Varint(given)) => {
-                nanos = i32::try_from(given.cast_signed()).map_err(|_| Fault::Time)?;
+            (1, Token::Varint(number)) => seconds = number.cast_signed(),
+            (2, Token::Varint(number)) => {
+                nanos = i32::try_from(number.cast_signed()).map_err(|_| Fault::Time)?;
             }
             _ => {}
         }

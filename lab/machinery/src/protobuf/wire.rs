@@ -1,4 +1,6 @@
-//! The protobuf wire format: numbered fields, each with a wire type (called `shape` in `Fault`).
+//! The protobuf wire format: numbered fields, each with a wire type.
+//!
+//! Decoding errors have the type `Fault`. In that type, "shape" means the wire type, and `BreaksOff` means that the input is truncated.
 
 use super::fault::Fault;
 
@@ -98,14 +100,14 @@ impl<'a> Reader<'a> {
 
     fn field(&mut self) -> Result<(u64, Token<'a>), Fault> {
         let key = self.varint()?;
-        let (number, shape) = (key >> 3, key & 7);
-        if shape == 4 {
+        let (number, wire_type) = (key >> 3, key & 7);
+        if wire_type == 4 {
             return Err(Fault::GroupEnd(self.message));
         }
         if number == 0 {
-            return Err(Fault::Number { message: self.message, shape });
+            return Err(Fault::Number { message: self.message, shape: wire_type });
         }
-        Ok((number, self.content(shape)?))
+        Ok((number, self.content(wire_type)?))
     }
 }
 

@@ -19,12 +19,15 @@ use super::{
     Field, KindSchema, ListKind, ListType, MapType, Merge, Omit, Root, Scalar, Schemas, StructType, Type,
 };
 
-/// The marks of one field or type, in the order in which they appear in the table. `markers.rs` defines the marks.
+/// The marks of one field or type, in table order. A mark is a short annotation, such as `*` for a Go pointer. `markers.rs` explains each
+/// mark.
 type Marks = Vec<&'static str>;
 
 /// Marks by package, type and field. The field `@` refers to the type itself.
 type MarkerTable<'k> = HashMap<(&'k str, &'k str, &'k str), Marks>;
 
+/// Built-in kinds in version `v1`, as (group, kind, OpenAPI name). `stored.rs` lists further kinds, which the API server stores without
+/// upstream's defaulting and validation.
 const KINDS: [(&str, &str, &str); 26] = [
     ("", "Namespace", "io.k8s.api.core.v1.Namespace"),
     ("", "Node", "io.k8s.api.core.v1.Node"),
@@ -67,7 +70,7 @@ const SCALE: (&str, &str, &str) = ("autoscaling", "Scale", "io.k8s.api.autoscali
 /// The kinds of this project's CRDs.
 const PROJECT_KINDS: [&str; 4] = ["LoadBalancerPool", "NodePort", "NodePortRange", "ServicePool"];
 
-/// All definitions that the served kinds and their lists need, by OpenAPI name.
+/// Returns the schema definitions for all served kinds and their lists, keyed by OpenAPI name.
 pub fn definitions() -> Map<String, Value> {
     fn add<T: JsonSchema>(generator: &mut SchemaGenerator) {
         generator.subschema_for::<T>();
@@ -111,9 +114,10 @@ pub fn definitions() -> Map<String, Value> {
     definitions
 }
 
-/// Removes the fields that `k8s-openapi` has but that are newer than the Kubernetes version that the lab serves.
+/// Removes the fields that are newer than the served Kubernetes version, but are already in `k8s-openapi`.
 fn drop_newer_fields(definitions: &mut Map<String, Value>) {
     for ((package, name, field), marks) in markers() {
+        // The mark `x` means that the field is newer than the served version.
         if !marks.contains(&"x") {
             continue;
         }
@@ -140,18 +144,18 @@ fn markers() -> MarkerTable<'static> {
     markers
 }
 
-/// Returns the entries of the table that match no field. A test uses this.
+/// Returns the entries of the table in `markers.rs` that match no field.
 #[cfg(test)]
 pub(super) fn unknown_markers() -> Vec<String> {
     let definitions = definitions();
     let mut unknown: Vec<String> = markers()
         .into_iter()
         .filter(|((package, name, field), marks)| {
-            let known = definitions.iter().any(|(id, definition)| {
+            let exists = definitions.iter().any(|(id, definition)| {
                 split_id(id) == (*package, *name)
                     && (*field == "@" || definition["properties"].get(field).is_some())
             });
-            !known && !marks.contains(&"x")
+            !exists && !marks.contains(&"x")
         })
         .map(|((package, name, field), _)| format!("{package} {name} {field}"))
         .collect();
@@ -179,16 +183,17 @@ pub(super) fn build() -> Schemas {
         definitions: &definitions,
         markers: &markers,
         structs: Vec::new(),
-        known: HashMap::new(),
+        index_by_id: HashMap::new(),
         keeps_zeros: false,
     };
     let project_kinds = PROJECT_KINDS.map(|kind| (crds::GROUP, kind, leak(&custom::id(kind))));
     let roots = KINDS.into_iter().chain([SCALE]).map(|kind| (kind, "v1"));
     let roots = roots.chain(project_kinds.into_iter().map(|kind| (kind, crds::VERSION)));
-    let mut roots: Vec<_> = roots.map(|(kind, version)| (kind, version, builder.strukt(kind.2))).collect();
+    let mut roots: Vec<_> =
+        roots.map(|(kind, version)| (kind, version, builder.build_struct(kind.2))).collect();
     builder.keeps_zeros = true;
     for stored in stored_kinds() {
-        roots.push(((stored.group, stored.kind, ""), stored.version, builder.strukt(&stored.id)));
+        roots.push(((stored.group, stored.kind, ""), stored.version, builder.build_struct(&stored.id)));
     }
     let mut structs: Vec<StructType> = builder.structs.into_iter().flatten().collect();
     fill_always_serialized(&mut structs);
@@ -210,20 +215,21 @@ struct Builder<'a> {
     definitions: &'a Map<String, Value>,
     markers: &'a MarkerTable<'static>,
     structs: Vec<Option<StructType>>,
-    known: HashMap<String, usize>,
+    index_by_id: HashMap<String, usize>,
     /// Whether `0` and `false` are kept when an object is serialized. This is set for the kinds in `stored.rs`: the table in `markers.rs`
     /// does not say which of their fields are Go pointers, so any `0` or `false` may be meaningful.
     keeps_zeros: bool,
 }
 
 impl Builder<'_> {
-    fn strukt(&mut self, id: &str) -> usize {
-        if let Some(at) = self.known.get(id) {
+    /// Builds the struct with the OpenAPI name `id`, unless it was already built, and returns its index in `structs`.
+    fn build_struct(&mut self, id: &str) -> usize {
+        if let Some(at) = self.index_by_id.get(id) {
             return *at;
         }
         let at = self.structs.len();
         self.structs.push(None);
-        self.known.insert(id.to_owned(), at);
+        self.index_by_id.insert(id.to_owned(), at);
         let definition = self.definitions.get(id).unwrap_or(&Value::Null);
         let required: Vec<&str> =
             definition["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
@@ -239,9 +245,9 @@ impl Builder<'_> {
             .collect();
         fields.sort_by_key(|f| f.name);
         let atomic = self.marks(package, name, "@").contains(&"atomic");
-        let strukt = StructType { name: leak(name), id: leak(id), fields, atomic, always: Map::new() };
+        let struct_type = StructType { name: leak(name), id: leak(id), fields, atomic, always: Map::new() };
         if let Some(slot) = self.structs.get_mut(at) {
-            *slot = Some(strukt);
+            *slot = Some(struct_type);
         }
         at
     }
@@ -251,10 +257,11 @@ impl Builder<'_> {
     }
 
     fn field(&mut self, name: &str, schema: &Value, required: bool, marks: &Marks) -> Field {
-        let ty = self.ty(schema, marks);
+        let ty = self.build_type(schema, marks);
         let has = |mark: &str| marks.contains(&mark);
         let keeps_zero = self.keeps_zeros
             && ty.as_scalar().is_some_and(|scalar| !matches!(scalar, Scalar::String | Scalar::Bytes));
+        // `!` and `v` mean "always serialized", `-` means "omitted if empty", and `*` means "a Go pointer".
         let omit = if has("!") || has("v") || (required && !has("-")) {
             Omit::Never
         } else if has("*") || keeps_zero || matches!(ty, Type::Struct(_)) {
@@ -275,19 +282,21 @@ impl Builder<'_> {
         }
     }
 
-    fn ty(&mut self, schema: &Value, marks: &Marks) -> Type {
+    fn build_type(&mut self, schema: &Value, marks: &Marks) -> Type {
         let go = marks.iter().find_map(|m| m.strip_prefix('='));
         if let Some(id) = schema["$ref"].as_str().and_then(|r| r.rsplit('/').next()) {
             return self.reference(id);
         }
         match schema["type"].as_str() {
             Some("array") => Type::List(Box::new(ListType {
-                item: self
-                    .ty(&schema["items"], &marks.iter().copied().filter(|m| m.starts_with('=')).collect()),
+                item: self.build_type(
+                    &schema["items"],
+                    &marks.iter().copied().filter(|m| m.starts_with('=')).collect(),
+                ),
                 kind: list_kind(marks),
             })),
             Some("object") if schema.get("additionalProperties").is_some() => Type::Map(Box::new(MapType {
-                value: self.ty(&schema["additionalProperties"], &Vec::new()),
+                value: self.build_type(&schema["additionalProperties"], &Vec::new()),
                 atomic: marks.contains(&"atomic"),
                 go,
             })),
@@ -305,7 +314,7 @@ impl Builder<'_> {
             "FieldsV1" | "RawExtension" | "Patch" | "JSONSchemaProps" => {
                 Type::Scalar(Scalar::Any, "interface {}")
             }
-            _ => Type::Struct(self.strukt(id)),
+            _ => Type::Struct(self.build_struct(id)),
         }
     }
 }
@@ -327,7 +336,7 @@ fn list_kind(marks: &Marks) -> ListKind {
 }
 
 fn scalar(kind: &str, format: Option<&str>, go: Option<&'static str>) -> Type {
-    let (scalar, basic) = match (kind, format) {
+    let (scalar, basic_go_type) = match (kind, format) {
         ("string", Some("byte")) => (Scalar::Bytes, "[]uint8"),
         ("string", Some("date-time")) => (Scalar::Time, "string"),
         ("string", _) => (Scalar::String, "string"),
@@ -337,26 +346,26 @@ fn scalar(kind: &str, format: Option<&str>, go: Option<&'static str>) -> Type {
         ("number", _) => (Scalar::Double, "float64"),
         _ => (Scalar::Any, "interface {}"),
     };
-    Type::Scalar(scalar, go.unwrap_or(basic))
+    Type::Scalar(scalar, go.unwrap_or(basic_go_type))
 }
 
 /// Computes the fields that each struct serializes even if the client sent nothing. This recurses into non-pointer structs.
 fn fill_always_serialized(structs: &mut [StructType]) {
-    let mut done: Vec<Option<Map<String, Value>>> = vec![None; structs.len()];
+    let mut cache: Vec<Option<Map<String, Value>>> = vec![None; structs.len()];
     for at in 0..structs.len() {
-        always_serialized_fields(structs, &mut done, at);
+        always_serialized_fields(structs, &mut cache, at);
     }
-    for (strukt, map) in structs.iter_mut().zip(done) {
-        strukt.always = map.unwrap_or_default();
+    for (struct_type, map) in structs.iter_mut().zip(cache) {
+        struct_type.always = map.unwrap_or_default();
     }
 }
 
 fn always_serialized_fields(
     structs: &[StructType],
-    done: &mut Vec<Option<Map<String, Value>>>,
+    cache: &mut Vec<Option<Map<String, Value>>>,
     at: usize,
 ) -> Map<String, Value> {
-    if let Some(Some(map)) = done.get(at) {
+    if let Some(Some(map)) = cache.get(at) {
         return map.clone();
     }
     let mut map = Map::new();
@@ -364,14 +373,14 @@ fn always_serialized_fields(
         if field.omit == Omit::Never {
             let zero = match &field.ty {
                 _ if field.pointer => Value::Null,
-                Type::Struct(inner) => Value::Object(always_serialized_fields(structs, done, *inner)),
+                Type::Struct(inner) => Value::Object(always_serialized_fields(structs, cache, *inner)),
                 Type::List(_) | Type::Map(_) => Value::Null,
                 Type::Scalar(scalar, _) => scalar.zero(),
             };
             map.insert(field.name.to_owned(), zero);
         }
     }
-    if let Some(slot) = done.get_mut(at) {
+    if let Some(slot) = cache.get_mut(at) {
         *slot = Some(map.clone());
     }
     map

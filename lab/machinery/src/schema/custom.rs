@@ -1,7 +1,7 @@
 //! Converts the schemas of this project's CRDs to the format of `k8s-openapi`.
 //!
 //! A CustomResourceDefinition has one inline schema for each kind, but the schema tree is built from named definitions. This module gives
-//! each nested object its own name, and refers to the definitions of `k8s-openapi` where they exist.
+//! each nested object its own named definition. Conditions and label selectors use the existing definitions of `k8s-openapi` instead.
 
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use schemars::{JsonSchema as _, SchemaGenerator};
@@ -20,7 +20,7 @@ pub(super) fn add(definitions: &mut Map<String, Value>) {
         for version in definition.spec.versions {
             let schema = version.schema.and_then(|s| s.open_api_v3_schema);
             let Some(Ok(schema)) = schema.map(serde_json::to_value) else { continue };
-            hoist(schema, &kind, "", definitions);
+            extract_definitions(schema, &kind, "", definitions);
             let root = definitions.entry(id(&kind)).or_insert(Value::Null);
             for (field, schema) in type_meta() {
                 root["properties"][field] = schema;
@@ -37,7 +37,12 @@ fn type_meta() -> Vec<(String, Value)> {
 }
 
 /// Moves an object's schema into the definitions and returns a reference to the new definition. Schemas of other types stay inline.
-fn hoist(schema: Value, name: &str, field: &str, definitions: &mut Map<String, Value>) -> Value {
+fn extract_definitions(
+    schema: Value,
+    name: &str,
+    field: &str,
+    definitions: &mut Map<String, Value>,
+) -> Value {
     let Value::Object(mut schema) = schema else { return schema };
     let with_description = |reference: Value, schema: &Map<String, Value>| {
         let mut reference = reference;
@@ -46,12 +51,12 @@ fn hoist(schema: Value, name: &str, field: &str, definitions: &mut Map<String, V
         }
         reference
     };
-    if let Some(known) = built_in_definition(field, &schema) {
-        return with_description(reference(known), &schema);
+    if let Some(built_in_id) = built_in_definition(field, &schema) {
+        return with_description(reference(built_in_id), &schema);
     }
     if let Some(items) = schema.remove("items") {
         let singular = if field == "conditions" { "condition" } else { field };
-        schema.insert("items".to_owned(), hoist(items, name, singular, definitions));
+        schema.insert("items".to_owned(), extract_definitions(items, name, singular, definitions));
         return Value::Object(schema);
     }
     let Some(Value::Object(properties)) = schema.remove("properties") else { return Value::Object(schema) };
@@ -59,7 +64,7 @@ fn hoist(schema: Value, name: &str, field: &str, definitions: &mut Map<String, V
         .into_iter()
         .map(|(field, schema)| {
             let inner = format!("{name}{}", capitalize(&field));
-            let schema = hoist(schema, &inner, &field, definitions);
+            let schema = extract_definitions(schema, &inner, &field, definitions);
             (field, schema)
         })
         .collect();

@@ -1,11 +1,11 @@
 //! Information that is missing from the published schemas of the Kubernetes types, with one line for each type.
 //!
-//! The sources are the API reference (list types and merge keys) and the API server's JSON output (which empty fields it omits). A line is
-//! `package Type field:mark,mark ...`, with these marks:
+//! The sources are the API reference (list types and merge keys) and the API server's JSON output (which shows the empty fields that are
+//! omitted). A line is `package Type field:mark,mark ...`, with these marks:
 //!
 //! | mark | meaning |
 //! | --- | --- |
-//! | `*` | a pointer in Go: a zero value that was sent is serialized, and only null is omitted |
+//! | `*` | a pointer in Go: omitted only if null, so a zero value is serialized |
 //! | `v` | a non-pointer struct: serialized as `{}` if it was not sent |
 //! | `!` | serialized even if empty, although the schema does not require it |
 //! | `-` | omitted if empty, although the schema requires it |
@@ -13,7 +13,7 @@
 //! | `set`, `map[a;b]` | the list type for server-side apply, with the keys (default: atomic) |
 //! | `atomic` | an atomic map (default: granular) |
 //! | `merge[k]`, `merge[]` | strategic merge by key `k`, or as a set of scalars |
-//! | `keys` | strategic `retainKeys` |
+//! | `keys` | strategic merge patches support `$retainKeys` |
 //! | `x` | newer than the served API version, so treated as unknown |
 //! | `default[x]` | the default for a missing list key |
 //!

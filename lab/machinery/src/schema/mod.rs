@@ -42,7 +42,7 @@ enum Root {
 }
 
 impl KindSchema {
-    /// Whether a CustomResourceDefinition defines the kind.
+    /// Returns whether the kind is a custom resource whose schema was created by [`untyped()`].
     pub(crate) fn is_untyped(&self) -> bool {
         matches!(self.root, Root::Untyped(_))
     }
@@ -70,7 +70,7 @@ pub struct StructType {
     pub id: &'static str,
     /// Its fields, sorted by name.
     pub fields: Vec<Field>,
-    /// Server-side apply treats it as one value.
+    /// Whether server-side apply treats the whole struct as one value.
     pub atomic: bool,
     /// The fields that are serialized even if the client did not send them, with their values.
     pub always: Map<String, Value>,
@@ -89,7 +89,7 @@ impl StructType {
 pub enum Omit {
     /// When it has its zero value (`omitempty`).
     Zero,
-    /// When it was not sent, or null (a pointer with `omitempty`).
+    /// When it is absent or null (a pointer with `omitempty`).
     Null,
     /// Never.
     Never,
@@ -100,13 +100,13 @@ pub enum Omit {
 pub struct Field {
     /// JSON name.
     pub name: &'static str,
-    /// Type.
+    /// The type of the field's value.
     pub ty: Type,
     /// When the field is omitted.
     pub omit: Omit,
     /// Whether it is a pointer in Go, so that an absent value differs from a zero value.
     pub pointer: bool,
-    /// The value to assume if this field is a key of its list and an item omits the field.
+    /// The default for a field that identifies list items, such as `TCP` for a port's `protocol`. It is used if an item omits the field.
     pub key_default: Option<&'static str>,
     /// How strategic merge patches treat it.
     pub merge: Merge,
@@ -180,7 +180,7 @@ pub enum ListKind {
     Atomic,
     /// As a set of scalars.
     Set,
-    /// As a map whose keys are these fields of the items, sorted by name.
+    /// As a map in which the values of these fields identify an item. The field names are sorted.
     Map(Vec<&'static str>),
 }
 
@@ -189,9 +189,9 @@ pub enum ListKind {
 pub struct MapType {
     /// Type of the values.
     pub value: Type,
-    /// Server-side apply treats it as one value.
+    /// Whether server-side apply treats the whole map as one value.
     pub atomic: bool,
-    /// The Go name of the map type, where it has one.
+    /// The Go name of the map type, if the type is named, such as `v1.ResourceList`.
     pub go: Option<&'static str>,
 }
 
@@ -257,15 +257,15 @@ mod tests {
     use super::*;
 
     fn field_at(group: &str, kind: &str, path: &[&str]) -> &'static Field {
-        let mut strukt = find(group, "v1", kind).unwrap().root();
+        let mut struct_type = find(group, "v1", kind).unwrap().root();
         let mut field = None;
         for name in path {
-            let found = strukt.field(name).unwrap_or_else(|| panic!("{kind} has no {name}")).1;
+            let found = struct_type.field(name).unwrap_or_else(|| panic!("{kind} has no {name}")).1;
             field = Some(found);
-            strukt = match &found.ty {
+            struct_type = match &found.ty {
                 Type::Struct(at) => struct_at(*at),
-                Type::List(list) => list.item.as_struct().unwrap_or(strukt),
-                _ => strukt,
+                Type::List(list) => list.item.as_struct().unwrap_or(struct_type),
+                _ => struct_type,
             };
         }
         field.unwrap()
@@ -281,7 +281,12 @@ mod tests {
     #[case("", "Service", &["spec", "ipFamilies"], "[]v1.IPFamily")]
     #[case("", "Node", &["status", "capacity"], "v1.ResourceList")]
     #[case("discovery.k8s.io", "EndpointSlice", &["endpoints", "conditions", "ready"], "bool")]
-    fn go_types(#[case] group: &str, #[case] kind: &str, #[case] path: &[&str], #[case] expected: &str) {
+    fn go_name_returns_the_go_type_of_a_field(
+        #[case] group: &str,
+        #[case] kind: &str,
+        #[case] path: &[&str],
+        #[case] expected: &str,
+    ) {
         assert_eq!(field_at(group, kind, path).ty.go_name(), expected);
     }
 
@@ -299,7 +304,11 @@ mod tests {
     #[case("networking.k8s.io", "ServiceCIDR", serde_json::json!({"metadata": {}, "spec": {}, "status": {}}))]
     #[case("discovery.k8s.io", "EndpointSlice",
         serde_json::json!({"metadata": {}, "addressType": "", "endpoints": null, "ports": null}))]
-    fn empty_objects(#[case] group: &str, #[case] kind: &str, #[case] expected: Value) {
+    fn zero_has_the_fields_that_go_always_serializes(
+        #[case] group: &str,
+        #[case] kind: &str,
+        #[case] expected: Value,
+    ) {
         assert_eq!(find(group, "v1", kind).unwrap().zero(), &expected);
     }
 

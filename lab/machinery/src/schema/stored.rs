@@ -1,4 +1,4 @@
-//! The built-in kinds that the lab stores without reproducing upstream's defaults and validation.
+//! The "stored kinds": built-in kinds that this API server stores without the defaulting and validation of upstream Kubernetes.
 
 use k8s_openapi::Resource;
 use k8s_openapi::api::{
@@ -16,7 +16,7 @@ pub struct StoredKind {
     pub group: &'static str,
     /// Version inside the group.
     pub version: &'static str,
-    /// Kind.
+    /// The name of the kind, such as `Job`.
     pub kind: &'static str,
     /// Plural name in paths.
     pub resource: &'static str,
@@ -24,7 +24,9 @@ pub struct StoredKind {
     pub short_names: &'static [&'static str],
     /// Whether its objects are in namespaces.
     pub namespaced: bool,
+    /// The name of the kind's OpenAPI definition.
     pub(super) id: String,
+    /// Adds the kind's OpenAPI definition to a generator.
     pub(super) define: fn(&mut SchemaGenerator) -> Schema,
 }
 

@@ -6,18 +6,22 @@ use serde_json::{Map, json};
 
 use super::{Field, KindSchema, MapType, Merge, Omit, Root, Scalar, StructType, Type, kinds};
 
-/// Builds the schema for one version of a CRD. `fields` says for each top-level field whether it is an object.
+/// Builds the schema for one version of a CRD. Each item of `fields` is the name of a top-level field, and a flag that is true if the
+/// field holds an object.
 ///
 /// The schema is never freed, so build it once per definition.
 pub fn untyped(group: &str, version: &str, kind: &str, fields: &[(&str, bool)]) -> &'static KindSchema {
     let leak = |text: &str| -> &'static str { text.to_owned().leak() };
-    let any = || Type::Scalar(Scalar::Any, "interface {}");
-    let object = || Type::Map(Box::new(MapType { value: any(), atomic: false, go: None }));
-    let mut types = BTreeMap::from([("spec", any()), ("status", any())]);
+    let any_type = || Type::Scalar(Scalar::Any, "interface {}");
+    let object_type = || Type::Map(Box::new(MapType { value: any_type(), atomic: false, go: None }));
+    let mut types = BTreeMap::from([("spec", any_type()), ("status", any_type())]);
     types.extend(
-        fields.iter().map(|(name, is_object)| (leak(name), if *is_object { object() } else { any() })),
+        fields
+            .iter()
+            .map(|(name, is_object)| (leak(name), if *is_object { object_type() } else { any_type() })),
     );
     types.extend(["apiVersion", "kind"].map(|name| (name, Type::Scalar(Scalar::String, "string"))));
+    // Every kind has the same `metadata` type, so take it from the first built-in kind.
     if let Some((_, Field { ty: Type::Struct(metadata), .. })) =
         kinds().first().and_then(|kind| kind.root().field("metadata"))
     {

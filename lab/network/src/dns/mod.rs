@@ -1,8 +1,8 @@
-//! A small cluster DNS server. It resolves Services and the pods of headless Services from the API server's objects, and forwards all other
-//! names to the host's resolver.
+//! A small cluster DNS server. It uses the API server's objects to resolve the names of Services and of the pods behind headless Services.
+//! Queries for names outside the cluster domain are forwarded to the host's resolver.
 //!
-//! It listens on the host's addresses in the node network. Pods reach the server through the Service `kube-system/kube-dns`, as in any
-//! cluster. It has no cache: each query reads the current objects.
+//! The server listens on the host's addresses in the node network. Pods reach it through the Service `kube-system/kube-dns`, as in any
+//! cluster. The server has no cache: each query reads the current objects.
 
 mod names;
 
@@ -31,7 +31,7 @@ use tokio::{
 
 use names::{LookupResult, QueryTarget};
 
-pub(crate) use names::resolver_file;
+pub(crate) use names::resolv_conf;
 
 const SLICES: GroupResource = ("discovery.k8s.io", "endpointslices");
 const PORT: u16 = 53;
@@ -54,10 +54,10 @@ pub(crate) fn publish(
     addresses: &[IpAddr],
     ranges: &[ipnet::IpNet],
 ) -> Result<Option<IpAddr>, ApiError> {
-    let wanted = ranges.first().and_then(|range| range.hosts().nth(CLUSTER_IP_INDEX));
+    let cluster_ip = ranges.first().and_then(|range| range.hosts().nth(CLUSTER_IP_INDEX));
     let mut spec = json!({"ports": [
         {"name": "dns", "port": PORT, "protocol": "UDP"}, {"name": "dns-tcp", "port": PORT, "protocol": "TCP"}]});
-    if let Some(ip) = wanted {
+    if let Some(ip) = cluster_ip {
         spec["clusterIP"] = json!(ip);
     }
     let labels =
@@ -77,10 +77,10 @@ pub(crate) fn publish(
     Ok(created.and_then(|created| created["spec"]["clusterIP"].as_str()?.parse().ok()))
 }
 
-fn ignore_already_exists<T>(done: Result<T, ApiError>) -> Result<(), ApiError> {
-    match done {
+fn ignore_already_exists<T>(result: Result<T, ApiError>) -> Result<(), ApiError> {
+    match result {
         Err(error) if error.code() == 409 => Ok(()),
-        done => done.map(|_| ()),
+        result => result.map(|_| ()),
     }
 }
 
@@ -91,8 +91,8 @@ pub(crate) async fn serve(local: &Local, addresses: &[IpAddr]) -> io::Result<Joi
     for ip in addresses {
         let socket = UdpSocket::bind((*ip, PORT)).await?;
         let listener = TcpListener::bind((*ip, PORT)).await?;
-        tasks.spawn(Arc::clone(&resolver).over_udp(socket));
-        tasks.spawn(Arc::clone(&resolver).over_tcp(listener));
+        tasks.spawn(Arc::clone(&resolver).serve_udp(socket));
+        tasks.spawn(Arc::clone(&resolver).serve_tcp(listener));
     }
     Ok(tasks)
 }
@@ -111,7 +111,7 @@ struct Resolver {
 }
 
 impl Resolver {
-    async fn over_udp(self: Arc<Self>, socket: UdpSocket) {
+    async fn serve_udp(self: Arc<Self>, socket: UdpSocket) {
         let socket = Arc::new(socket);
         let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
         loop {
@@ -126,7 +126,7 @@ impl Resolver {
         }
     }
 
-    async fn over_tcp(self: Arc<Self>, listener: TcpListener) {
+    async fn serve_tcp(self: Arc<Self>, listener: TcpListener) {
         loop {
             let Ok((stream, _)) = listener.accept().await else { continue };
             let resolver = Arc::clone(&self);
@@ -154,10 +154,10 @@ impl Resolver {
         let request = Message::from_vec(query_bytes).ok()?;
         let query = request.queries.first()?.clone();
         let lookup_result = match names::parse_name(&query.name.to_ascii()) {
-            QueryTarget::Foreign => {
+            QueryTarget::OutsideCluster => {
                 return self.query_upstream(query_bytes).await.or_else(|| server_failure(&request));
             }
-            QueryTarget::Nothing => LookupResult::Unknown,
+            QueryTarget::Malformed => LookupResult::NoSuchName,
             QueryTarget::Service { service, namespace, host } => {
                 self.look_up_service(&service, &namespace, host.as_deref())
             }
@@ -165,7 +165,7 @@ impl Resolver {
         let mut response = response(&request, ResponseCode::NoError);
         response.metadata.authoritative = true;
         match lookup_result {
-            LookupResult::Unknown => response.metadata.response_code = ResponseCode::NXDomain,
+            LookupResult::NoSuchName => response.metadata.response_code = ResponseCode::NXDomain,
             LookupResult::Addresses(ips) => {
                 for ip in ips.into_iter().filter(|ip| matches_record_type(*ip, query.query_type)) {
                     response.add_answer(Record::from_rdata(query.name.clone(), TTL, RData::from(ip)));
@@ -182,7 +182,9 @@ impl Resolver {
     }
 
     fn look_up_service(&self, name: &str, namespace: &str, host: Option<&str>) -> LookupResult {
-        let Some(service) = self.local.get(SERVICES, namespace, name) else { return LookupResult::Unknown };
+        let Some(service) = self.local.get(SERVICES, namespace, name) else {
+            return LookupResult::NoSuchName;
+        };
         let belongs_to_service = |slice: &Value| {
             slice.pointer("/metadata/labels/kubernetes.io~1service-name").and_then(Value::as_str)
                 == Some(name)
@@ -190,7 +192,7 @@ impl Resolver {
         let headless = service["spec"]["clusterIP"] == "None";
         let mut slices = if headless { self.local.list(SLICES, Some(namespace)) } else { Vec::new() };
         slices.retain(belongs_to_service);
-        names::of_service(&service, &slices, host)
+        names::resolve_service(&service, &slices, host)
     }
 
     /// Resolves the target of a CNAME with the host's resolver.
@@ -209,8 +211,8 @@ impl Resolver {
 
     async fn query_upstream(&self, query_bytes: &[u8]) -> Option<Vec<u8>> {
         let upstream = self.upstream?;
-        let any: IpAddr = if upstream.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
-        let socket = UdpSocket::bind((any, 0)).await.ok()?;
+        let unspecified_ip: IpAddr = if upstream.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
+        let socket = UdpSocket::bind((unspecified_ip, 0)).await.ok()?;
         socket.connect(upstream).await.ok()?;
         socket.send(query_bytes).await.ok()?;
         let mut buffer = vec![0; MAX_DATAGRAM_BYTES];

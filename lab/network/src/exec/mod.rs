@@ -22,10 +22,10 @@ use tokio::{
 use crate::{
     log::Log,
     parameters::Parameters,
-    sandbox::{self, Place},
+    sandbox::{self, CommandContext},
 };
 
-const CHUNK: usize = 16 * 1024;
+const CHUNK_BYTES: usize = 16 * 1024;
 /// The capacity of the input and output channels, in chunks.
 const CHANNEL_CAPACITY: usize = 4;
 
@@ -37,9 +37,9 @@ enum Output {
 }
 
 /// The sender for chunks of output.
-type Outputs = mpsc::Sender<(Output, Vec<u8>)>;
+type OutputSender = mpsc::Sender<(Output, Vec<u8>)>;
 /// The receiver for chunks of input. The channel closes when the client closes its standard input.
-type Input = mpsc::Receiver<Vec<u8>>;
+type InputReceiver = mpsc::Receiver<Vec<u8>>;
 
 /// The command that a client requested.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl ExecRequest {
 #[derive(Debug)]
 pub(crate) enum Job {
     /// Runs a command in a pod (`kubectl exec`).
-    Command(Box<Place>, ExecRequest),
+    Command(Box<CommandContext>, ExecRequest),
     /// Streams a pod's new log lines (`kubectl attach`).
     Follow(Arc<Log>),
 }
@@ -86,17 +86,17 @@ pub(crate) async fn upgrade(request: Request, job: Job) -> Response {
 }
 
 /// Runs the job and returns the final `Status` for the client. Dropping the future kills the command.
-async fn run_job(job: Job, input: Input, outputs: Outputs) -> Value {
+async fn run_job(job: Job, input: InputReceiver, outputs: OutputSender) -> Value {
     match job {
         Job::Follow(log) => stream_log(&log, &outputs).await,
         Job::Command(place, exec_request) => {
             let status = match sandbox::spawn(*place, command(&exec_request)).await {
                 Ok(child) => relay_until_exit(child, input, outputs.clone()).await,
                 Err(error) => {
-                    failure(&format!("command not started: {}: {error}", exec_request.program), None)
+                    failure_status(&format!("command not started: {}: {error}", exec_request.program), None)
                 }
             };
-            if let Some(hint) = exec_request.hint.filter(|_| status != succeeded()) {
+            if let Some(hint) = exec_request.hint.filter(|_| status != success_status()) {
                 let _ = outputs.send((Output::Stderr, hint.into_bytes())).await;
             }
             status
@@ -105,19 +105,19 @@ async fn run_job(job: Job, input: Input, outputs: Outputs) -> Value {
 }
 
 /// Sends each new line of a log until the log closes or the client disconnects.
-async fn stream_log(log: &Log, outputs: &Outputs) -> Value {
-    let mut watched = log.watch();
+async fn stream_log(log: &Log, outputs: &OutputSender) -> Value {
+    let mut log_changes = log.watch();
     let mut last = log.after(0).1.last;
     loop {
         let (new, written) = log.after(last);
         last = written.last;
         for (_, line) in new {
             if outputs.send((Output::Stdout, format!("{line}\n").into_bytes())).await.is_err() {
-                return succeeded();
+                return success_status();
             }
         }
-        if written.closed || watched.changed().await.is_err() {
-            return succeeded();
+        if written.closed || log_changes.changed().await.is_err() {
+            return success_status();
         }
     }
 }
@@ -134,7 +134,7 @@ fn command(exec_request: &ExecRequest) -> Command {
 }
 
 /// Relays input and output until the command exits, and returns its `Status`.
-async fn relay_until_exit(mut child: Child, input: Input, outputs: Outputs) -> Value {
+async fn relay_until_exit(mut child: Child, input: InputReceiver, outputs: OutputSender) -> Value {
     let (stdout, stderr, stdin) = (child.stdout.take(), child.stderr.take(), child.stdin.take());
     let out = async { relay_output(Output::Stdout, stdout, &outputs).await };
     let err = async { relay_output(Output::Stderr, stderr, &outputs).await };
@@ -143,17 +143,18 @@ async fn relay_until_exit(mut child: Child, input: Input, outputs: Outputs) -> V
         _ = async { tokio::join!(out, err) } => {}
         () = async { write_stdin(stdin, input).await; std::future::pending().await } => {}
     }
-    match child.wait().await.map(code) {
-        Ok(0) => succeeded(),
-        Ok(code) => {
-            failure(&format!("command terminated with non-zero exit code: exit status {code}"), Some(code))
-        }
-        Err(error) => failure(&error.to_string(), None),
+    match child.wait().await.map(exit_code) {
+        Ok(0) => success_status(),
+        Ok(code) => failure_status(
+            &format!("command terminated with non-zero exit code: exit status {code}"),
+            Some(code),
+        ),
+        Err(error) => failure_status(&error.to_string(), None),
     }
 }
 
 /// Writes the input to the command's standard input, and then closes standard input.
-async fn write_stdin(stdin: Option<ChildStdin>, mut input: Input) {
+async fn write_stdin(stdin: Option<ChildStdin>, mut input: InputReceiver) {
     let Some(mut stdin) = stdin else { return };
     while let Some(bytes) = input.recv().await {
         if stdin.write_all(&bytes).await.is_err() {
@@ -162,14 +163,14 @@ async fn write_stdin(stdin: Option<ChildStdin>, mut input: Input) {
     }
 }
 
-async fn relay_output(output: Output, from: Option<impl AsyncRead + Unpin>, to: &Outputs) {
-    let Some(mut from) = from else { return };
+async fn relay_output(output: Output, reader: Option<impl AsyncRead + Unpin>, output_sender: &OutputSender) {
+    let Some(mut reader) = reader else { return };
     loop {
-        let mut buffer = vec![0; CHUNK];
-        match from.read(&mut buffer).await {
+        let mut buffer = vec![0; CHUNK_BYTES];
+        match reader.read(&mut buffer).await {
             Ok(length) if length > 0 => {
                 buffer.truncate(length);
-                if to.send((output, buffer)).await.is_err() {
+                if output_sender.send((output, buffer)).await.is_err() {
                     return;
                 }
             }
@@ -179,16 +180,16 @@ async fn relay_output(output: Output, from: Option<impl AsyncRead + Unpin>, to: 
 }
 
 /// Returns the exit code as shells report it. For a process that a signal killed, it is 128 plus the signal number.
-pub(crate) fn code(status: ExitStatus) -> i32 {
+pub(crate) fn exit_code(status: ExitStatus) -> i32 {
     status.code().or_else(|| Some(128 + status.signal()?)).unwrap_or(-1)
 }
 
-fn succeeded() -> Value {
+fn success_status() -> Value {
     json!({"metadata": {}, "status": "Success"})
 }
 
 /// Returns the failure `Status` in the format that kubectl expects.
-fn failure(message: &str, code: Option<i32>) -> Value {
+fn failure_status(message: &str, code: Option<i32>) -> Value {
     match code {
         Some(code) => {
             json!({"metadata": {}, "status": "Failure", "message": message, "reason": "NonZeroExitCode",
@@ -215,23 +216,24 @@ mod tests {
 
     #[test]
     fn a_signal_is_converted_to_an_exit_code() {
-        assert_eq!(code(ExitStatus::from_raw(3 << 8)), 3);
-        assert_eq!(code(ExitStatus::from_raw(15)), 143);
+        assert_eq!(exit_code(ExitStatus::from_raw(3 << 8)), 3);
+        assert_eq!(exit_code(ExitStatus::from_raw(15)), 143);
     }
 
     #[test]
     fn an_exit_code_is_reported_in_the_format_of_kubectl() {
-        let status_body = failure("x", Some(3));
+        let status_body = failure_status("x", Some(3));
         assert_eq!(status_body["details"]["causes"][0]["message"], "3");
         assert_eq!(status_body["reason"], "NonZeroExitCode");
     }
 
+    /// Runs a shell command. Returns its `Status`, and its standard output and standard error joined with `|`.
     async fn run(line: &str, input: &[&str]) -> (Value, String) {
         let arguments = vec!["-c".to_owned(), line.to_owned()];
         let child = command(&ExecRequest { program: "sh".to_owned(), arguments, stdin: true, hint: None })
             .spawn()
             .unwrap();
-        let (outputs, mut outgoing): (Outputs, _) = mpsc::channel(CHANNEL_CAPACITY);
+        let (outputs, mut outgoing): (OutputSender, _) = mpsc::channel(CHANNEL_CAPACITY);
         let (sender, incoming) = mpsc::channel(input.len() + 1);
         for text in input {
             sender.send(text.as_bytes().to_vec()).await.unwrap();
@@ -249,10 +251,10 @@ mod tests {
 
     #[tokio::test]
     async fn stdin_stdout_and_stderr_are_relayed() {
-        let (ended, printed) = run("cat; echo no >&2; exit 3", &["as it", " came"]).await;
-        assert_eq!(ended["details"]["causes"][0]["message"], "3");
-        assert_eq!(printed, "as it came|no\n");
+        let (status, printed) = run("cat; echo no >&2; exit 3", &["two", " chunks"]).await;
+        assert_eq!(status["details"]["causes"][0]["message"], "3");
+        assert_eq!(printed, "two chunks|no\n");
         // A command that does not read its input still exits.
-        assert_eq!(run("exit 0", &["x"]).await, (succeeded(), "|".to_owned()));
+        assert_eq!(run("exit 0", &["x"]).await, (success_status(), "|".to_owned()));
     }
 }

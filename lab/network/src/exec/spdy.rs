@@ -21,7 +21,7 @@ use tokio::{
 use super::{CHANNEL_CAPACITY, Job, Output, run_job};
 use crate::{
     parameters::{Parameters, error_response},
-    spdy::{Outgoing, SPDY, Session, Stream, VERSION_HEADER, switching},
+    spdy::{Outgoing, SPDY, Session, Stream, VERSION_HEADER, switching_protocols_response},
 };
 
 const PROTOCOL: &str = "v4.channel.k8s.io";
@@ -39,61 +39,62 @@ pub(super) fn upgrade(mut request: Request, job: Job) -> Response {
     let offered: Vec<&str> =
         offered.filter_map(|value| value.to_str().ok()).flat_map(|text| text.split(',')).collect();
     if !offered.iter().any(|protocol| protocol.trim() == PROTOCOL) {
-        let why =
+        let reason =
             format!("exec over SPDY supports only {PROTOCOL}; the client offered: {}", offered.join(", "));
-        return error_response(StatusCode::FORBIDDEN, &why);
+        return error_response(StatusCode::FORBIDDEN, &reason);
     }
     let query = Parameters::of(request.uri().query().unwrap_or_default());
     let outputs = ["stdout", "stderr"].into_iter().filter(|name| query.flag(name));
-    let wanted: Vec<&str> = outputs.chain(job.takes_input().then_some("stdin")).chain(["error"]).collect();
+    let stream_types: Vec<&str> =
+        outputs.chain(job.takes_input().then_some("stdin")).chain(["error"]).collect();
     let upgraded = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         let Ok(io) = upgraded.await else { return };
-        if let Err(error) = serve(TokioIo::new(io), &wanted, job).await {
+        if let Err(error) = serve(TokioIo::new(io), &stream_types, job).await {
             tracing::debug!(%error, "exec connection closed unexpectedly");
         }
     });
-    switching(PROTOCOL)
+    switching_protocols_response(PROTOCOL)
 }
 
 async fn serve<T: AsyncRead + AsyncWrite + Send + 'static>(
     io: T,
-    wanted: &[&str],
+    stream_types: &[&str],
     job: Job,
 ) -> io::Result<()> {
     let mut session = Session::new(io)?;
     let timeout_error = |_| {
         io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("timed out waiting for streams: {}", wanted.join(", ")),
+            format!("timed out waiting for streams: {}", stream_types.join(", ")),
         )
     };
     let mut streams =
-        timeout(OPEN_STREAMS_TIMEOUT, open(&mut session, wanted)).await.map_err(timeout_error)??;
+        timeout(OPEN_STREAMS_TIMEOUT, open(&mut session, stream_types)).await.map_err(timeout_error)??;
     let mut take = |name: &str| streams.remove(name);
-    let Some(errors) = take("error") else { return Ok(()) };
+    let Some(error_stream) = take("error") else { return Ok(()) };
     let input = take("stdin").map_or_else(|| mpsc::channel(1).1, |stream| stream.incoming);
-    let to = [take("stdout"), take("stderr")].map(|stream| stream.map(|stream| stream.outgoing));
+    let output_streams = [take("stdout"), take("stderr")].map(|stream| stream.map(|stream| stream.outgoing));
     let (outputs, outgoing) = mpsc::channel(CHANNEL_CAPACITY);
     let final_status = tokio::select! {
-        (final_status, ()) = async { tokio::join!(run_job(job, input, outputs), send_output(to, outgoing)) } => final_status,
+        (final_status, ()) = async { tokio::join!(run_job(job, input, outputs), send_output(output_streams, outgoing)) } => final_status,
         // The client has disconnected.
         () = wait_for_disconnect(&mut session) => return Ok(()),
     };
-    errors.outgoing.send(final_status.to_string().into_bytes()).await;
-    errors.outgoing.finish().await;
+    error_stream.outgoing.send(final_status.to_string().into_bytes()).await;
+    error_stream.outgoing.finish().await;
     drop(streams);
     session.close().await;
     Ok(())
 }
 
-/// Accepts streams until all of the `wanted` types are open.
+/// Accepts streams until the client has opened a stream for each type in `stream_types`.
 async fn open<T: AsyncRead + AsyncWrite + Send + 'static>(
     session: &mut Session<T>,
-    wanted: &[&str],
+    stream_types: &[&str],
 ) -> io::Result<HashMap<String, Stream>> {
     let mut streams = HashMap::new();
-    while wanted.iter().any(|name| !streams.contains_key(*name)) {
+    while stream_types.iter().any(|name| !streams.contains_key(*name)) {
         let Some(stream) = session.next().await? else { return Ok(HashMap::new()) };
         let kind = stream.header("streamtype").unwrap_or_default().to_owned();
         streams.insert(kind, stream);
@@ -146,9 +147,10 @@ mod tests {
         }
         log.write("a line".to_owned());
         log.close();
-        let status = super::super::succeeded().to_string();
+        let status = super::super::success_status().to_string();
+        // Each pair is a stream ID and the data of one frame. An empty frame ends its stream.
         let expected = [(3, "a line\n"), (3, ""), (1, &status), (1, "")];
-        assert_eq!(client.all().await, expected.map(|(stream, text)| (stream, text.to_owned())));
+        assert_eq!(client.read_data_frames().await, expected.map(|(stream, text)| (stream, text.to_owned())));
         serving.await.unwrap().unwrap();
     }
 

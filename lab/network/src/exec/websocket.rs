@@ -39,26 +39,30 @@ pub(super) async fn upgrade(request: Request, job: Job) -> Response {
 }
 
 async fn serve(socket: WebSocket, job: Job) {
-    let (mut to, from) = socket.split();
+    let (mut to_client, from_client) = socket.split();
     let (input, incoming) = mpsc::channel(CHANNEL_CAPACITY);
     let (outputs, outgoing) = mpsc::channel(CHANNEL_CAPACITY);
-    let done = async { tokio::join!(run_job(job, incoming, outputs), send_output(&mut to, outgoing)).0 };
+    let job_status =
+        async { tokio::join!(run_job(job, incoming, outputs), send_output(&mut to_client, outgoing)).0 };
     let status = tokio::select! {
-        status = done => status,
+        status = job_status => status,
         // The client has disconnected.
-        () = read_input(from, input) => return,
+        () = read_input(from_client, input) => return,
     };
-    let _ = to.send(message(ERROR_CHANNEL, status.to_string().as_bytes())).await;
+    let _ = to_client.send(message(ERROR_CHANNEL, status.to_string().as_bytes())).await;
     // Clients treat a close frame without a code as a failure.
     let normal = CloseFrame { code: close_code::NORMAL, reason: "".into() };
-    let _ = to.send(Message::Close(Some(normal))).await;
+    let _ = to_client.send(Message::Close(Some(normal))).await;
 }
 
 /// Sends each chunk of the command's output to the client, on the channel for standard output or standard error.
-async fn send_output(to: &mut (impl Sink<Message> + Unpin), mut outputs: mpsc::Receiver<(Output, Vec<u8>)>) {
+async fn send_output(
+    to_client: &mut (impl Sink<Message> + Unpin),
+    mut outputs: mpsc::Receiver<(Output, Vec<u8>)>,
+) {
     while let Some((output, bytes)) = outputs.recv().await {
         let channel = if output == Output::Stdout { STDOUT } else { STDERR };
-        if to.send(message(channel, &bytes)).await.is_err() {
+        if to_client.send(message(channel, &bytes)).await.is_err() {
             return;
         }
     }
@@ -66,11 +70,11 @@ async fn send_output(to: &mut (impl Sink<Message> + Unpin), mut outputs: mpsc::R
 
 /// Reads the client's messages until it disconnects.
 async fn read_input(
-    mut from: impl Stream<Item = Result<Message, axum::Error>> + Unpin,
+    mut from_client: impl Stream<Item = Result<Message, axum::Error>> + Unpin,
     input: mpsc::Sender<Vec<u8>>,
 ) {
     let mut input = Some(input);
-    while let Some(Ok(received)) = from.next().await {
+    while let Some(Ok(received)) = from_client.next().await {
         match received {
             Message::Close(_) => return,
             Message::Binary(bytes) => match bytes.split_first() {
@@ -89,10 +93,10 @@ async fn read_input(
 }
 
 fn message(channel: u8, bytes: &[u8]) -> Message {
-    let mut all = Vec::with_capacity(bytes.len() + 1);
-    all.push(channel);
-    all.extend_from_slice(bytes);
-    Message::Binary(all.into())
+    let mut payload = Vec::with_capacity(bytes.len() + 1);
+    payload.push(channel);
+    payload.extend_from_slice(bytes);
+    Message::Binary(payload.into())
 }
 
 #[cfg(test)]

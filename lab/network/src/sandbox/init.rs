@@ -1,5 +1,5 @@
-//! PID 1 of a sandbox, which is this binary started under another program name. When PID 1 exits, the kernel kills the sandbox's other
-//! processes.
+//! The init process (PID 1) of a container's sandbox. The lab starts its own binary under another program name to act as this process.
+//! When PID 1 exits, the kernel kills the sandbox's other processes.
 
 use std::{
     io::{self, BufRead as _, BufReader, Write as _},
@@ -17,10 +17,10 @@ use tokio::process::{Child, Command};
 
 /// The program name that selects [`run`].
 pub const NAME: &str = "lab-container-init";
-/// While PID 1 has no children, how often it checks whether it has adopted an orphaned process.
+/// While PID 1 has no children, it checks for newly orphaned processes at this interval.
 const REAP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Starts the process and waits until it has mounted `proc`. Dropping the result kills the process.
+/// Starts PID 1 and waits until it has mounted procfs at the path `proc`. Dropping the returned `Child` kills the process.
 pub(super) fn start(proc: &Path) -> io::Result<Child> {
     let (reader, writer) = io::pipe()?;
     let child = Command::new("/proc/self/exe")
@@ -39,8 +39,8 @@ pub(super) fn start(proc: &Path) -> io::Result<Child> {
     if line == "\n" { Ok(child) } else { Err(io::Error::other(format!("{NAME} exited: {}", line.trim()))) }
 }
 
-/// Mounts the PID namespace's `/proc`, which only a process in that namespace can do, and prints an empty line. Then reaps orphans until
-/// standard input closes, which also happens if the lab is killed.
+/// Runs as PID 1. Mounts the PID namespace's `/proc`, because only a process in that namespace can mount it, and prints an empty line to
+/// report success. Then reaps orphans until standard input closes. Standard input also closes if the lab is killed.
 ///
 /// # Errors
 /// If the lab did not start this process, or the mount fails.

@@ -1,8 +1,8 @@
-//! The sandbox of a container, which is the only way to start a process in a pod.
+//! The sandbox of a container. Every process in a pod is started through this module.
 //!
 //! A container's command, its probes and `kubectl exec` share one root directory ([`root`]) and one set of mount, PID, IPC and UTS
-//! namespaces. The container's first command creates the directory and the namespaces. They protect the host from accidents, but are not a
-//! security boundary.
+//! namespaces. The directory and the namespaces are created when the container's first command starts. They protect the host from
+//! accidents, but are not a security boundary.
 
 pub mod init;
 mod mounts;
@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{namespace::Namespace, upload::Uploads};
 
-const LONGEST_HOST_NAME: usize = 63;
+const MAX_HOSTNAME_LENGTH: usize = 63;
 /// The entries of `/proc/thread-self/ns` that a command joins, in addition to its pod's network.
 const NAMESPACES: [&str; 4] = ["mnt", "pid_for_children", "ipc", "uts"];
 /// The capabilities that commands keep. They affect only the sandbox and the pod's network. Tools such as `conntrack` need `NET_ADMIN`.
@@ -42,9 +42,9 @@ const CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::NET_BIND_SERVICE)
     .union(CapabilitySet::NET_RAW);
 
-/// Where a command runs.
+/// The environment in which a container's commands run.
 #[derive(Debug, Clone)]
-pub(crate) struct Place {
+pub(crate) struct CommandContext {
     /// The pod's network namespace.
     pub namespace: Namespace,
     /// The pod's host name.
@@ -64,12 +64,13 @@ pub(crate) struct Place {
 /// The files and processes of one run of a container.
 #[derive(Debug, Default)]
 pub(crate) struct Sandbox {
-    created: OnceCell<Arc<Created>>,
+    handles: OnceCell<Arc<SandboxHandles>>,
     stopped: CancellationToken,
 }
 
+/// The open namespaces and root directory of a sandbox.
 #[derive(Debug)]
-struct Created {
+struct SandboxHandles {
     namespaces: Vec<File>,
     root: File,
 }
@@ -82,29 +83,29 @@ impl Sandbox {
 
     /// The size of the files that the container has written.
     pub(crate) fn used_bytes(&self) -> Option<u128> {
-        let usage = fstatvfs(&self.created.get()?.root).ok()?;
+        let usage = fstatvfs(&self.handles.get()?.root).ok()?;
         let blocks = usage.blocks().saturating_sub(usage.blocks_free());
         Some(u128::from(blocks) * u128::from(usage.fragment_size()))
     }
 }
 
 /// Starts a command in a container's sandbox, with the container's environment.
-pub(crate) async fn spawn(place: Place, mut command: Command) -> io::Result<Child> {
+pub(crate) async fn spawn(place: CommandContext, mut command: Command) -> io::Result<Child> {
     if place.sandbox.stopped.is_cancelled() {
         return Err(io::Error::other("the container has terminated"));
     }
-    let created = place.sandbox.created.get_or_try_init(|| on_own_thread(place.clone(), create)).await;
-    let created = created.map(Arc::clone).map_err(|error| {
+    let handles = place.sandbox.handles.get_or_try_init(|| on_own_thread(place.clone(), create)).await;
+    let handles = handles.map(Arc::clone).map_err(|error| {
         io::Error::new(error.kind(), format!("failed to isolate the container from the host: {error}"))
     })?;
     command.env_clear().env("HOME", "/").env("HOSTNAME", &place.host);
     command.envs(place.environment.clone()).env("PATH", root::search_path(&place.image)?);
-    // A process group spans PID namespaces, so `kill 0` would otherwise reach the lab.
+    // A process group spans PID namespaces, so without its own process group, a command that runs `kill 0` would signal the lab.
     command.current_dir("/").process_group(0);
     on_own_thread(place, move |place| {
         // A thread cannot change its mount namespace while it shares its root directory with other threads.
         unshare(CloneFlags::CLONE_FS)?;
-        for namespace in &created.namespaces {
+        for namespace in &handles.namespaces {
             setns(namespace, CloneFlags::empty())?;
         }
         root::add_uploads(&place.uploads)?;
@@ -116,8 +117,8 @@ pub(crate) async fn spawn(place: Place, mut command: Command) -> io::Result<Chil
 
 /// Runs `work` in the pod's network, on a thread that exits afterwards and may therefore change its namespaces.
 async fn on_own_thread<T: Send + 'static>(
-    place: Place,
-    work: impl FnOnce(&Place) -> io::Result<T> + Send + 'static,
+    place: CommandContext,
+    work: impl FnOnce(&CommandContext) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let runtime = tokio::runtime::Handle::current();
     let task = tokio::task::spawn_blocking(move || {
@@ -130,11 +131,11 @@ async fn on_own_thread<T: Send + 'static>(
 }
 
 /// Creates the namespaces and the root directory, and leaves the calling thread in them.
-fn create(place: &Place) -> io::Result<Arc<Created>> {
+fn create(place: &CommandContext) -> io::Result<Arc<SandboxHandles>> {
     unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWUTS)?;
-    sethostname(&place.host[..place.host.len().min(LONGEST_HOST_NAME)])?;
+    sethostname(&place.host[..place.host.len().min(MAX_HOSTNAME_LENGTH)])?;
     let directory = root::assemble(&place.image)?;
-    // The first child that starts after this call becomes PID 1. The call therefore comes after `root::assemble`, which may run busybox.
+    // The first child that starts after this call becomes PID 1. `root::assemble` may start busybox, so it must run first.
     unshare(CloneFlags::CLONE_NEWPID)?;
     let init = init::start(&directory.join("proc"))?;
     let namespaces = NAMESPACES.iter().map(|name| File::open(format!("/proc/thread-self/ns/{name}")));
@@ -146,15 +147,15 @@ fn create(place: &Place) -> io::Result<Arc<Created>> {
         stopped.cancelled().await;
         drop(init);
     });
-    Ok(Arc::new(Created { namespaces, root }))
+    Ok(Arc::new(SandboxHandles { namespaces, root }))
 }
 
-/// Limits the programs that the calling thread starts to [`CAPABILITIES`].
+/// Ensures that programs started by the calling thread get only the capabilities in [`CAPABILITIES`].
 fn limit_capabilities() -> io::Result<()> {
     let all = (0..u64::BITS).map(|bit| CapabilitySet::from_bits_retain(1 << bit));
     for capability in all.filter(|capability| !CAPABILITIES.contains(*capability)) {
         match remove_capability_from_bounding_set(capability) {
-            // The kernel rejects the numbers that it has not assigned.
+            // `INVAL` is harmless: it means that the kernel has no capability with this number.
             Ok(()) | Err(Errno::INVAL) => {}
             Err(error) => return Err(error.into()),
         }

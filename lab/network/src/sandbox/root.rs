@@ -1,7 +1,8 @@
-//! A container's root directory: a tmpfs that holds the host's directories read-only.
+//! A container's root directory: a tmpfs in which the host's directories are mounted read-only.
 //!
-//! Images are not unpacked. Every container has this program as `/agnhost`, the applets of the host's busybox, and an `nslookup`. A
-//! container whose image is named `busybox` also has our `wget`, and its `PATH` lists these programs before the host's programs.
+//! Images are not unpacked. Instead, every container gets the lab's own binary (as `/agnhost`), the applets of the host's busybox, and the
+//! lab's `nslookup`. A container whose image is named `busybox` also gets the lab's `wget`. In such a container, `PATH` lists the applets,
+//! `nslookup` and `wget` before the host's programs.
 
 use std::{
     ffi::OsString,
@@ -24,8 +25,8 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 const BUSYBOX: &str = "busybox";
 const PROGRAMS: &str = "lab-programs";
 const UPLOADS: &str = "uploads";
-/// Directories that do not come from the host. A read-only mount would not protect the host's disks in `/dev`, or the sockets of the host's
-/// daemons in `/run`.
+/// Directories that are created anew for each container. Mounting them from the host would be unsafe: even through a read-only mount, a
+/// container could write to the host's disks in `/dev` and to the sockets of the host's daemons in `/run`.
 const PRIVATE_DIRECTORIES: [&str; 7] = ["dev", "dev/shm", "proc", "run", "tmp", PROGRAMS, UPLOADS];
 const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
 const TMPFS_OPTIONS: &str = "size=256m,mode=755";
@@ -34,7 +35,7 @@ const MAX_SYMLINKS: usize = 40;
 
 /// Builds a root directory and returns its path. The calling thread must have its own mount namespace.
 pub(super) fn assemble(image: &str) -> io::Result<PathBuf> {
-    // With mount propagation, a file system that the host mounts later would appear here, and be writable.
+    // Turn off mount propagation. Otherwise, a file system that the host mounts later would appear here, and be writable.
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
     let root = fs::canonicalize(LOCK_DIRECTORY)?;
     mount(Some("tmpfs"), &root, Some("tmpfs"), MsFlags::empty(), Some(TMPFS_OPTIONS))?;
@@ -140,8 +141,8 @@ fn add_programs(root: &Path, image: &str) -> io::Result<()> {
     if name_of_image(image) == BUSYBOX {
         link(&lab_program, wget::NAME)?;
     }
-    // Since version 1.29, the `nslookup` applet of busybox does not apply the search domains to a name with a dot, such as
-    // `kubernetes.default`.
+    // The lab's `nslookup` replaces the busybox applet. Since version 1.29, the applet does not apply the search domains to a name with a
+    // dot, such as `kubernetes.default`.
     link(&lab_program, nslookup::NAME)?;
     if let Some((busybox, names)) = APPLETS.get_or_init(find_busybox) {
         names.iter().try_for_each(|name| link(busybox, name))?;

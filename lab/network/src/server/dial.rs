@@ -54,7 +54,7 @@ impl DialRequest {
             "" | "http" => DialProtocol::Http,
             "udp" => DialProtocol::Udp,
             "sctp" => DialProtocol::Sctp,
-            other => return Err(format!("protocol: {other:?} is neither http, udp nor sctp")),
+            other => return Err(format!("protocol: {other:?} is not one of http, udp or sctp")),
         };
         let tries = match parameter("tries") {
             "" => 1,
@@ -71,16 +71,16 @@ impl DialRequest {
 pub(super) fn dial(namespace: &Namespace, query: &HashMap<String, String>) -> (StatusCode, Value) {
     let dial_request = match DialRequest::of(query) {
         Ok(dial_request) => dial_request,
-        Err(why) => return (StatusCode::BAD_REQUEST, json!({"errors": [why]})),
+        Err(reason) => return (StatusCode::BAD_REQUEST, json!({"errors": [reason]})),
     };
     let (mut responses, mut errors, mut last_status) = (Vec::new(), Vec::new(), StatusCode::OK);
     for _ in 0..dial_request.tries {
         let outcome = namespace.within(|| {
-            let to = resolve_target(&dial_request)?;
+            let target = resolve_target(&dial_request)?;
             match dial_request.protocol {
-                DialProtocol::Http => dial_http(to, &dial_request.request),
-                DialProtocol::Udp => dial_udp(to, &dial_request.request),
-                DialProtocol::Sctp => dial_sctp(to, &dial_request.request),
+                DialProtocol::Http => dial_http(target, &dial_request.request),
+                DialProtocol::Udp => dial_udp(target, &dial_request.request),
+                DialProtocol::Sctp => dial_sctp(target, &dial_request.request),
             }
         });
         last_status = if outcome.is_ok() { StatusCode::OK } else { StatusCode::EXPECTATION_FAILED };
@@ -96,8 +96,8 @@ pub(super) fn dial(namespace: &Namespace, query: &HashMap<String, String>) -> (S
     (last_status, reply)
 }
 
-/// Checks that the pods in the comma-separated list `ips` see one of this pod's addresses as the source address of the requests that this
-/// pod sends to them.
+/// Sends a request to each address in the comma-separated list `ips`. Checks that each receiver sees one of this pod's addresses as the
+/// source address.
 pub(super) fn check_source_address(
     namespace: &Namespace,
     pod_addresses: &[IpAddr],
@@ -105,11 +105,13 @@ pub(super) fn check_source_address(
     port: u16,
 ) -> Result<(), String> {
     for ip in ips.split(',').map(str::trim) {
-        let to: IpAddr = ip.parse().map_err(|_| format!("{ip:?} is not a valid IP address\n"))?;
-        let outcome = namespace.within(|| dial_http(SocketAddr::new(to, port), "whoami"));
+        let target: IpAddr = ip.parse().map_err(|_| format!("{ip:?} is not a valid IP address\n"))?;
+        let outcome = namespace.within(|| dial_http(SocketAddr::new(target, port), "whoami"));
         let seen = outcome.map_err(|error| format!("{ip}: {error}\n"))?;
         if !seen.trim().parse().is_ok_and(|seen: IpAddr| pod_addresses.contains(&seen)) {
-            return Err(format!("{ip} sees {seen:?}, which is not an address of this pod\n"));
+            return Err(format!(
+                "{ip} sees the source address {seen:?}, which is not an address of this pod\n"
+            ));
         }
     }
     Ok(())
@@ -123,11 +125,11 @@ fn resolve_target(dial_request: &DialRequest) -> io::Result<SocketAddr> {
     found.next().ok_or_else(|| io::Error::other(format!("lookup {}: no such host", dial_request.host)))
 }
 
-fn dial_http(to: SocketAddr, request: &str) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&to, DIAL_TIMEOUT)?;
+fn dial_http(target: SocketAddr, request: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&target, DIAL_TIMEOUT)?;
     stream.set_read_timeout(Some(DIAL_TIMEOUT))?;
     let path: Uri = format!("/{}", request.trim_start_matches('/')).parse().map_err(io::Error::other)?;
-    write!(stream, "GET {path} HTTP/1.0\r\nHost: {to}\r\n\r\n")?;
+    write!(stream, "GET {path} HTTP/1.0\r\nHost: {target}\r\n\r\n")?;
     let mut reply = String::new();
     stream.take(MAX_OUTPUT_BYTES as u64).read_to_string(&mut reply)?;
     let (head, body) = reply.split_once("\r\n\r\n").unwrap_or((&reply, ""));
@@ -138,18 +140,19 @@ fn dial_http(to: SocketAddr, request: &str) -> io::Result<String> {
     }
 }
 
-fn dial_udp(to: SocketAddr, request: &str) -> io::Result<String> {
-    let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = std::net::UdpSocket::bind((any, 0))?;
+fn dial_udp(target: SocketAddr, request: &str) -> io::Result<String> {
+    let unspecified_ip: IpAddr =
+        if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = std::net::UdpSocket::bind((unspecified_ip, 0))?;
     socket.set_read_timeout(Some(DIAL_TIMEOUT))?;
-    socket.send_to(request.as_bytes(), to)?;
+    socket.send_to(request.as_bytes(), target)?;
     let mut buffer = [0; MAX_DATAGRAM_BYTES];
     let (length, _) = socket.recv_from(&mut buffer)?;
     Ok(String::from_utf8_lossy(&buffer[..length]).into_owned())
 }
 
-fn dial_sctp(to: SocketAddr, request: &str) -> io::Result<String> {
-    let mut stream = sctp::connect(to, DIAL_TIMEOUT)?;
+fn dial_sctp(target: SocketAddr, request: &str) -> io::Result<String> {
+    let mut stream = sctp::connect(target, DIAL_TIMEOUT)?;
     stream.set_read_timeout(Some(DIAL_TIMEOUT))?;
     stream.write_all(request.as_bytes())?;
     let mut buffer = [0; MAX_DATAGRAM_BYTES];

@@ -31,8 +31,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     log::Log,
-    sandbox::Place,
-    serving::{Listen, Protocol, ResponseMode},
+    sandbox::CommandContext,
+    serving::{PortConfig, Protocol, ResponseMode},
     upload::Uploads,
 };
 
@@ -58,14 +58,14 @@ pub enum Ended {
     Evicted(String),
 }
 
-/// The namespace and name of a pod, and the container exit or eviction to report for that pod.
+/// A pod's namespace and name, followed by the container exit or eviction to report.
 pub(crate) type PodTermination = (String, String, Ended);
 
-/// The data about a container that its servers need.
+/// What a container's servers need to know about the container and its pod.
 #[derive(Debug, Clone)]
-pub(crate) struct Served {
+pub(crate) struct ContainerContext {
     /// The environment in which the container's commands run.
-    pub place: Place,
+    pub place: CommandContext,
     /// The pod's Kubernetes namespace.
     pub namespace: Arc<str>,
     /// The pod's name.
@@ -75,9 +75,9 @@ pub(crate) struct Served {
     /// The pod's log.
     pub log: Arc<Log>,
     /// Whether the pod is being deleted.
-    pub ending: Arc<AtomicBool>,
+    pub is_terminating: Arc<AtomicBool>,
     /// The channel on which terminations are reported.
-    pub exits: mpsc::UnboundedSender<PodTermination>,
+    pub termination_sender: mpsc::UnboundedSender<PodTermination>,
     /// The pod's addresses.
     pub addresses: Vec<IpAddr>,
     /// The files that were uploaded to the pod.
@@ -87,92 +87,86 @@ pub(crate) struct Served {
 /// The server on one port of a container.
 #[derive(Debug, Clone)]
 struct ContainerServer {
-    container_info: Served,
-    listen: Arc<Listen>,
+    context: ContainerContext,
+    listen: Arc<PortConfig>,
     started_at: Instant,
     /// Whether all of the container's ports could be opened.
     all_ports_open: Arc<AtomicBool>,
-    /// Cancelled to stop accepting connections. `closed` is cancelled once all connections have finished.
+    /// Cancelled to stop accepting connections.
     closing: CancellationToken,
+    /// Cancelled once all connections have finished.
     closed: CancellationToken,
 }
 
 impl std::ops::Deref for ContainerServer {
-    type Target = Served;
+    type Target = ContainerContext;
 
-    fn deref(&self) -> &Served {
-        &self.container_info
+    fn deref(&self) -> &ContainerContext {
+        &self.context
     }
 }
 
-impl Served {
-    /// Returns the value that reports that this container exited with `code`.
-    pub(crate) fn ended(&self, code: i64) -> Ended {
+impl ContainerContext {
+    /// Describes an exit of this container with `code`, for [`Self::report_termination`].
+    pub(crate) fn container_exit(&self, code: i64) -> Ended {
         Ended::Container { name: self.container.to_string(), code }
     }
 
     /// Reports a container exit or an eviction. The ports are closed later, when the pod's status shows the termination.
     pub(crate) fn report_termination(&self, ended: Ended) {
-        let _ = self.exits.send((self.namespace.to_string(), self.name.to_string(), ended));
+        let _ = self.termination_sender.send((self.namespace.to_string(), self.name.to_string(), ended));
     }
 }
 
 impl ContainerServer {
     /// Terminates the container.
     fn exit(&self, code: i64) {
-        self.report_termination(self.ended(code));
+        self.report_termination(self.container_exit(code));
     }
 }
 
 /// Serves a container's ports until the returned set is dropped.
-pub(crate) fn serve(container_info: &Served, listens: Vec<Listen>) -> JoinSet<()> {
+pub(crate) fn serve(context: &ContainerContext, ports: Vec<PortConfig>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     let (all_ports_open, started_at) = (Arc::new(AtomicBool::new(true)), Instant::now());
-    for listen in listens {
+    for listen in ports {
         let (port, protocol) = (listen.port, listen.protocol);
         let (closing, closed) = (CancellationToken::new(), CancellationToken::new());
         let (all_ports_open, listen) = (Arc::clone(&all_ports_open), Arc::new(listen));
-        let server = ContainerServer {
-            container_info: container_info.clone(),
-            listen,
-            started_at,
-            all_ports_open,
-            closing,
-            closed,
-        };
-        let namespace = container_info.place.namespace.clone();
+        let server =
+            ContainerServer { context: context.clone(), listen, started_at, all_ports_open, closing, closed };
+        let namespace = context.place.namespace.clone();
         let started = match protocol {
-            Protocol::Http => {
-                streams::tcp(&namespace, port).map(|listener| http(&mut tasks, listener, server.clone()))
-            }
-            Protocol::Https => streams::tcp(&namespace, port)
-                .and_then(|listener| https(&mut tasks, listener, &container_info.addresses, server.clone())),
-            Protocol::Tcp => streams::tcp(&namespace, port).map(|listener| {
+            Protocol::Http => streams::listen_tcp(&namespace, port)
+                .map(|listener| serve_http(&mut tasks, listener, server.clone())),
+            Protocol::Https => streams::listen_tcp(&namespace, port)
+                .and_then(|listener| serve_https(&mut tasks, listener, &context.addresses, server.clone())),
+            Protocol::Tcp => streams::listen_tcp(&namespace, port).map(|listener| {
                 let server = server.clone();
-                tasks.spawn(async move { tcp(listener, server).await });
+                tasks.spawn(async move { serve_tcp(listener, server).await });
             }),
-            Protocol::Sctp => streams::sctp(&namespace, port).map(|listener| {
+            Protocol::Sctp => streams::listen_sctp(&namespace, port).map(|listener| {
                 let server = server.clone();
-                tasks.spawn(async move { sctp(listener, server).await });
+                tasks.spawn(async move { serve_sctp(listener, server).await });
             }),
-            Protocol::Udp => udp(&mut tasks, server.clone()),
+            Protocol::Udp => serve_udp(&mut tasks, server.clone()),
         };
         if let Err(error) = started {
             server.all_ports_open.store(false, Ordering::Relaxed);
-            container_info.log.write(format!("{} failed to listen on port {port}: {error}", log_timestamp()));
-            tracing::warn!(pod = %container_info.name, port, %error, "failed to listen on pod port");
+            context.log.write(format!("{} failed to listen on port {port}: {error}", log_timestamp()));
+            tracing::warn!(pod = %context.name, port, %error, "failed to listen on pod port");
         }
     }
     tasks
 }
 
-fn https(
+fn serve_https(
     tasks: &mut JoinSet<()>,
     listener: TcpListener,
     addresses: &[IpAddr],
     server: ContainerServer,
 ) -> io::Result<()> {
-    let config = streams::tls(addresses)?;
+    let config = streams::tls_config(addresses)?;
     let (closing, closed) = (server.closing.clone(), server.closed.clone());
     let router = Router::new().fallback(handle_request).with_state(server);
     // The server needs no shutdown timeout, because the task is stopped when the pod's grace period ends.
@@ -184,7 +178,7 @@ fn https(
     Ok(())
 }
 
-fn http(tasks: &mut JoinSet<()>, listener: TcpListener, server: ContainerServer) {
+fn serve_http(tasks: &mut JoinSet<()>, listener: TcpListener, server: ContainerServer) {
     let (closing, closed) = (server.closing.clone(), server.closed.clone());
     let service = Router::new().fallback(handle_request).with_state(server);
     let service = service.into_make_service_with_connect_info::<SocketAddr>();
@@ -195,7 +189,7 @@ fn http(tasks: &mut JoinSet<()>, listener: TcpListener, server: ContainerServer)
 }
 
 /// Sends the pod's hostname to each client. In `ResponseMode::Reset`, it instead reads one byte and closes the connection.
-async fn tcp(listener: TcpListener, server: ContainerServer) {
+async fn serve_tcp(listener: TcpListener, server: ContainerServer) {
     loop {
         let Ok((mut stream, peer)) = listener.accept().await else { continue };
         server.log.write(format!("{} {} connected", log_timestamp(), canonical(peer)));
@@ -212,7 +206,7 @@ async fn reset_connection(mut stream: TcpStream) {
 }
 
 /// Responds to each message of an SCTP association in the same way as to a UDP datagram.
-async fn sctp(listener: TcpListener, server: ContainerServer) {
+async fn serve_sctp(listener: TcpListener, server: ContainerServer) {
     loop {
         let Ok((mut stream, peer)) = listener.accept().await else { continue };
         let (server, peer) = (server.clone(), canonical(peer));
@@ -231,7 +225,7 @@ async fn sctp(listener: TcpListener, server: ContainerServer) {
     }
 }
 
-fn udp(tasks: &mut JoinSet<()>, server: ContainerServer) -> io::Result<()> {
+fn serve_udp(tasks: &mut JoinSet<()>, server: ContainerServer) -> io::Result<()> {
     let socket =
         streams::bind(&server.place.namespace, server.listen.port, std::net::UdpSocket::bind::<SocketAddr>)?;
     socket.set_nonblocking(true)?;
@@ -272,7 +266,7 @@ fn datagram_response(
     }
 }
 
-/// Converts the IPv4-mapped address that a dual-stack socket reports to plain IPv4.
+/// A dual-stack socket reports an IPv4 client as an IPv4-mapped IPv6 address. Converts such an address to plain IPv4.
 fn canonical(peer: SocketAddr) -> SocketAddr {
     SocketAddr::new(peer.ip().to_canonical(), peer.port())
 }
@@ -309,24 +303,18 @@ async fn handle_request(
 }
 
 /// Handles a request to `agnhost no-snat-test`.
-async fn no_snat(server: &ContainerServer, peer: SocketAddr, to: &Uri) -> Response {
-    match to.path() {
+async fn no_snat(server: &ContainerServer, peer: SocketAddr, uri: &Uri) -> Response {
+    match uri.path() {
         "/whoami" => peer.ip().to_string().into_response(),
         "/checknosnat" => {
-            let query = Query::<HashMap<String, String>>::try_from_uri(to).map(|Query(query)| query);
+            let query = Query::<HashMap<String, String>>::try_from_uri(uri).map(|Query(query)| query);
             let ips = query.ok().and_then(|mut query| query.remove("ips")).unwrap_or_default();
-            let (container_info, port) = (server.container_info.clone(), server.listen.port);
-            let check_source = move || {
-                dial::check_source_address(
-                    &container_info.place.namespace,
-                    &container_info.addresses,
-                    &ips,
-                    port,
-                )
-            };
+            let (context, port) = (server.context.clone(), server.listen.port);
+            let check_source =
+                move || dial::check_source_address(&context.place.namespace, &context.addresses, &ips, port);
             match tokio::task::spawn_blocking(check_source).await {
                 Ok(Ok(())) => StatusCode::OK.into_response(),
-                Ok(Err(why)) => (StatusCode::INTERNAL_SERVER_ERROR, why).into_response(),
+                Ok(Err(reason)) => (StatusCode::INTERNAL_SERVER_ERROR, reason).into_response(),
                 Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
             }
         }

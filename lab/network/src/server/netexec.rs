@@ -19,39 +19,42 @@ use crate::{exec, sandbox, upload};
 
 /// Handles a request.
 pub(super) async fn handle_request(server: &ContainerServer, peer: SocketAddr, request: Request) -> Response {
-    if let Some(to) = &server.listen.http_override
-        && let Ok(to) = to.parse()
+    if let Some(uri) = &server.listen.http_override
+        && let Ok(uri) = uri.parse()
     {
-        return handle_uri(server, peer, request, &to).await;
+        return handle_uri(server, peer, request, &uri).await;
     }
-    let to = request.uri().clone();
-    handle_uri(server, peer, request, &to).await
+    let uri = request.uri().clone();
+    handle_uri(server, peer, request, &uri).await
 }
 
-async fn handle_uri(server: &ContainerServer, peer: SocketAddr, request: Request, to: &Uri) -> Response {
-    let query = Query::<HashMap<String, String>>::try_from_uri(to);
+async fn handle_uri(server: &ContainerServer, peer: SocketAddr, request: Request, uri: &Uri) -> Response {
+    let query = Query::<HashMap<String, String>>::try_from_uri(uri);
     let query = query.map(|Query(query)| query).unwrap_or_default();
     let parameter = |name: &str| query.get(name).map(String::as_str).unwrap_or_default();
-    let code = |default| code(parameter("code"), default);
-    match to.path() {
+    let requested_status = |default| parse_status(parameter("code"), default);
+    match uri.path() {
         "/upload" => upload(server, request).await,
         "/" => format!("NOW: {}", log_timestamp()).into_response(),
         "/hostname" | "/hostName" => server.place.host.clone().into_response(),
         "/clientip" => peer.to_string().into_response(),
         "/serverport" => server.listen.port.to_string().into_response(),
         // A terminating pod should get no new connections.
-        "/readyz" if server.ending.load(Ordering::Relaxed) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
+        "/readyz" if server.is_terminating.load(Ordering::Relaxed) => {
+            StatusCode::SERVICE_UNAVAILABLE.into_response()
+        }
         "/healthz" if !server.all_ports_open.load(Ordering::Relaxed) => {
             StatusCode::PRECONDITION_FAILED.into_response()
         }
         "/readyz" | "/healthz" => StatusCode::OK.into_response(),
-        "/echo" => (code(StatusCode::OK), parameter("msg").to_owned()).into_response(),
+        "/echo" => (requested_status(StatusCode::OK), parameter("msg").to_owned()).into_response(),
         "/header" => {
             let value = request.headers().get(parameter("key")).and_then(|value| value.to_str().ok());
             value.unwrap_or_default().to_owned().into_response()
         }
         "/redirect" => {
-            (code(StatusCode::FOUND), [("location", parameter("location").to_owned())]).into_response()
+            (requested_status(StatusCode::FOUND), [("location", parameter("location").to_owned())])
+                .into_response()
         }
         "/exit" => exit(server, &query),
         "/shutdown" => {
@@ -71,29 +74,29 @@ async fn handle_uri(server: &ContainerServer, peer: SocketAddr, request: Request
     }
 }
 
-fn code(text: &str, default: StatusCode) -> StatusCode {
+fn parse_status(text: &str, default: StatusCode) -> StatusCode {
     text.parse().ok().and_then(|code| StatusCode::from_u16(code).ok()).unwrap_or(default)
 }
 
-fn json_response((code, what): (StatusCode, Value)) -> Response {
-    (code, what.to_string()).into_response()
+fn json_response((code, body): (StatusCode, Value)) -> Response {
+    (code, body.to_string()).into_response()
 }
 
-fn failure_response(why: &str) -> (StatusCode, Value) {
-    (StatusCode::EXPECTATION_FAILED, json!({"error": why}))
+fn failure_response(reason: &str) -> (StatusCode, Value) {
+    (StatusCode::EXPECTATION_FAILED, json!({"error": reason}))
 }
 
 /// The parameters of an `/exit` request.
 #[derive(Debug, PartialEq, Eq)]
-struct Exit {
+struct ExitOptions {
     code: u8,
     /// The delay before the shutdown starts.
     wait: Duration,
-    /// How long open connections may then take to finish.
+    /// The time that open connections get to finish once the shutdown has started.
     timeout: Duration,
 }
 
-impl Exit {
+impl ExitOptions {
     fn of(query: &HashMap<String, String>) -> Option<Self> {
         let duration = |name: &str| match query.get(name).map_or("", String::as_str) {
             "" => Some(Duration::ZERO),
@@ -109,9 +112,9 @@ impl Exit {
 
 /// Terminates the container with the requested exit code, after the requested delay.
 fn exit(server: &ContainerServer, query: &HashMap<String, String>) -> Response {
-    let Some(Exit { code, wait, timeout }) = Exit::of(query) else {
-        let why = "code must be from 0 to 127; wait and timeout must be durations such as 500ms or 2s\n";
-        return (StatusCode::BAD_REQUEST, why).into_response();
+    let Some(ExitOptions { code, wait, timeout }) = ExitOptions::of(query) else {
+        let reason = "code must be from 0 to 127; wait and timeout must be durations such as 500ms or 2s\n";
+        return (StatusCode::BAD_REQUEST, reason).into_response();
     };
     let server = server.clone();
     tokio::spawn(async move {
@@ -140,7 +143,7 @@ async fn upload(server: &ContainerServer, request: Request) -> Response {
             .await
             .map_err(|error| error.to_string())?;
         let file = upload::field(&form, boundary, "file").ok_or("the form has no field \"file\"")?;
-        server.uploads.keep(file)
+        server.uploads.store(file)
     };
     match stored.await {
         Ok(name) => Json(json!({"output": format!("/uploads/{name}")})).into_response(),
@@ -150,10 +153,10 @@ async fn upload(server: &ContainerServer, request: Request) -> Response {
 
 /// Runs a command in the pod, and returns its output and exit status.
 async fn shell(server: &ContainerServer, command: &str) -> (StatusCode, Value) {
-    let mut start = Command::new("/bin/sh");
-    start.args(["-c", command]).kill_on_drop(true).stdin(Stdio::null());
-    start.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let outcome = match sandbox::spawn(server.place.clone(), start).await {
+    let mut process = Command::new("/bin/sh");
+    process.args(["-c", command]).kill_on_drop(true).stdin(Stdio::null());
+    process.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let outcome = match sandbox::spawn(server.place.clone(), process).await {
         Ok(child) => child.wait_with_output().await,
         Err(error) => Err(error),
     };
@@ -165,7 +168,7 @@ async fn shell(server: &ContainerServer, command: &str) -> (StatusCode, Value) {
             if output.status.success() {
                 return (StatusCode::OK, json!({"output": text}));
             }
-            let error = format!("exit status {}", exec::code(output.status));
+            let error = format!("exit status {}", exec::exit_code(output.status));
             (StatusCode::EXPECTATION_FAILED, json!({"output": text, "error": error}))
         }
         Err(error) => failure_response(&error.to_string()),
@@ -187,11 +190,11 @@ mod tests {
     #[case(&[("wait", "3")], None)]
     fn exit_parameters_are_parsed(#[case] query: &[(&str, &str)], #[case] expected: Option<(u8, u64, u64)>) {
         let query = query.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let expected = expected.map(|(code, wait, timeout)| Exit {
+        let expected = expected.map(|(code, wait, timeout)| ExitOptions {
             code,
             wait: Duration::from_millis(wait),
             timeout: Duration::from_millis(timeout),
         });
-        assert_eq!(Exit::of(&query), expected);
+        assert_eq!(ExitOptions::of(&query), expected);
     }
 }

@@ -29,12 +29,12 @@ fn register_with_tokio(listener: std::net::TcpListener) -> io::Result<TcpListene
 }
 
 /// Opens a TCP listener.
-pub(super) fn tcp(namespace: &Namespace, port: u16) -> io::Result<TcpListener> {
+pub(super) fn listen_tcp(namespace: &Namespace, port: u16) -> io::Result<TcpListener> {
     bind(namespace, port, std::net::TcpListener::bind::<SocketAddr>).and_then(register_with_tokio)
 }
 
 /// Opens an SCTP listener.
-pub(super) fn sctp(namespace: &Namespace, port: u16) -> io::Result<TcpListener> {
+pub(super) fn listen_sctp(namespace: &Namespace, port: u16) -> io::Result<TcpListener> {
     bind(namespace, port, sctp::listen).and_then(register_with_tokio)
 }
 
@@ -45,7 +45,7 @@ fn authority() -> Option<&'static Authority> {
 }
 
 /// The TLS configuration of a pod, with a certificate for `addresses` and for the loopback addresses.
-pub(super) fn tls(addresses: &[IpAddr]) -> io::Result<Arc<ServerConfig>> {
+pub(super) fn tls_config(addresses: &[IpAddr]) -> io::Result<Arc<ServerConfig>> {
     let authority = authority().ok_or_else(|| io::Error::other("failed to generate a key"))?;
     let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
     let names: Vec<IpAddr> = addresses.iter().copied().chain(loopback).collect();

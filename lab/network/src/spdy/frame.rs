@@ -42,9 +42,9 @@ fn malformed(what: &str) -> io::Error {
 }
 
 /// Reads one frame. Returns `None` at the end of the connection.
-pub(super) async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Frame>> {
+pub(super) async fn read(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Frame>> {
     let mut head = [0; 8];
-    match from.read_exact(&mut head).await {
+    match reader.read_exact(&mut head).await {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         read => read?,
     };
@@ -55,7 +55,7 @@ pub(super) async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Opti
         return Err(malformed(&format!("frame of {length} bytes exceeds the limit of {MAX_FRAME_BYTES}")));
     }
     let mut body = vec![0; length];
-    from.read_exact(&mut body).await?;
+    reader.read_exact(&mut body).await?;
     let fin = flags & FIN != 0;
     if first & CONTROL == 0 {
         let stream = u32::from_be_bytes([first, second, third, fourth]);
@@ -63,13 +63,13 @@ pub(super) async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Opti
     }
     let version = u16::from_be_bytes([first & !CONTROL, second]);
     if version != VERSION {
-        return Err(malformed(&format!("version {version}, not {VERSION}")));
+        return Err(malformed(&format!("unsupported version {version}; expected {VERSION}")));
     }
     decode_control_frame(u16::from_be_bytes([third, fourth]), fin, &body).map(Some)
 }
 
 fn decode_control_frame(kind: u16, fin: bool, body: &[u8]) -> io::Result<Frame> {
-    let number = || {
+    let first_u32 = || {
         let bytes = body.first_chunk::<4>().ok_or_else(|| malformed("truncated frame"))?;
         Ok::<_, io::Error>(u32::from_be_bytes(*bytes))
     };
@@ -77,14 +77,14 @@ fn decode_control_frame(kind: u16, fin: bool, body: &[u8]) -> io::Result<Frame> 
         // The stream ID, an associated stream ID, a priority and a slot precede the headers.
         SYN_STREAM => {
             let headers = body.get(10..).ok_or_else(|| malformed("truncated stream frame"))?.to_vec();
-            Frame::SynStream { stream: number()? & STREAM_ID_MASK, fin, headers }
+            Frame::SynStream { stream: first_u32()? & STREAM_ID_MASK, fin, headers }
         }
         SYN_REPLY => {
-            let stream = number()? & STREAM_ID_MASK;
+            let stream = first_u32()? & STREAM_ID_MASK;
             Frame::SynReply { stream, headers: body.get(4..).unwrap_or_default().to_vec() }
         }
-        RST_STREAM => Frame::RstStream { stream: number()? & STREAM_ID_MASK },
-        PING => Frame::Ping(number()?),
+        RST_STREAM => Frame::RstStream { stream: first_u32()? & STREAM_ID_MASK },
+        PING => Frame::Ping(first_u32()?),
         GO_AWAY => Frame::GoAway,
         _ => Frame::Other,
     })
@@ -106,7 +106,7 @@ impl Frame {
                 false,
                 &[&stream.to_be_bytes(), &REFUSED_STREAM.to_be_bytes()],
             ),
-            Self::Ping(number) => encode_control_frame(PING, false, &[&number.to_be_bytes()]),
+            Self::Ping(first_u32) => encode_control_frame(PING, false, &[&first_u32.to_be_bytes()]),
             Self::GoAway => encode_control_frame(GO_AWAY, false, &[&[0; 8]]),
             Self::Data { stream, fin, bytes } => encode_frame((*stream).to_be_bytes(), *fin, &[bytes]),
             Self::Other => Vec::new(),
@@ -123,11 +123,11 @@ fn encode_frame(first_word: [u8; 4], fin: bool, parts: &[&[u8]]) -> Vec<u8> {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     let [_, length @ ..] = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
     let flags = if fin { FIN } else { 0 };
-    let mut all = [first_word.as_slice(), &[flags], &length].concat();
+    let mut frame_bytes = [first_word.as_slice(), &[flags], &length].concat();
     for part in parts {
-        all.extend_from_slice(part);
+        frame_bytes.extend_from_slice(part);
     }
-    all
+    frame_bytes
 }
 
 #[cfg(test)]
@@ -146,9 +146,9 @@ mod tests {
     #[tokio::test]
     async fn frames_survive_a_round_trip(#[case] frame: Frame) {
         let bytes = frame.bytes();
-        let mut from = bytes.as_slice();
-        assert_eq!(read(&mut from).await.unwrap(), Some(frame));
-        assert_eq!(read(&mut from).await.unwrap(), None);
+        let mut reader = bytes.as_slice();
+        assert_eq!(read(&mut reader).await.unwrap(), Some(frame));
+        assert_eq!(read(&mut reader).await.unwrap(), None);
     }
 
     #[rstest]

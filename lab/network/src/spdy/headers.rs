@@ -8,7 +8,7 @@ use super::dictionary::dictionary;
 
 /// The maximum decompressed size of one stream's headers, in bytes.
 const MAX_HEADER_BYTES: usize = 64 * 1024;
-const CHUNK: usize = 4096;
+const CHUNK_BYTES: usize = 4096;
 
 /// Lowercase header names and their values.
 pub(crate) type Headers = Vec<(String, String)>;
@@ -28,8 +28,8 @@ impl Reader {
     pub(super) fn read(&mut self, mut compressed: &[u8]) -> io::Result<Headers> {
         let mut plain = Vec::new();
         loop {
-            let (consumed_before, produced) = (self.0.total_in(), plain.len());
-            plain.reserve(CHUNK);
+            let (consumed_before, length_before) = (self.0.total_in(), plain.len());
+            plain.reserve(CHUNK_BYTES);
             let status = match self.0.decompress_vec(compressed, &mut plain, FlushDecompress::Sync) {
                 Ok(status) => status,
                 Err(error) if error.needs_dictionary().is_some() => {
@@ -43,8 +43,9 @@ impl Reader {
             if plain.len() > MAX_HEADER_BYTES {
                 return Err(malformed(format_args!("more than {MAX_HEADER_BYTES} bytes")));
             }
-            let idle = consumed == 0 && plain.len() == produced && status == Status::BufError;
-            if idle || (compressed.is_empty() && plain.len() < plain.capacity()) {
+            let made_no_progress =
+                consumed == 0 && plain.len() == length_before && status == Status::BufError;
+            if made_no_progress || (compressed.is_empty() && plain.len() < plain.capacity()) {
                 return parse(&plain);
             }
         }
@@ -57,16 +58,16 @@ fn parse(mut plain: &[u8]) -> io::Result<Headers> {
     (0..count).map(|_| Ok((read_string(&mut plain)?, read_string(&mut plain)?))).collect()
 }
 
-fn read_length(from: &mut &[u8]) -> io::Result<usize> {
-    let (bytes, rest) = from.split_first_chunk::<4>().ok_or_else(|| malformed("truncated"))?;
-    *from = rest;
+fn read_length(input: &mut &[u8]) -> io::Result<usize> {
+    let (bytes, rest) = input.split_first_chunk::<4>().ok_or_else(|| malformed("truncated"))?;
+    *input = rest;
     usize::try_from(u32::from_be_bytes(*bytes)).map_err(malformed)
 }
 
-fn read_string(from: &mut &[u8]) -> io::Result<String> {
-    let length = read_length(from)?;
-    let (bytes, rest) = from.split_at_checked(length).ok_or_else(|| malformed("truncated"))?;
-    *from = rest;
+fn read_string(input: &mut &[u8]) -> io::Result<String> {
+    let length = read_length(input)?;
+    let (bytes, rest) = input.split_at_checked(length).ok_or_else(|| malformed("truncated"))?;
+    *input = rest;
     Ok(String::from_utf8_lossy(bytes).into_owned())
 }
 
@@ -94,7 +95,7 @@ impl Writer {
         let mut rest = plain.as_slice();
         loop {
             let consumed_before = self.0.total_in();
-            compressed.reserve(CHUNK);
+            compressed.reserve(CHUNK_BYTES);
             self.0.compress_vec(rest, &mut compressed, FlushCompress::Sync).map_err(malformed)?;
             let consumed = usize::try_from(self.0.total_in() - consumed_before).map_err(malformed)?;
             rest = &rest[consumed..];
@@ -123,9 +124,9 @@ mod tests {
         let (mut writer, mut reader) = (Writer::new().unwrap(), Reader::new());
         let long = "x".repeat(10_000);
         for pairs in [&[("streamtype", "error"), ("port", "8080")][..], &[], &[("streamtype", &long)]] {
-            let wanted = headers(pairs);
-            let compressed = writer.write(&wanted).unwrap();
-            assert_eq!(reader.read(&compressed).unwrap(), wanted);
+            let original = headers(pairs);
+            let compressed = writer.write(&original).unwrap();
+            assert_eq!(reader.read(&compressed).unwrap(), original);
         }
     }
 

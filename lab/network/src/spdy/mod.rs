@@ -2,7 +2,7 @@
 //! directions.
 //!
 //! A session owns one connection and its streams, and does not interpret their content. There is no flow control, because the clients do
-//! not implement it either. A stream that is not read therefore blocks the whole connection.
+//! not implement it either. As a result, one unread stream can block the whole connection.
 
 mod dictionary;
 mod frame;
@@ -34,23 +34,23 @@ const CHANNEL_CAPACITY: usize = 8;
 const MAX_STREAMS: usize = 256;
 
 /// Returns the response that switches the connection to SPDY with the subprotocol `protocol`.
-pub(crate) fn switching(protocol: &'static str) -> Response {
-    let answer = Response::builder()
+pub(crate) fn switching_protocols_response(protocol: &'static str) -> Response {
+    let response = Response::builder()
         .status(StatusCode::SWITCHING_PROTOCOLS)
         .header(header::CONNECTION, "Upgrade")
         .header(header::UPGRADE, SPDY)
         .header(VERSION_HEADER, protocol)
         .body(Body::empty());
-    answer.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
+    response.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
 }
 
 /// A connection.
 pub(crate) struct Session<T> {
-    from: ReadHalf<T>,
+    reader: ReadHalf<T>,
     headers: Reader,
-    open: HashMap<u32, mpsc::Sender<Vec<u8>>>,
-    out: mpsc::Sender<WriterMessage>,
-    writing: JoinHandle<io::Result<()>>,
+    open_streams: HashMap<u32, mpsc::Sender<Vec<u8>>>,
+    to_writer: mpsc::Sender<WriterMessage>,
+    writer_task: JoinHandle<io::Result<()>>,
 }
 
 /// A stream that the client opened and the server accepted.
@@ -67,12 +67,13 @@ pub(crate) struct Stream {
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     stream: u32,
-    out: mpsc::Sender<WriterMessage>,
+    to_writer: mpsc::Sender<WriterMessage>,
 }
 
 #[derive(Debug)]
 enum WriterMessage {
     Frame(Frame),
+    /// Accepts the stream with this ID. The writer task builds the frame, because that task owns the header compressor.
     Reply(u32),
 }
 
@@ -87,45 +88,45 @@ impl Stream {
 impl Outgoing {
     /// Sends bytes. Returns `false` if the connection is closed.
     pub(crate) async fn send(&self, bytes: Vec<u8>) -> bool {
-        self.data(bytes, false).await
+        self.send_data_frame(bytes, false).await
     }
 
     /// Closes this direction of the stream.
     pub(crate) async fn finish(self) {
-        self.data(Vec::new(), true).await;
+        self.send_data_frame(Vec::new(), true).await;
     }
 
-    async fn data(&self, bytes: Vec<u8>, fin: bool) -> bool {
+    async fn send_data_frame(&self, bytes: Vec<u8>, fin: bool) -> bool {
         let data = Frame::Data { stream: self.stream, fin, bytes };
-        self.out.send(WriterMessage::Frame(data)).await.is_ok()
+        self.to_writer.send(WriterMessage::Frame(data)).await.is_ok()
     }
 }
 
 impl<T: AsyncRead + AsyncWrite + Send + 'static> Session<T> {
     /// Starts a session on a connection that has been upgraded to SPDY.
     pub(crate) fn new(io: T) -> io::Result<Self> {
-        let (from, to) = tokio::io::split(io);
-        let (out, queue) = mpsc::channel(CHANNEL_CAPACITY);
+        let (reader, writer) = tokio::io::split(io);
+        let (to_writer, queue) = mpsc::channel(CHANNEL_CAPACITY);
         let headers = headers::Writer::new()?;
-        let writing = tokio::spawn(write(to, queue, headers));
-        Ok(Self { from, headers: Reader::new(), open: HashMap::new(), out, writing })
+        let writer_task = tokio::spawn(write(writer, queue, headers));
+        Ok(Self { reader, headers: Reader::new(), open_streams: HashMap::new(), to_writer, writer_task })
     }
 
     /// Returns the next stream that the client opens, or `None` once the client has disconnected. This method also reads the data of all
     /// streams, so the caller must keep calling it while any stream is open.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Stream>> {
-        while let Some(frame) = frame::read(&mut self.from).await? {
+        while let Some(frame) = frame::read(&mut self.reader).await? {
             match frame {
                 Frame::SynStream { stream, fin, headers } => {
                     let headers = self.headers.read(&headers)?;
-                    self.open.retain(|_, reader| !reader.is_closed());
-                    if self.open.len() < MAX_STREAMS {
+                    self.open_streams.retain(|_, data_sender| !data_sender.is_closed());
+                    if self.open_streams.len() < MAX_STREAMS {
                         return Ok(Some(self.accept_stream(stream, fin, headers).await));
                     }
                     self.send_frame(WriterMessage::Frame(Frame::RstStream { stream })).await;
                 }
                 Frame::Data { stream, fin, bytes } => self.receive_data(stream, fin, bytes).await,
-                Frame::RstStream { stream } => drop(self.open.remove(&stream)),
+                Frame::RstStream { stream } => drop(self.open_streams.remove(&stream)),
                 Frame::Ping(number) => self.send_frame(WriterMessage::Frame(Frame::Ping(number))).await,
                 Frame::GoAway => return Ok(None),
                 Frame::SynReply { .. } | Frame::Other => {}
@@ -135,56 +136,56 @@ impl<T: AsyncRead + AsyncWrite + Send + 'static> Session<T> {
     }
 
     async fn accept_stream(&mut self, stream: u32, fin: bool, headers: headers::Headers) -> Stream {
-        let (reader, incoming) = mpsc::channel(CHANNEL_CAPACITY);
+        let (data_sender, incoming) = mpsc::channel(CHANNEL_CAPACITY);
         if !fin {
-            self.open.insert(stream, reader);
+            self.open_streams.insert(stream, data_sender);
         }
         self.send_frame(WriterMessage::Reply(stream)).await;
-        Stream { headers, incoming, outgoing: Outgoing { stream, out: self.out.clone() } }
+        Stream { headers, incoming, outgoing: Outgoing { stream, to_writer: self.to_writer.clone() } }
     }
 
     async fn receive_data(&mut self, stream: u32, fin: bool, bytes: Vec<u8>) {
-        if let Some(reader) = self.open.get(&stream)
+        if let Some(data_sender) = self.open_streams.get(&stream)
             && !bytes.is_empty()
         {
             // If the stream's receiver was dropped, the bytes are discarded.
-            let _ = reader.send(bytes).await;
+            let _ = data_sender.send(bytes).await;
         }
         if fin {
-            self.open.remove(&stream);
+            self.open_streams.remove(&stream);
         }
     }
 
-    async fn send_frame(&mut self, out: WriterMessage) {
-        let _ = self.out.send(out).await;
+    async fn send_frame(&mut self, message: WriterMessage) {
+        let _ = self.to_writer.send(message).await;
     }
 
     /// Closes the connection once everything has been sent. All streams must be finished or dropped first.
     pub(crate) async fn close(mut self) {
         // The writer task exits when the last sender is dropped, so drop the session's own sender.
-        self.out = mpsc::channel(1).0;
-        let _ = (&mut self.writing).await;
+        self.to_writer = mpsc::channel(1).0;
+        let _ = (&mut self.writer_task).await;
     }
 }
 
 impl<T> Drop for Session<T> {
     fn drop(&mut self) {
-        self.writing.abort();
+        self.writer_task.abort();
     }
 }
 
 async fn write(
-    mut to: impl AsyncWrite + Unpin,
+    mut writer: impl AsyncWrite + Unpin,
     mut queue: mpsc::Receiver<WriterMessage>,
     mut headers: headers::Writer,
 ) -> io::Result<()> {
-    while let Some(out) = queue.recv().await {
-        let frame = match out {
+    while let Some(message) = queue.recv().await {
+        let frame = match message {
             WriterMessage::Frame(frame) => frame,
             WriterMessage::Reply(stream) => Frame::SynReply { stream, headers: headers.write(&Vec::new())? },
         };
-        to.write_all(&frame.bytes()).await?;
-        to.flush().await?;
+        writer.write_all(&frame.bytes()).await?;
+        writer.flush().await?;
     }
     Ok(())
 }
@@ -213,8 +214,8 @@ pub(crate) mod testing {
             self.io.write_all(&Frame::SynStream { stream, fin: false, headers }.bytes()).await.unwrap();
         }
 
-        /// Returns the stream ID and text of each data frame until the connection closes. The end of a stream appears as an empty string.
-        pub(crate) async fn all(&mut self) -> Vec<(u32, String)> {
+        /// Collects the stream ID and text of each data frame until the connection closes. The end of a stream appears as an empty string.
+        pub(crate) async fn read_data_frames(&mut self) -> Vec<(u32, String)> {
             let mut all = Vec::new();
             while let Some(frame) = frame::read(&mut self.io).await.unwrap() {
                 if let Frame::Data { stream, bytes, .. } = frame {

@@ -1,5 +1,7 @@
-//! Shows which band of its range each of the demo's cluster IPs and node ports is in. The allocators use the upper band first, and leave
-//! the lower band for Services that request a specific value.
+//! Shows which part of a range each of the demo's cluster IPs and node ports comes from.
+//!
+//! Each range is split into a lower and an upper part, called bands. The allocators use the upper band first, and leave the lower band for
+//! Services that request a specific IP address or port.
 
 use std::io::Write;
 
@@ -37,7 +39,7 @@ impl Demo {
         });
         writeln!(
             out,
-            "\nThe allocators use the upper band of a range first, and leave the lower band for requests:\n"
+            "\nThe allocators use a range's upper band first, and leave its lower band for explicit requests:\n"
         )?;
         Ok(write_table(out, ["SERVICE", "FIELD", "VALUE", "REQUESTED", "ALLOCATED FROM"], rows)?)
     }

@@ -39,7 +39,7 @@ impl Demo {
         self.wait(SERVICES, Some(NAMESPACE), |services| services.iter().any(is_done)).await
     }
 
-    /// Shows the Service's address, and returns it if a node announces it.
+    /// Prints the Service's address. Returns the address only if a node announces it.
     pub(super) async fn show_load_balancer(
         &self,
         out: &mut (impl Write + Send),
@@ -56,7 +56,7 @@ impl Demo {
         };
         writeln!(out, "\n{SERVICE} got the address {address} from the LoadBalancerPool demo.")?;
         if load_balancers == LoadBalancers::Assigned {
-            writeln!(out, "It carries no traffic unless you add --network (Linux, as root).")?;
+            writeln!(out, "The address carries no traffic unless you add --network (Linux, as root).")?;
             return Ok(None);
         }
         let is_announced =
@@ -71,7 +71,7 @@ fn address(service: &Value) -> Option<IpAddr> {
     service["status"]["loadBalancer"]["ingress"][0]["ip"].as_str()?.parse().ok()
 }
 
-/// Returns the Service's condition whose type is `name` prefixed with this project's API group, or null if there is no such condition.
+/// Returns the Service's condition of type `<group>/<name>`, where `<group>` is this project's API group. Returns null if it is missing.
 fn condition<'a>(service: &'a Value, name: &str) -> &'a Value {
     let type_ = format!("{}/{name}", crds::GROUP);
     let mut conditions = service["status"]["conditions"].as_array().into_iter().flatten();

@@ -1,7 +1,7 @@
 //! `lab --demo` creates a Service of every type in the namespace `demo`, and shows their addresses, ports and endpoints.
 //!
-//! With simulated nodes it also runs a Deployment and replaces one of its pods. The output fits two screens, and every
-//! command in it can be run. A second run on the same data directory creates nothing twice.
+//! With simulated nodes it also runs a Deployment and replaces one of its pods. The output fits on two screens, and the user can run
+//! every command that it shows. Running the demo again on the same data directory reuses the existing objects.
 
 mod bands;
 mod load_balancer;
@@ -34,10 +34,10 @@ const SERVICES: GroupResource = ("", "services");
 const SLICES: GroupResource = ("discovery.k8s.io", "endpointslices");
 /// The label that names the manager of a slice.
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
-/// How long the demo waits for values, pods or endpoints before it continues without them.
+/// How long the demo waits for allocations, pods or endpoints before it continues without them.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
-const POLL: Duration = Duration::from_millis(200);
-/// How many endpoints are listed besides the terminating ones.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The table of endpoints is cut off after this many rows, but terminating endpoints are always shown.
 const MAX_ROWS: usize = 4;
 
 /// Why the demo failed.
@@ -68,13 +68,13 @@ pub struct Access<'a> {
 /// Creates the demo's objects and prints them.
 ///
 /// # Errors
-/// Fails if the lab rejects an object for any reason other than that it already exists, or if the output is closed.
+/// Fails if the lab rejects an object, or if the output is closed. An object that already exists is not an error.
 pub async fn run(api: &Arc<Api>, access: Access<'_>, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
     tour(api, access, out).await?;
     suggest(out, access, "service-controller-manager", None)
 }
 
-/// [`run`] without the closing suggestions.
+/// Like [`run`], but does not print the suggested commands at the end.
 ///
 /// # Errors
 /// As [`run`].
@@ -137,7 +137,7 @@ pub fn suggest(
     suggest_with(out, access, program, link, None)
 }
 
-/// Like [`suggest`], but if `announced` has the address that [`tour_with`] returned, it suggests connecting to that address.
+/// Like [`suggest`], but can suggest connecting to the load balancer. `announced` is the address that [`tour_with`] returned, if any.
 ///
 /// # Errors
 /// When the output is closed.
@@ -149,7 +149,7 @@ pub fn suggest_with(
     announced: Option<IpAddr>,
 ) -> Result<(), DemoError> {
     let kubectl = |command| format!("kubectl -n {NAMESPACE} {command}");
-    let (third, command) = match announced {
+    let (third_suggestion, command) = match announced {
         Some(address) => {
             ("Connect to the load balancer", format!("curl http://{}/", SocketAddr::new(address, 80)))
         }
@@ -168,7 +168,7 @@ The lab keeps serving until Ctrl-C. Three things to try in another terminal:
   {program} verify
   # 2. Find out why the Service \"broken\" has no endpoints
   {program} explain service {NAMESPACE}/broken
-  # 3. {third}
+  # 3. {third_suggestion}
   {command}
 {link}",
         shell_path(access.kubeconfig)
@@ -228,14 +228,14 @@ impl Demo {
         service.is_some_and(|service| service.pointer("/spec/ipFamilies/0") == Some(&json!("IPv6")))
     }
 
-    /// Prints the demo's objects of a kind, below the command that lists them.
+    /// Prints the `kubectl get` command for `resource`, followed by a table of the demo's objects of that resource.
     fn show(&self, out: &mut impl Write, kind: &str, resource: GroupResource) -> Result<(), DemoError> {
         let objects = self.local.list(resource, Some(NAMESPACE));
         writeln!(out, "$ kubectl -n {NAMESPACE} get {}", resource.1)?;
         Ok(out.write_all(text_table(kind, &objects, false, Timestamp::now()).as_bytes())?)
     }
 
-    /// Waits until the demo's objects of a kind satisfy `done`. Returns false on a timeout.
+    /// Waits until `done` returns true for the list of objects of this `kind`. Returns false on a timeout.
     async fn wait(
         &self,
         kind: GroupResource,
@@ -244,13 +244,13 @@ impl Demo {
     ) -> bool {
         let wait = async {
             while !done(&self.local.list(kind, namespace)) {
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         tokio::time::timeout(self.wait_timeout, wait).await.is_ok()
     }
 
-    /// Shows the endpoints while one of their pods is deleted.
+    /// Deletes one pod of the Service `hello`, and shows the Service's endpoints while that pod terminates.
     async fn show_endpoints(&self, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
         if !self
             .wait(SLICES, Some(NAMESPACE), |slices| ready_endpoints(slices) >= 3 && have_same_pods(slices))
@@ -260,9 +260,9 @@ impl Demo {
         }
         // Delete the pod on the first node. That node shares its zone with the third node, so both zones keep a ready endpoint.
         let pods = self.local.list(PODS, Some(NAMESPACE));
-        let first =
+        let first_node_pod =
             pods.iter().filter(|pod| is_ready(pod)).min_by_key(|&pod| pod["spec"]["nodeName"].as_str());
-        match first {
+        match first_node_pod {
             Some(pod) => self.replace_pod(out, pod).await,
             None => Ok(()),
         }
@@ -317,7 +317,7 @@ impl Demo {
         out: &mut (impl Write + Send),
         done: impl Fn(&[Value]) -> bool,
     ) -> Result<(), DemoError> {
-        let seen = self.wait(SLICES, Some(NAMESPACE), done).await;
+        let has_arrived = self.wait(SLICES, Some(NAMESPACE), done).await;
         let slices = self.local.list(SLICES, Some(NAMESPACE));
         let columns = [
             ("ENDPOINT", "/addresses/0"),
@@ -341,7 +341,7 @@ impl Demo {
         if !omitted.is_empty() {
             writeln!(out, "(and {} more)", omitted.len())?;
         }
-        if !seen {
+        if !has_arrived {
             writeln!(out, "(The change did not arrive within {} s.)", WAIT_TIMEOUT.as_secs())?;
         }
         Ok(())
@@ -364,7 +364,8 @@ fn write_table<const N: usize>(
     Ok(())
 }
 
-/// Whether a Service still waits for the allocation controller, which writes its node ports together with its cluster IP.
+/// Whether a Service still waits for the allocation controller. Checking the cluster IP is enough, because the controller writes the node
+/// ports in the same update.
 fn is_pending(service: &Value) -> bool {
     let spec = &service["spec"];
     spec["type"] != "ExternalName" && spec["clusterIP"].as_str().is_none_or(str::is_empty)
@@ -400,7 +401,9 @@ fn endpoints_of<'a>(slices: &'a [Value], service: &'static str) -> impl Iterator
     slices
         .iter()
         .filter(move |slice| {
-            slice.pointer("/metadata/labels").is_some_and(|l| l["kubernetes.io/service-name"] == service)
+            slice
+                .pointer("/metadata/labels")
+                .is_some_and(|labels| labels["kubernetes.io/service-name"] == service)
         })
         .flat_map(|slice| slice["endpoints"].as_array().into_iter().flatten())
 }
@@ -417,7 +420,7 @@ mod tests {
     use crate::testing;
 
     #[test]
-    fn a_path_is_one_word_for_the_shell() {
+    fn shell_path_quotes_a_path_with_special_characters() {
         assert_eq!(shell_path(Path::new("/tmp/lab-1/kubeconfig")), "/tmp/lab-1/kubeconfig");
         assert_eq!(shell_path(Path::new("/Ann's $files/kc")), r"'/Ann'\''s $files/kc'");
     }
@@ -448,7 +451,7 @@ mod tests {
             run(&api, access, &mut shown).await.unwrap();
         }
         let text = String::from_utf8(shown).unwrap();
-        for wanted in [
+        for expected in [
             "NodePort",
             "80:30080/TCP",
             "<pending>",
@@ -457,7 +460,7 @@ mod tests {
             "ghcr.io",
             "export KUBECONFIG=/tmp/lab.kubeconfig",
         ] {
-            assert!(text.contains(wanted), "{wanted} is missing in:\n{text}");
+            assert!(text.contains(expected), "{expected} is missing in:\n{text}");
         }
         let local = Local::new(api, "test");
         assert_eq!(local.list(SERVICES, Some(NAMESPACE)).len(), 7);

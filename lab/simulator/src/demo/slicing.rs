@@ -12,9 +12,10 @@ use crate::local::{DEPLOYMENTS, PODS};
 use crate::registry::object::meta;
 use crate::registry::verbs::Api;
 
-/// A separate namespace, so that these many pods do not appear when a user lists the namespace `demo`.
+/// A separate namespace, so that this Service's many pods do not appear when a user lists the namespace `demo`.
 const NAMESPACE: &str = "demo-large";
-/// One more pod than a slice holds. The number is no higher, so that the nodes have room for the pods that the demo suggests adding.
+/// One more pod than a slice holds. The number is kept low to leave room on the nodes, because the demo later suggests that the user
+/// scale up another Deployment.
 const REPLICAS: usize = 101;
 
 /// Creates the Service and its pods, and prints the size of each of its slices. This needs two nodes.
@@ -39,7 +40,7 @@ pub async fn show_slicing(api: &Arc<Api>, out: &mut (impl Write + Send)) -> Resu
     slices.sort_by_key(|slice| Reverse(size(slice)));
     writeln!(
         out,
-        "\nThe Service {NAMESPACE}/large has {pods} pods. A change to one of them rewrites only its slice:\n"
+        "\nThe Service {NAMESPACE}/large has {pods} pods. A change to a pod rewrites only that pod's slice:\n"
     )?;
     let rows = slices.iter().map(|slice| [meta(slice, "name").to_owned(), size(slice).to_string()]);
     Ok(write_table(out, ["ENDPOINTSLICE", "ENDPOINTS"], rows)?)

@@ -25,7 +25,7 @@ impl Clock {
         self.time
     }
 
-    /// Returns the latest instant at which the pod's clock can reach `time`. It gets there earlier if the wall clock jumps forward.
+    /// Returns the instant at which the pod's clock will reach `time`. A forward jump of the wall clock can make that happen sooner.
     pub(super) fn instant_of(&self, time: Timestamp) -> Option<Instant> {
         self.read_at.checked_add(time.duration_since(self.time).try_into().unwrap_or_default())
     }

@@ -14,10 +14,10 @@ use tokio::time::Instant;
 use super::clock::Clock;
 use super::lifecycle::{self, PodEvent, PodState};
 use super::probes::ProbeKind;
-use super::probing::{Due, Ended, Found, Probing};
+use super::probing::{Ended, Found, ProbeAttempt, ProbeTracker};
 use super::taints::Readiness;
 use super::{Key, SimulatedNode};
-use crate::events::{self, EventSubject, Repeated};
+use crate::events::{self, EventSubject, RecurringEvent};
 use crate::local::{Local, PODS};
 use crate::registry::error::ApiError;
 use crate::registry::object::{meta, meta_list};
@@ -29,12 +29,13 @@ struct PodRecord {
     addresses: Vec<IpAddr>,
     start: Timestamp,
     clock: Clock,
+    /// The count that was last emitted for each of the pod's Events, by [`PodEvent::key`].
     emitted: HashMap<String, i64>,
-    /// The probe results, if the pod's probes really run.
-    probing: Option<Probing>,
-    /// The time of the next sync that was last returned to the caller.
+    /// The probe results, or `None` if probes are simulated instead of executed.
+    probing: Option<ProbeTracker>,
+    /// The time for which the pod's next sync is already scheduled.
     next_sync_at: Option<Timestamp>,
-    /// Whether the pod has not terminated, and therefore counts against its node's capacity.
+    /// Whether the pod counts against its node's capacity. A pod does so until it terminates.
     active: bool,
 }
 
@@ -43,9 +44,11 @@ pub(super) struct Kubelets {
     local: Local,
     pub(super) simulated_nodes: Vec<SimulatedNode>,
     pods: HashMap<Key, PodRecord>,
-    used: BTreeSet<IpAddr>,
+    /// The pod addresses that are in use.
+    used_addresses: BTreeSet<IpAddr>,
     /// For each node, the offset at which the search for a free address resumes, so that a released address is not reused immediately.
     next_offsets: Vec<u32>,
+    /// For each node, the number of pods that have not terminated.
     load: Vec<usize>,
     /// Whether probes are executed instead of simulated. If so, `due_probes` holds the probes that are due.
     runs_probes: bool,
@@ -59,8 +62,8 @@ pub(super) struct DueProbe {
     pub key: Key,
     /// The pod's UID, which distinguishes pods with the same name.
     pub uid: String,
-    /// Identifies the container, the probe and the run.
-    pub due: Due,
+    /// Identifies the container, which of its probes is due, and which run of the container is probed.
+    pub due: ProbeAttempt,
     /// The container in the pod's spec.
     pub container: Value,
     /// The probe in the container's spec.
@@ -71,33 +74,33 @@ pub(super) struct DueProbe {
 pub(super) struct PodRangeFull;
 
 impl Kubelets {
-    /// Creates the kubelets of these nodes. `runs_probes` is true if the pods really run and can be probed.
+    /// Creates the kubelets of these nodes. `runs_probes` is true if probes are executed instead of simulated (`lab --network`).
     pub(super) fn new(local: Local, simulated_nodes: Vec<SimulatedNode>, runs_probes: bool) -> Self {
         let (next_offsets, load) = (vec![0; simulated_nodes.len()], vec![0; simulated_nodes.len()]);
-        let (pods, used, due_probes) = (HashMap::new(), BTreeSet::new(), Vec::new());
-        Self { local, simulated_nodes, pods, used, next_offsets, load, runs_probes, due_probes }
+        let (pods, used_addresses, due_probes) = (HashMap::new(), BTreeSet::new(), Vec::new());
+        Self { local, simulated_nodes, pods, used_addresses, next_offsets, load, runs_probes, due_probes }
     }
 
     /// Takes the probes that are due. Each is returned only once.
-    pub(super) fn due_probes(&mut self) -> Vec<DueProbe> {
+    pub(super) fn take_due_probes(&mut self) -> Vec<DueProbe> {
         std::mem::take(&mut self.due_probes)
     }
 
     /// Records a probe result. The caller must then sync the pod.
-    pub(super) fn record_result(&mut self, due_probe: &DueProbe, found: &Found, now: Timestamp) {
+    pub(super) fn record_result(&mut self, due_probe: &DueProbe, result: &Found, now: Timestamp) {
         let record = self.pods.get_mut(&due_probe.key).filter(|record| record.uid == due_probe.uid);
         if let Some(PodRecord { probing: Some(probing), clock, .. }) = record {
-            probing.record_result(&due_probe.due, found, clock.read(now));
+            probing.record_result(&due_probe.due, result, clock.read(now));
         }
     }
 
     /// Records a container exit or an eviction. The caller must then sync the pod.
-    pub(super) fn ended(&mut self, key: &Key, what: &Ended, now: Timestamp) {
+    pub(super) fn record_termination(&mut self, key: &Key, termination: &Ended, now: Timestamp) {
         if let Some(PodRecord { probing: Some(probing), clock, .. }) = self.pods.get_mut(key) {
             let now = clock.read(now);
-            match what {
+            match termination {
                 Ended::Container { name, code } => probing.exited(name, *code, now),
-                Ended::Evicted(why) => probing.evicted(why, now),
+                Ended::Evicted(message) => probing.evicted(message, now),
             }
         }
     }
@@ -105,7 +108,7 @@ impl Kubelets {
     /// Forgets all pods.
     pub(super) fn clear(&mut self) {
         self.pods.clear();
-        self.used.clear();
+        self.used_addresses.clear();
         self.load.fill(0);
     }
 
@@ -121,14 +124,14 @@ impl Kubelets {
 
     /// The pods on the node.
     pub(super) fn pods_on(&self, node: usize) -> Vec<Key> {
-        let on = self.pods.iter().filter(|(_, record)| record.node == node);
-        on.map(|(key, _)| key.clone()).collect()
+        let on_node = self.pods.iter().filter(|(_, record)| record.node == node);
+        on_node.map(|(key, _)| key.clone()).collect()
     }
 
     pub(super) fn forget(&mut self, key: &Key) {
         let Some(record) = self.pods.remove(key) else { return };
         for address in record.addresses {
-            self.used.remove(&address);
+            self.used_addresses.remove(&address);
         }
         self.load[record.node] -= usize::from(record.active);
     }
@@ -154,7 +157,7 @@ impl Kubelets {
             Readiness::NotReady => deleted,
             Readiness::Unknown => false,
         };
-        if !should_sync || (has_ended(pod) && !deleted) {
+        if !should_sync || (has_terminated(pod) && !deleted) {
             return Ok(None);
         }
         match self.advance(key, pod, now) {
@@ -167,7 +170,7 @@ impl Kubelets {
         Ok(None)
     }
 
-    /// Returns the time of the pod's next sync, unless the same time was already returned.
+    /// Returns the time of the pod's next sync, or `None` if no sync is needed or a sync is already scheduled for that time.
     fn next_sync(&mut self, key: &Key, next: Option<Timestamp>) -> Option<Instant> {
         let record = self.pods.get_mut(key)?;
         if record.next_sync_at == next {
@@ -179,7 +182,7 @@ impl Kubelets {
 
     fn update_load(&mut self, key: &Key, pod: &Value) {
         let Some(record) = self.pods.get_mut(key) else { return };
-        let active = !has_ended(pod);
+        let active = !has_terminated(pod);
         self.load[record.node] += usize::from(active);
         self.load[record.node] -= usize::from(record.active);
         record.active = active;
@@ -200,7 +203,7 @@ impl Kubelets {
         let addresses = if host_network {
             self.simulated_nodes[node].addresses.clone()
         } else if existing_addresses.is_empty() {
-            let new = self.simulated_nodes[node].pod_addresses(&self.used, self.next_offsets[node]);
+            let new = self.simulated_nodes[node].pod_addresses(&self.used_addresses, self.next_offsets[node]);
             let Some((new, offset)) = new else { return false };
             self.next_offsets[node] = offset;
             new
@@ -208,7 +211,7 @@ impl Kubelets {
             existing_addresses
         };
         if !host_network {
-            self.used.extend(&addresses);
+            self.used_addresses.extend(&addresses);
         }
         let start: Timestamp = started.unwrap_or(now);
         let record = PodRecord {
@@ -218,7 +221,7 @@ impl Kubelets {
             start,
             clock: Clock::starting_at(start.max(now)),
             emitted: HashMap::new(),
-            probing: self.runs_probes.then(|| Probing::of(pod)),
+            probing: self.runs_probes.then(|| ProbeTracker::of(pod)),
             next_sync_at: None,
             active: false,
         };
@@ -226,20 +229,23 @@ impl Kubelets {
         true
     }
 
+    /// Writes the pod's status and Events for `now`, and removes the pod if it was deleted and has terminated.
+    /// Returns the time of the pod's next state change.
     fn advance(&mut self, key: &Key, pod: &Value, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
         let Some(record) = self.pods.get_mut(key) else { return Ok(None) };
         let now = record.clock.read(now);
         let simulated = &self.simulated_nodes[record.node];
-        let place = (record.addresses.as_slice(), record.start);
-        let mut pod_state = lifecycle::at(pod, simulated, place, record.probing.as_ref(), now);
+        let addresses_and_start = (record.addresses.as_slice(), record.start);
+        let mut pod_state =
+            lifecycle::pod_state_at(pod, simulated, addresses_and_start, record.probing.as_ref(), now);
         if let Some(probing) = &mut record.probing {
             self.due_probes.extend(collect_due_probes(probing, (key, pod), &pod_state, now));
-            pod_state.next = [pod_state.next, probing.next()].into_iter().flatten().min();
+            pod_state.next = [pod_state.next, probing.next_due_at()].into_iter().flatten().min();
         }
         // A deleted pod that remains because of a finalizer must first get a status that shows its containers as terminated. A pod without
         // finalizers is removed without that status update.
-        if pod_state.ended && meta_list(pod, "finalizers").is_empty() || has_ended(pod) {
-            if pod_state.ended {
+        if pod_state.can_be_removed && meta_list(pod, "finalizers").is_empty() || has_terminated(pod) {
+            if pod_state.can_be_removed {
                 self.local.delete(PODS, (&key.0, &key.1), Some(0), Some(&record.uid))?;
             }
             return Ok(pod_state.next);
@@ -253,17 +259,17 @@ impl Kubelets {
             }
         }
         if status_differs(pod, &pod_state) {
-            let after = self.local.update_status(PODS, (&key.0, &key.1), |pod| {
+            let updated = self.local.update_status(PODS, (&key.0, &key.1), |pod| {
                 if meta(pod, "uid") == record.uid {
                     merge_status(pod, &pod_state);
                 }
             })?;
-            if phase(pod) == "Pending" && phase(&after) == "Running" {
+            if phase(pod) == "Pending" && phase(&updated) == "Running" {
                 let text = "Started the pod's containers";
                 events::emit_event(&self.local, &subject, ("Normal", "Started"), text, None);
             }
         }
-        if pod_state.ended {
+        if pod_state.can_be_removed {
             self.local.delete(PODS, (&key.0, &key.1), Some(0), Some(&record.uid))?;
         }
         Ok(pod_state.next)
@@ -272,21 +278,25 @@ impl Kubelets {
 
 /// Returns the probes of a pod that are due.
 fn collect_due_probes(
-    probing: &mut Probing,
+    probing: &mut ProbeTracker,
     (key, pod): (&Key, &Value),
     pod_state: &PodState,
     now: Timestamp,
 ) -> Vec<DueProbe> {
     let deleted = !meta(pod, "deletionTimestamp").is_empty();
-    probing.run(pod_state.running.iter().map(|(name, begun)| (name.as_str(), *begun)), deleted, now);
+    probing.record_running(
+        pod_state.running.iter().map(|(name, begun)| (name.as_str(), *begun)),
+        deleted,
+        now,
+    );
     let spec = |name: &str| {
         let lists = ["/spec/containers", "/spec/initContainers"];
         let mut all = lists.iter().filter_map(|list| pod.pointer(list)?.as_array()).flatten();
         all.find(|container| container["name"] == name).cloned()
     };
-    let due = probing.due(now).into_iter();
+    let due = probing.take_due(now).into_iter();
     let due_probes = due.filter_map(|due| {
-        let container = spec(probing.name(due.container))?;
+        let container = spec(probing.container_name(due.container))?;
         let probe = container.get(ProbeKind::field(due.kind))?.clone();
         Some(DueProbe { key: key.clone(), uid: meta(pod, "uid").to_owned(), due, container, probe })
     });
@@ -294,7 +304,7 @@ fn collect_due_probes(
 }
 
 fn emit_event(local: &Local, subject: &EventSubject<'_>, event: &PodEvent) {
-    let repeated = Repeated { path: event.path.clone(), key: &event.key, count: event.count };
+    let repeated = RecurringEvent { path: event.path.clone(), key: &event.key, count: event.count };
     events::emit_event(local, subject, (event.kind, event.reason), &event.message, Some(repeated));
 }
 
@@ -302,7 +312,7 @@ fn phase(pod: &Value) -> &str {
     pod.pointer("/status/phase").and_then(Value::as_str).unwrap_or_default()
 }
 
-fn has_ended(pod: &Value) -> bool {
+fn has_terminated(pod: &Value) -> bool {
     matches!(phase(pod), "Failed" | "Succeeded")
 }
 
@@ -312,8 +322,8 @@ fn status_differs(pod: &Value, pod_state: &PodState) -> bool {
     new != *pod
 }
 
-/// Merges the kubelet's part of the status into the pod. It keeps other components' conditions, and the transition time of a condition
-/// whose status is unchanged.
+/// Merges the kubelet's part of the status into the pod. Conditions that other components wrote are kept. If a condition's status is
+/// unchanged, its transition time is kept too.
 fn merge_status(pod: &mut Value, pod_state: &PodState) {
     let Value::Object(fields) = &pod_state.status else { return };
     for (field, value) in fields {

@@ -1,4 +1,5 @@
-//! Handles the pods of a lost node. It replaces upstream's node lifecycle controller, taint eviction controller and pod garbage collector.
+//! Handles the pods of a lost node. In the lab, this module replaces upstream's node lifecycle controller, taint eviction controller and
+//! pod garbage collector.
 //!
 //! A node whose `Ready` condition is not `True` is tainted, and its pods are marked unready. A pod is deleted if it does not tolerate a
 //! `NoExecute` taint or its toleration has expired. The pods of a deleted node are removed after a delay. A pure function ([`decide`])
@@ -89,7 +90,7 @@ enum NodeState {
 /// The action to take for a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PodAction {
-    /// The pod stays, and is checked again at this time, if any.
+    /// The pod stays. If a time is given, the pod is checked again then.
     Keep(Option<Timestamp>),
     /// Its Node no longer exists, so the pod is force-deleted.
     Orphaned,
@@ -117,7 +118,7 @@ fn decide(pod: &Value, node: &NodeState, times: Times, now: Timestamp) -> Decisi
         }
         NodeState::Present(node, since) => {
             let lost = matches!(taints::readiness(node), Readiness::NotReady | Readiness::Unknown);
-            let action = match taints::evicted_at(node, pod, *since) {
+            let action = match taints::eviction_time(node, pod, *since) {
                 _ if deleted && taints::is_out_of_service(node) => PodAction::OutOfService,
                 Some(end) if end <= now && !deleted => PodAction::Evicted,
                 end => PodAction::Keep(end.filter(|_| !deleted)),
@@ -133,8 +134,7 @@ struct NodeLossController {
     nodes: HashMap<String, NodeState>,
     /// The pods by node name, whether or not that Node exists.
     pods: HashMap<String, BTreeSet<Key>>,
-    /// The scheduled checks of pods. Every watch event of a pod can schedule the same check again, so this is a set, which keeps only one
-    /// entry for each time and pod.
+    /// The scheduled checks of pods. A set avoids duplicates, because every watch event of a pod can schedule the same check again.
     scheduled_checks: BTreeSet<(Timestamp, Key)>,
 }
 
@@ -181,7 +181,11 @@ impl NodeLossController {
         let name = meta(&node, "name").to_owned();
         let before = self.nodes.get(&name);
         let since = match before {
-            Some(NodeState::Present(before, since)) if taints::of(before) == taints::of(&node) => *since,
+            Some(NodeState::Present(before, since))
+                if taints::taints_of(before) == taints::taints_of(&node) =>
+            {
+                *since
+            }
             _ => now,
         };
         let was_ready = matches!(before, Some(NodeState::Present(before, _)) if taints::readiness(before) == Readiness::Ready);
@@ -191,9 +195,9 @@ impl NodeLossController {
             let text = format!("Node {name} status is now: NodeNotReady");
             events::emit_event(&self.local, &subject, ("Normal", "NodeNotReady"), &text, None);
         }
-        if let Some(taints) = taints::corrected(&node, now) {
-            let done = self.local.update(NODES, ("", &name), |node| node["spec"]["taints"] = json!(taints));
-            log_failure(&name, done);
+        if let Some(taints) = taints::corrected_taints(&node, now) {
+            let result = self.local.update(NODES, ("", &name), |node| node["spec"]["taints"] = json!(taints));
+            log_failure(&name, result);
         }
         self.nodes.insert(name, NodeState::Present(node, since));
     }
@@ -239,40 +243,40 @@ impl NodeLossController {
         let node = self.nodes.entry(name.to_owned()).or_insert(NodeState::Gone(now));
         let decision = decide(&pod, node, self.times, now);
         if decision.unready {
-            let done = self.local.update_status(PODS, (&key.0, &key.1), |pod| mark_unready(pod, now));
-            log_failure(&key.1, done);
+            let result = self.local.update_status(PODS, (&key.0, &key.1), |pod| mark_unready(pod, now));
+            log_failure(&key.1, result);
             let subject = EventSubject { object: &pod, component: "node-controller", host: "" };
             events::emit_event(&self.local, &subject, ("Warning", "NodeNotReady"), "Node is not ready", None);
         }
         match decision.action {
             PodAction::Keep(None) => {}
-            PodAction::Keep(Some(again)) => {
-                self.scheduled_checks.insert((again, key.clone()));
+            PodAction::Keep(Some(next_check)) => {
+                self.scheduled_checks.insert((next_check, key.clone()));
             }
-            // When a Node is recreated, a pod's watch event may arrive before the Node's watch event, so check in the store whether the
-            // Node exists.
+            // The Node may have been recreated, and its watch event may not have arrived yet. So look for the Node in the store.
             PodAction::Orphaned if self.local.get(NODES, "", name).is_some() => {}
             PodAction::Orphaned => {
-                let why = ("DeletionByPodGC", "PodGC: node no longer exists");
-                self.remove(key, &pod, Some(why), now);
+                let disruption = ("DeletionByPodGC", "PodGC: node no longer exists");
+                self.remove(key, &pod, Some(disruption), now);
             }
             PodAction::OutOfService => self.remove(key, &pod, None, now),
             PodAction::Evicted => self.evict(key, &pod, now),
         }
     }
 
-    /// Force-deletes a pod whose status no kubelet will report again.
-    fn remove(&self, key: &Key, pod: &Value, why: Option<(&str, &str)>, now: Timestamp) {
+    /// Force-deletes a pod, because its kubelet is gone and cannot complete the deletion. `disruption` is the reason and message of the
+    /// `DisruptionTarget` condition to add, if any.
+    fn remove(&self, key: &Key, pod: &Value, disruption: Option<(&str, &str)>, now: Timestamp) {
         let namespaced_name = (&*key.0, &*key.1);
         let ended = matches!(pod["status"]["phase"].as_str(), Some("Failed" | "Succeeded"));
         if !ended {
-            let done = self.local.update_status(PODS, namespaced_name, |pod| {
+            let result = self.local.update_status(PODS, namespaced_name, |pod| {
                 pod["status"]["phase"] = json!("Failed");
-                if let Some(why) = why {
-                    mark_disrupted(pod, why, now);
+                if let Some(disruption) = disruption {
+                    mark_disrupted(pod, disruption, now);
                 }
             });
-            log_failure(namespaced_name.1, done);
+            log_failure(namespaced_name.1, result);
         }
         log_failure(
             namespaced_name.1,
@@ -285,10 +289,10 @@ impl NodeLossController {
         let subject = EventSubject { object: pod, component: "taint-eviction-controller", host: "" };
         let text = format!("Marking for deletion Pod {}/{}", namespaced_name.0, namespaced_name.1);
         events::emit_event(&self.local, &subject, ("Normal", "TaintManagerEviction"), &text, None);
-        let why = ("DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint");
+        let disruption = ("DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint");
         log_failure(
             namespaced_name.1,
-            self.local.update_status(PODS, namespaced_name, |pod| mark_disrupted(pod, why, now)),
+            self.local.update_status(PODS, namespaced_name, |pod| mark_disrupted(pod, disruption, now)),
         );
         log_failure(
             namespaced_name.1,
@@ -298,8 +302,8 @@ impl NodeLossController {
 }
 
 /// Logs a failed write, unless the object has been deleted in the meantime.
-fn log_failure<T>(name: &str, done: Result<T, ApiError>) {
-    if let Err(error) = done
+fn log_failure<T>(name: &str, result: Result<T, ApiError>) {
+    if let Err(error) = result
         && error.code() != 404
     {
         tracing::warn!(name, %error, "failed to handle the loss of a node");
@@ -338,7 +342,7 @@ fn mark_disrupted(pod: &mut Value, (reason, message): (&str, &str), now: Timesta
         *conditions = json!([]);
     }
     if let Value::Array(list) = conditions {
-        list.retain(|known| known["type"] != "DisruptionTarget");
+        list.retain(|existing| existing["type"] != "DisruptionTarget");
         list.push(condition);
     }
 }
@@ -356,9 +360,9 @@ mod tests {
 
     #[test]
     fn a_pod_is_kept_if_its_node_exists_but_was_not_observed_yet() {
-        let local = Local::new(testing::api(), "keeper");
-        local.create(NODES, "", &json!({"metadata": {"name": "back"}})).unwrap();
-        for (name, node) in [("kept", "back"), ("orphan", "gone")] {
+        let local = Local::new(testing::api(), "node-loss");
+        local.create(NODES, "", &json!({"metadata": {"name": "unobserved"}})).unwrap();
+        for (name, node) in [("kept", "unobserved"), ("orphan", "gone")] {
             let spec = json!({"nodeName": node, "containers": [{"name": "c", "image": "i:1"}]});
             local.create(PODS, "default", &json!({"metadata": {"name": name}, "spec": spec})).unwrap();
         }
@@ -396,7 +400,7 @@ mod tests {
         false, 399, (true, PodAction::Keep(Some(at(400)))))]
     #[case::no_longer_tolerated(node("Unknown", &json!([{"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}])),
         false, 400, (true, PodAction::Evicted))]
-    #[case::evicted_once(node("Unknown", &json!([{"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}])),
+    #[case::already_being_deleted(node("Unknown", &json!([{"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}])),
         true, 400, (true, PodAction::Keep(None)))]
     #[case::not_tolerated(node("True", &json!([{"key": "mine", "effect": "NoExecute"}])), false, 100, (false, PodAction::Evicted))]
     #[case::out_of_service(node("Unknown", &json!([{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}])),

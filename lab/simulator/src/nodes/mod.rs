@@ -1,10 +1,12 @@
 //! Simulated nodes: Node objects, a trivial scheduler, kubelets without containers, and the handling of pods on lost nodes.
 //!
 //! A pod that is bound to a simulated node gets an address from the node's pod range. It starts, becomes ready, fails, flaps and terminates
-//! on a timeline that its annotations specify. No process runs and no port is open. A pure function ([`lifecycle`]) computes the pod's
-//! state at any time. This module calls that function on each watch event or timer, and writes the result through the same verbs that HTTP
-//! requests use. If pods really run (`lab --network`), a [`Prober`] executes their probes, and its results take precedence over the
-//! timeline.
+//! on a timeline that its annotations specify. By default, no process runs and no port is open. A pure function ([`lifecycle`]) computes
+//! the pod's state at any time. This module calls that function on each watch event or timer, and writes the result through the same API
+//! code that HTTP requests use.
+//!
+//! With `lab --network`, pods have real processes and ports. A [`Prober`] then executes their probes, and its results take
+//! precedence over the timeline.
 
 use std::sync::Arc;
 
@@ -27,7 +29,7 @@ pub use loss::{Times, run as watch_over};
 pub use probing::{Ended, Found};
 pub use registration::stored;
 pub use runner::{ProbeRequest, Prober, run};
-pub(crate) use scheduler::selects;
+pub(crate) use scheduler::matches_node_selection;
 pub use simulated_node::{SIMULATED, Settings, SettingsError, SimulatedNode, simulated_nodes};
 pub(crate) use taints::untolerated_taint;
 

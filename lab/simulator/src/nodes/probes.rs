@@ -1,8 +1,8 @@
-//! Predicts the results of a simulated pod's probes without running them. Pure.
+//! Predicts the results of a simulated pod's probes without running them. The module does no I/O.
 
 use serde_json::{Value, json};
 
-/// The paths that no simulated container serves. All other paths return 200.
+/// The paths for which every simulated container returns 404. All other paths return 200.
 const NOT_FOUND_PATHS: [&str; 5] = ["/nope", "/missing", "/404", "/fail", "/failing"];
 
 /// The restart backoff of a terminated container, in milliseconds.
@@ -46,7 +46,7 @@ impl ProbeKind {
 /// The predicted outcome of a probe. Times are in milliseconds from when the probe is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Probe {
-    /// The probe passes after this time. A missing probe passes immediately.
+    /// The probe passes after this time. If the container has no such probe, the time is 0.
     PassesAfter(i64),
     /// The probe can never pass.
     NeverPasses(Failing),
@@ -101,9 +101,10 @@ pub(super) fn probe(container: &Value, kind: ProbeKind) -> Probe {
             failure_kind,
         });
     }
-    let tries = number("successThreshold").max(1) - 1;
+    let extra_attempts = number("successThreshold").max(1) - 1;
     Probe::PassesAfter(
-        seconds("initialDelaySeconds").saturating_add(tries.saturating_mul(seconds("periodSeconds"))),
+        seconds("initialDelaySeconds")
+            .saturating_add(extra_attempts.saturating_mul(seconds("periodSeconds"))),
     )
 }
 
@@ -114,8 +115,9 @@ fn predict_failure(probe: &Value) -> Option<FailureKind> {
     }
     let command = probe.pointer("/exec/command").and_then(Value::as_array)?;
     let word = command.last().and_then(Value::as_str).unwrap_or_default().trim();
-    let exits = word.strip_prefix("exit ").is_some_and(|code| code.trim() != "0");
-    (exits || matches!(word, "false" | "/bin/false" | "/usr/bin/false")).then_some(FailureKind::CommandFailed)
+    let exits_with_error = word.strip_prefix("exit ").is_some_and(|code| code.trim() != "0");
+    (exits_with_error || matches!(word, "false" | "/bin/false" | "/usr/bin/false"))
+        .then_some(FailureKind::CommandFailed)
 }
 
 /// Returns the kubelet's message for a probe failure.
@@ -127,8 +129,8 @@ pub(super) fn failure_message(failure_kind: FailureKind) -> &'static str {
 }
 
 /// Returns the Event message for a failed probe.
-pub(super) fn failed(kind: ProbeKind, found: &str) -> String {
-    format!("{} probe failed: {found}", kind.name())
+pub(super) fn event_message(kind: ProbeKind, message: &str) -> String {
+    format!("{} probe failed: {message}", kind.name())
 }
 
 /// Returns a container's path within its pod, for an Event's `fieldPath`.
@@ -142,7 +144,7 @@ mod tests {
 
     use super::*;
 
-    fn never(first: i64, period: i64, threshold: i64, failure_kind: FailureKind) -> Probe {
+    fn never_passes(first: i64, period: i64, threshold: i64, failure_kind: FailureKind) -> Probe {
         Probe::NeverPasses(Failing { first, period, threshold, failure_kind })
     }
 
@@ -152,10 +154,10 @@ mod tests {
     #[case(json!({"readinessProbe": {"httpGet": {"path": "/ok"}, "successThreshold": 3, "periodSeconds": 5}}),
         Probe::PassesAfter(10_000))]
     #[case(json!({"readinessProbe": {"httpGet": {"path": "/nope"}, "periodSeconds": 5, "failureThreshold": 3}}),
-        never(1000, 5000, 3, FailureKind::NotFound))]
-    #[case(json!({"readinessProbe": {"httpGet": {"path": "/fail/?a=b"}}}), never(1000, 1000, 1, FailureKind::NotFound))]
+        never_passes(1000, 5000, 3, FailureKind::NotFound))]
+    #[case(json!({"readinessProbe": {"httpGet": {"path": "/fail/?a=b"}}}), never_passes(1000, 1000, 1, FailureKind::NotFound))]
     #[case(json!({"readinessProbe": {"exec": {"command": ["sh", "-c", "exit 1"]}}}),
-        never(1000, 1000, 1, FailureKind::CommandFailed))]
+        never_passes(1000, 1000, 1, FailureKind::CommandFailed))]
     #[case(json!({"readinessProbe": {"exec": {"command": ["sh", "-c", "exit 0"]}}}), Probe::PassesAfter(0))]
     #[case(json!({"readinessProbe": {"tcpSocket": {"port": 80}}}), Probe::PassesAfter(0))]
     fn probe_outcomes_are_predicted_from_the_spec(#[case] container: Value, #[case] expected: Probe) {

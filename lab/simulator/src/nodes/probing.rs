@@ -1,7 +1,9 @@
-//! Schedules the probes of a pod that really runs, and evaluates their results. Pure.
+//! Schedules a pod's probes and evaluates their results, when probes are executed instead of simulated (`lab --network`).
 //!
-//! A container is probed once it runs: first by its startup probe, and by the other probes after the startup probe has passed. A failed
-//! liveness or startup probe kills and restarts the container. This module does not execute the probes.
+//! Probing begins when a container starts running. The startup probe goes first, and the other probes wait until it has passed. A failed
+//! liveness or startup probe kills and restarts the container. A *run* lasts from a start of the container until its next termination.
+//!
+//! This module does no I/O, so the caller executes the probes.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -17,7 +19,7 @@ pub enum Found {
     Failed(String),
 }
 
-/// The exit of a container or the eviction of a pod, for a pod that really runs.
+/// The exit of a container or the eviction of a pod, as reported under `lab --network`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ended {
     /// A container exited by itself.
@@ -33,7 +35,7 @@ pub enum Ended {
 
 /// A probe that is due to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Due {
+pub(super) struct ProbeAttempt {
     /// The index of the container among the pod's sidecars and main containers.
     pub container: usize,
     /// The type of the probe.
@@ -52,7 +54,7 @@ pub(super) struct Stop {
     /// The exit code.
     pub exit_code: i64,
     /// When the next run begins, or `None` if the container is not restarted.
-    pub resumes: Option<Timestamp>,
+    pub restarts_at: Option<Timestamp>,
 }
 
 /// The state of a container according to its probes and exits.
@@ -75,18 +77,22 @@ pub(super) struct Observed {
 #[derive(Debug)]
 struct ProbeState {
     kind: ProbeKind,
-    /// The initial delay in milliseconds. `period` has the same unit.
+    /// The initial delay in milliseconds.
     delay: i64,
+    /// The interval between attempts in milliseconds.
     period: i64,
-    /// The number of consecutive successes that the probe needs to pass. `failure_threshold` is the number of consecutive failures
-    /// after which the probe counts as failed.
+    /// The number of consecutive successes that the probe needs to pass.
     success_threshold: i64,
+    /// The number of consecutive failures after which the probe counts as failed.
     failure_threshold: i64,
     /// When the probe runs next, or `None` while it is disabled or in flight.
     next: Option<Timestamp>,
+    /// The number of consecutive attempts with the same result.
     streak: i64,
     last_attempt_passed: bool,
+    /// Whether the probe counts as passing, or `None` until a threshold is reached.
     passes: Option<bool>,
+    /// When `passes` last changed.
     since: Option<Timestamp>,
     total_failures: i64,
     kills: i64,
@@ -113,7 +119,7 @@ struct Container {
 
 /// The probes of a pod.
 #[derive(Debug)]
-pub(super) struct Probing {
+pub(super) struct ProbeTracker {
     containers: Vec<Container>,
     deleted: bool,
     /// When the pod was evicted, and why.
@@ -147,17 +153,18 @@ impl ProbeState {
         (self.next, self.streak, self.passes, self.since) = (None, 0, None, None);
     }
 
-    /// Counts a result. If the result changes whether the probe passes, returns whether it passes now.
-    fn count(&mut self, found: &Found, now: Timestamp) -> Option<bool> {
-        let passed = *found == Found::Passed;
-        if let Found::Failed(why) = found {
+    /// Counts a result. If this changes `passes`, returns the new value.
+    fn count(&mut self, result: &Found, now: Timestamp) -> Option<bool> {
+        let passed = *result == Found::Passed;
+        if let Found::Failed(message) = result {
             self.total_failures += 1;
-            self.last_failure.clone_from(why);
+            self.last_failure.clone_from(message);
         }
         self.streak = if self.last_attempt_passed == passed { self.streak + 1 } else { 1 };
         self.last_attempt_passed = passed;
-        let enough = self.streak >= if passed { self.success_threshold } else { self.failure_threshold };
-        if !enough || self.passes == Some(passed) {
+        let reached_threshold =
+            self.streak >= if passed { self.success_threshold } else { self.failure_threshold };
+        if !reached_threshold || self.passes == Some(passed) {
             return None;
         }
         self.passes = Some(passed);
@@ -184,7 +191,7 @@ impl Container {
     }
 
     /// Schedules the first attempt of each probe that is now enabled.
-    fn begin(&mut self, now: Timestamp) {
+    fn schedule_enabled_probes(&mut self, now: Timestamp) {
         let (started, begun) = (self.started(), self.begun);
         for probe in self.probes.iter_mut().filter(|probe| (probe.kind == ProbeKind::Startup) != started) {
             let from = begun.map_or(now, |begun| after(begun, probe.delay));
@@ -192,18 +199,19 @@ impl Container {
         }
     }
 
-    fn end(&mut self, exit_code: i64, killed_by_probe: bool, now: Timestamp) {
+    fn end_run(&mut self, exit_code: i64, killed_by_probe: bool, now: Timestamp) {
         let Some(begun) = self.begun.take() else { return };
         let pause = if killed_by_probe && self.run == 0 { FIRST_RESTART_DELAY } else { BACK_OFF };
-        let again = self.restart == Restart::Always || (self.restart == Restart::OnFailure && exit_code != 0);
-        let resumes = again.then(|| after(now, pause));
-        self.stop = Some(Stop { begun, ended: now, exit_code, resumes });
+        let should_restart =
+            self.restart == Restart::Always || (self.restart == Restart::OnFailure && exit_code != 0);
+        let restarts_at = should_restart.then(|| after(now, pause));
+        self.stop = Some(Stop { begun, ended: now, exit_code, restarts_at });
         self.run += 1;
         self.probes.iter_mut().for_each(ProbeState::reset);
     }
 }
 
-impl Probing {
+impl ProbeTracker {
     /// Creates the state for a pod's probes, none of which has run yet.
     pub(super) fn of(pod: &Value) -> Self {
         let list = |name: &str| {
@@ -215,14 +223,15 @@ impl Probing {
             Some("OnFailure") => Restart::OnFailure,
             _ => Restart::Always,
         };
-        let always = |spec: &&Value| spec["restartPolicy"] == "Always";
-        let sidecars = list("initContainers").filter(always).map(|spec| Container::of(spec, Restart::Always));
+        let is_sidecar = |spec: &&Value| spec["restartPolicy"] == "Always";
+        let sidecars =
+            list("initContainers").filter(is_sidecar).map(|spec| Container::of(spec, Restart::Always));
         let mains = list("containers").map(|spec| Container::of(spec, policy));
         Self { containers: sidecars.chain(mains).collect(), deleted: false, eviction: None }
     }
 
     /// Records the running containers and their start times. If the pod is being `deleted`, failed probes no longer kill containers.
-    pub(super) fn run<'a>(
+    pub(super) fn record_running<'a>(
         &mut self,
         running: impl Iterator<Item = (&'a str, Timestamp)>,
         deleted: bool,
@@ -236,20 +245,20 @@ impl Probing {
             if container.begun != Some(begun) {
                 container.probes.iter_mut().for_each(ProbeState::reset);
                 container.begun = Some(begun);
-                container.begin(now);
+                container.schedule_enabled_probes(now);
             }
         }
     }
 
     /// Returns the probes that are due. Each is scheduled again when its result is recorded.
-    pub(super) fn due(&mut self, now: Timestamp) -> Vec<Due> {
+    pub(super) fn take_due(&mut self, now: Timestamp) -> Vec<ProbeAttempt> {
         let mut all = Vec::new();
         for (number, container) in self.containers.iter_mut().enumerate() {
             let run = container.run;
             for probe in &mut container.probes {
                 if probe.next.is_some_and(|next| next <= now) {
                     probe.next = None;
-                    all.push(Due { container: number, kind: probe.kind, run });
+                    all.push(ProbeAttempt { container: number, kind: probe.kind, run });
                 }
             }
         }
@@ -257,12 +266,12 @@ impl Probing {
     }
 
     /// When the next probe is due.
-    pub(super) fn next(&self) -> Option<Timestamp> {
+    pub(super) fn next_due_at(&self) -> Option<Timestamp> {
         self.containers.iter().flat_map(|container| &container.probes).filter_map(|probe| probe.next).min()
     }
 
     /// Records the result of a probe.
-    pub(super) fn record_result(&mut self, attempt: &Due, found: &Found, now: Timestamp) {
+    pub(super) fn record_result(&mut self, attempt: &ProbeAttempt, result: &Found, now: Timestamp) {
         let deleted = self.deleted;
         let Some(container) = self.containers.get_mut(attempt.container) else { return };
         if container.run != attempt.run || container.begun.is_none() {
@@ -271,15 +280,15 @@ impl Probing {
         let Some(probe) = container.probes.iter_mut().find(|probe| probe.kind == attempt.kind) else {
             return;
         };
-        let verdict = probe.count(found, now);
+        let verdict = probe.count(result, now);
         let startup_finished = probe.kind == ProbeKind::Startup && probe.passes == Some(true);
         probe.next = (!startup_finished).then(|| after(now, probe.period));
         match (attempt.kind, verdict) {
             (ProbeKind::Startup | ProbeKind::Liveness, Some(false)) if !deleted => {
                 probe.kills += 1;
-                container.end(KILLED_EXIT_CODE, true, now);
+                container.end_run(KILLED_EXIT_CODE, true, now);
             }
-            (ProbeKind::Startup, Some(true)) => container.begin(now),
+            (ProbeKind::Startup, Some(true)) => container.schedule_enabled_probes(now),
             _ => {}
         }
     }
@@ -287,13 +296,13 @@ impl Probing {
     /// Records that a container exited by itself.
     pub(super) fn exited(&mut self, name: &str, exit_code: i64, now: Timestamp) {
         if let Some(container) = self.containers.iter_mut().find(|container| container.name == name) {
-            container.end(exit_code, false, now);
+            container.end_run(exit_code, false, now);
         }
     }
 
     /// Records that the pod was evicted. Only the first eviction is kept.
-    pub(super) fn evicted(&mut self, why: &str, now: Timestamp) {
-        self.eviction.get_or_insert_with(|| (now, why.to_owned()));
+    pub(super) fn evicted(&mut self, message: &str, now: Timestamp) {
+        self.eviction.get_or_insert_with(|| (now, message.to_owned()));
     }
 
     /// When and why the pod was evicted, or `None` if it was not evicted.
@@ -302,7 +311,7 @@ impl Probing {
     }
 
     /// The name of a container.
-    pub(super) fn name(&self, container: usize) -> &str {
+    pub(super) fn container_name(&self, container: usize) -> &str {
         self.containers.get(container).map(|container| container.name.as_str()).unwrap_or_default()
     }
 
@@ -338,21 +347,21 @@ mod tests {
         after(Timestamp::UNIX_EPOCH, millis)
     }
 
-    fn probing(container: Value) -> Probing {
+    fn probing(container: Value) -> ProbeTracker {
         let mut container = container;
         container["name"] = json!("c");
-        let mut probing = Probing::of(&json!({"spec": {"containers": [container]}}));
-        probing.run([("c", at(1000))].into_iter(), false, at(1000));
+        let mut probing = ProbeTracker::of(&json!({"spec": {"containers": [container]}}));
+        probing.record_running([("c", at(1000))].into_iter(), false, at(1000));
         probing
     }
 
-    /// Gives the result `found` to every probe that is due up to `until`. Returns the number of attempts and the container's final state.
-    fn run_probes_until(probing: &mut Probing, until: i64, found: &Found) -> (usize, Observed) {
+    /// Records `result` for every probe attempt up to the time `until`. Returns the number of attempts and the container's final state.
+    fn run_probes_until(probing: &mut ProbeTracker, until: i64, result: &Found) -> (usize, Observed) {
         let mut attempts = 0;
-        while let Some(next) = probing.next().filter(|next| *next <= at(until)) {
-            for due in probing.due(next) {
+        while let Some(next) = probing.next_due_at().filter(|next| *next <= at(until)) {
+            for due in probing.take_due(next) {
                 attempts += 1;
-                probing.record_result(&due, found, next);
+                probing.record_result(&due, result, next);
             }
         }
         (attempts, probing.observed("c").unwrap())
@@ -366,18 +375,18 @@ mod tests {
     fn readiness_changes_at_the_success_and_failure_thresholds() {
         let mut probing = probing(json!({"readinessProbe": {"initialDelaySeconds": 2, "periodSeconds": 5,
             "successThreshold": 2, "failureThreshold": 3}}));
-        assert_eq!(probing.next(), Some(at(3000)));
+        assert_eq!(probing.next_due_at(), Some(at(3000)));
         assert!(!probing.observed("c").unwrap().ready);
-        let (attempts, seen) = run_probes_until(&mut probing, 3000, &Found::Passed);
-        assert_eq!((attempts, seen.ready), (1, false));
-        let (_, seen) = run_probes_until(&mut probing, 8000, &Found::Passed);
-        assert_eq!((seen.ready, seen.since), (true, Some(at(8000))));
-        let (attempts, seen) = run_probes_until(&mut probing, 18_000, &failed());
-        assert_eq!((attempts, seen.ready), (2, true));
-        let (_, seen) = run_probes_until(&mut probing, 23_000, &failed());
-        assert_eq!((seen.ready, seen.since, seen.stops), (false, Some(at(23_000)), 0));
+        let (attempts, observed) = run_probes_until(&mut probing, 3000, &Found::Passed);
+        assert_eq!((attempts, observed.ready), (1, false));
+        let (_, observed) = run_probes_until(&mut probing, 8000, &Found::Passed);
+        assert_eq!((observed.ready, observed.since), (true, Some(at(8000))));
+        let (attempts, observed) = run_probes_until(&mut probing, 18_000, &failed());
+        assert_eq!((attempts, observed.ready), (2, true));
+        let (_, observed) = run_probes_until(&mut probing, 23_000, &failed());
+        assert_eq!((observed.ready, observed.since, observed.stops), (false, Some(at(23_000)), 0));
         assert_eq!(
-            seen.failures,
+            observed.failures,
             [(ProbeKind::Readiness, 3, 0, "HTTP probe failed with statuscode: 500".to_owned())]
         );
     }
@@ -385,45 +394,49 @@ mod tests {
     #[test]
     fn a_failed_liveness_probe_restarts_the_container() {
         let mut probing = probing(json!({"livenessProbe": {"periodSeconds": 1, "failureThreshold": 2}}));
-        let (_, seen) = run_probes_until(&mut probing, 1000, &Found::Passed);
-        assert_eq!((seen.ready, seen.stops), (true, 0));
-        let (attempts, seen) = run_probes_until(&mut probing, 60_000, &failed());
-        let stop =
-            Stop { begun: at(1000), ended: at(3000), exit_code: KILLED_EXIT_CODE, resumes: Some(at(4000)) };
-        assert_eq!((attempts, seen.stops, seen.stop), (2, 1, Some(stop)));
-        assert_eq!((seen.failures[0].1, seen.failures[0].2), (2, 1));
+        let (_, observed) = run_probes_until(&mut probing, 1000, &Found::Passed);
+        assert_eq!((observed.ready, observed.stops), (true, 0));
+        let (attempts, observed) = run_probes_until(&mut probing, 60_000, &failed());
+        let stop = Stop {
+            begun: at(1000),
+            ended: at(3000),
+            exit_code: KILLED_EXIT_CODE,
+            restarts_at: Some(at(4000)),
+        };
+        assert_eq!((attempts, observed.stops, observed.stop), (2, 1, Some(stop)));
+        assert_eq!((observed.failures[0].1, observed.failures[0].2), (2, 1));
         // The second run is probed like the first, but the pause after it is longer.
-        probing.run([("c", at(4000))].into_iter(), false, at(4000));
-        let (_, seen) = run_probes_until(&mut probing, 60_000, &failed());
-        assert_eq!(seen.stop.and_then(|stop| stop.resumes), Some(at(5000 + BACK_OFF)));
+        probing.record_running([("c", at(4000))].into_iter(), false, at(4000));
+        let (_, observed) = run_probes_until(&mut probing, 60_000, &failed());
+        assert_eq!(observed.stop.and_then(|stop| stop.restarts_at), Some(at(5000 + BACK_OFF)));
     }
 
     #[test]
     fn other_probes_wait_for_the_startup_probe() {
         let mut probing = probing(json!({"startupProbe": {"periodSeconds": 1, "failureThreshold": 30},
             "readinessProbe": {"periodSeconds": 1}, "livenessProbe": {"periodSeconds": 1}}));
-        let (attempts, seen) = run_probes_until(&mut probing, 5000, &failed());
-        assert_eq!((attempts, seen.started, seen.ready), (5, false, false));
-        let (attempts, seen) = run_probes_until(&mut probing, 6000, &Found::Passed);
-        assert_eq!((attempts, seen.started, seen.ready), (3, true, true));
+        let (attempts, observed) = run_probes_until(&mut probing, 5000, &failed());
+        assert_eq!((attempts, observed.started, observed.ready), (5, false, false));
+        let (attempts, observed) = run_probes_until(&mut probing, 6000, &Found::Passed);
+        assert_eq!((attempts, observed.started, observed.ready), (3, true, true));
     }
 
     #[test]
     fn results_for_an_earlier_run_are_ignored() {
         let mut probing = probing(json!({"readinessProbe": {}}));
-        let due = probing.due(at(1000)).remove(0);
+        let due = probing.take_due(at(1000)).remove(0);
         probing.exited("c", 3, at(2000));
         probing.record_result(&due, &Found::Passed, at(2500));
-        let seen = probing.observed("c").unwrap();
-        assert_eq!((seen.ready, seen.stop.map(|stop| stop.exit_code)), (false, Some(3)));
-        assert_eq!(probing.next(), None);
+        let observed = probing.observed("c").unwrap();
+        assert_eq!((observed.ready, observed.stop.map(|stop| stop.exit_code)), (false, Some(3)));
+        assert_eq!(probing.next_due_at(), None);
     }
 
     #[test]
     fn a_pod_that_is_deleted_is_not_killed_by_its_probes() {
         let mut probing = probing(json!({"livenessProbe": {"periodSeconds": 1, "failureThreshold": 1}}));
-        probing.run(std::iter::empty(), true, at(1000));
-        let (_, seen) = run_probes_until(&mut probing, 4000, &failed());
-        assert_eq!(seen.stops, 0);
+        probing.record_running(std::iter::empty(), true, at(1000));
+        let (_, observed) = run_probes_until(&mut probing, 4000, &failed());
+        assert_eq!(observed.stops, 0);
     }
 }

@@ -1,8 +1,9 @@
 //! Manages the Node objects of the simulated nodes. It creates them at startup, updates existing ones to match the current flags, and
 //! completes a Node that a user creates manually.
 //!
-//! The flags of the latest start take precedence. A node that the flags no longer request is deleted, as a cloud provider would do, and its
-//! pods are handled like the pods of any lost node. Manual changes are preserved.
+//! When the lab restarts with other flags, the new flags take precedence over the stored Nodes. If `--nodes` is now lower, the surplus
+//! Nodes are deleted, as a cloud provider would do, and their pods are handled like the pods of any lost node. A user's manual changes to
+//! a Node are preserved as long as the flags stay the same.
 
 use std::sync::Arc;
 
@@ -18,16 +19,16 @@ use crate::registry::error::ApiError;
 use crate::registry::object::meta;
 use crate::registry::verbs::Api;
 
-/// Returns the simulated nodes that an earlier start left in the data directory. If `families` is `None`, each node keeps the IP families
-/// of its stored pod CIDRs.
+/// Returns the simulated nodes that an earlier run of the lab stored in the data directory.
+/// If `families` is `None`, each node keeps the IP families of its stored pod CIDRs.
 pub fn stored(api: Arc<Api>, families: Option<&[Family]>) -> Vec<SimulatedNode> {
     let local = Local::new(api, "kubelet");
-    let resume = |number| {
+    let stored_node = |number| {
         let node = local.get(NODES, "", &numbered(number, &[]).name).filter(is_simulated)?;
         let zone = node["metadata"]["annotations"][GIVEN_ZONE].as_str().map(str::to_owned);
         Some(SimulatedNode { zone, ..numbered(number, families.unwrap_or(&families_of(&node)?)) })
     };
-    (1..=MAX_NODES).filter_map(resume).collect()
+    (1..=MAX_NODES).filter_map(stored_node).collect()
 }
 
 /// The IP families of a Node's pod CIDRs.
@@ -51,17 +52,22 @@ pub(super) fn register(
             Some(node) => reconcile_node(local, simulated, &node, now)?,
         }
     }
-    let wanted = |node: &Value| simulated_nodes.iter().any(|simulated| simulated.name == meta(node, "name"));
-    for node in local.list(NODES, None).iter().filter(|node| is_simulated(node) && !wanted(node)) {
+    let is_requested =
+        |node: &Value| simulated_nodes.iter().any(|simulated| simulated.name == meta(node, "name"));
+    for node in local.list(NODES, None).iter().filter(|node| is_simulated(node) && !is_requested(node)) {
         let name = meta(node, "name");
-        tracing::warn!(node = name, nodes = simulated_nodes.len(), "removing a node that exceeds --nodes");
+        tracing::warn!(
+            node = name,
+            nodes = simulated_nodes.len(),
+            "removing a node that exceeds the count set by --nodes"
+        );
         ignore_not_found(local.delete(NODES, ("", name), None, Some(meta(node, "uid"))))?;
     }
     Ok(())
 }
 
-/// Sets or removes the label that marks nodes without a network. Both are needed, because the same data directory may be used first with
-/// `--network` and then without it, or the reverse.
+/// Sets or removes the label that marks nodes without a network. An existing Node can have an outdated label, because the same data
+/// directory may be used first with `--network` and then without it, or the reverse.
 ///
 /// # Errors
 /// Fails if the API server rejects an update.
@@ -82,14 +88,14 @@ pub(super) fn label_network(local: &Local, has_network: bool) -> Result<(), ApiE
 ///
 /// # Errors
 /// Fails if the API server rejects an update.
-pub(super) fn report(local: &Local, simulated: &SimulatedNode, now: Timestamp) -> Result<(), ApiError> {
+pub(super) fn fill_in_node(local: &Local, simulated: &SimulatedNode, now: Timestamp) -> Result<(), ApiError> {
     let namespaced_name = ("", simulated.name.as_str());
     ignore_not_found(local.update(NODES, namespaced_name, |node| {
         if let Value::Object(labels) = simulated.labels() {
             for (label, value) in labels {
-                let known = &mut node["metadata"]["labels"][label];
-                if known.is_null() {
-                    *known = value;
+                let existing = &mut node["metadata"]["labels"][label];
+                if existing.is_null() {
+                    *existing = value;
                 }
             }
         }
@@ -157,12 +163,12 @@ fn zone_change(simulated: &SimulatedNode, node: &Value) -> Option<ZoneChange> {
         node.pointer(map).and_then(|map| map.get(key)).and_then(Value::as_str).unwrap_or_default().to_owned()
     };
     let label = value("/metadata/labels", ZONE);
-    let given = Some(value("/metadata/annotations", GIVEN_ZONE)).filter(|zone| !zone.is_empty());
-    if given.is_none() && simulated.zone.is_none() {
+    let assigned_zone = Some(value("/metadata/annotations", GIVEN_ZONE)).filter(|zone| !zone.is_empty());
+    if assigned_zone.is_none() && simulated.zone.is_none() {
         return None;
     }
     let to = simulated.zone.clone().unwrap_or_default();
-    (given.as_ref().unwrap_or(&label) != &to).then_some(ZoneChange { from: label, to })
+    (assigned_zone.as_ref().unwrap_or(&label) != &to).then_some(ZoneChange { from: label, to })
 }
 
 fn move_to_zone(simulated: &SimulatedNode, node: &mut Value) {
@@ -186,10 +192,10 @@ fn is_simulated(node: &Value) -> bool {
 }
 
 /// Ignores the error for an object that has been deleted in the meantime.
-fn ignore_not_found<T>(done: Result<T, ApiError>) -> Result<(), ApiError> {
-    match done {
+fn ignore_not_found<T>(result: Result<T, ApiError>) -> Result<(), ApiError> {
+    match result {
         Err(error) if error.code() == 404 => Ok(()),
-        done => done.map(|_| ()),
+        result => result.map(|_| ()),
     }
 }
 
@@ -214,7 +220,7 @@ mod tests {
 
     #[rstest]
     #[case::the_same(&["a", "b"], &["a", "b", "a"])]
-    #[case::others(&["x", "y"], &["x", "y", "x"])]
+    #[case::different_zones(&["x", "y"], &["x", "y", "x"])]
     #[case::none(&[], &["-", "-", "-"])]
     fn zones_follow_the_flags_of_the_latest_start(#[case] later: &[&str], #[case] expected: &[&str]) {
         let local = Local::new(testing::api(), "kubelet");
@@ -253,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn surplus_nodes_are_deleted_and_new_ip_families_recreate_the_others() {
+    fn surplus_nodes_are_deleted_and_nodes_with_other_ip_families_are_recreated() {
         let local = Local::new(testing::api(), "kubelet");
         register(&local, &requested_nodes(3, &[], &[Family::V4]), Timestamp::UNIX_EPOCH).unwrap();
         local.create(NODES, "", &json!({"metadata": {"name": "mine"}})).unwrap();
@@ -271,7 +277,7 @@ mod tests {
         local
             .create(NODES, "", &json!({"metadata": {"name": "k8s-node-1", "labels": {ZONE: "mine"}}}))
             .unwrap();
-        report(&local, &requested_nodes(1, &["a"], &[Family::V6])[0], Timestamp::UNIX_EPOCH).unwrap();
+        fill_in_node(&local, &requested_nodes(1, &["a"], &[Family::V6])[0], Timestamp::UNIX_EPOCH).unwrap();
         let node = local.get(NODES, "", "k8s-node-1").unwrap();
         assert_eq!(node["spec"]["podCIDRs"], json!(["fd00:10:244:1::/64"]));
         assert_eq!(node["status"]["conditions"][3]["status"], json!("True"));

@@ -25,11 +25,11 @@ use crate::registry::object::{meta, parse, time_text};
 use crate::store::{Event, EventType};
 
 /// The interval at which the scheduler retries an unschedulable pod.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The longest wait for a timer.
 const LONGEST_WAIT: Duration = Duration::from_hours(1);
 
-/// A request to run a container's probe in a pod that really runs.
+/// A request to run a container's probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeRequest {
     /// The pod's namespace.
@@ -42,7 +42,7 @@ pub struct ProbeRequest {
     pub probe: Value,
 }
 
-/// Executes the probes of pods that really run, and reports their container exits and evictions.
+/// Executes probes, and reports container exits and evictions, for pods that have real processes and ports (`lab --network`).
 pub trait Prober: Send + Sync {
     /// Runs a probe once, within the probe's own timeout.
     fn ask(&self, request: ProbeRequest) -> BoxFuture<'static, Found>;
@@ -51,7 +51,7 @@ pub trait Prober: Send + Sync {
     fn ended(&self) -> BoxFuture<'_, (String, String, Ended)>;
 }
 
-/// Runs the nodes until `stop` completes. With a prober, pods really run and their probes are executed. Without a prober, pods follow a
+/// Runs the nodes until `stop` completes. With a prober, the pods' probes are executed. Without a prober, pods follow a
 /// simulated timeline.
 ///
 /// # Errors
@@ -82,7 +82,7 @@ pub async fn run(
         }
         loop {
             if let Some(prober) = &prober {
-                for due_probe in simulation.kubelets.due_probes() {
+                for due_probe in simulation.kubelets.take_due_probes() {
                     probe_results.spawn(run_probe(Arc::clone(prober), due_probe));
                 }
             }
@@ -90,13 +90,13 @@ pub async fn run(
             let watch_result = tokio::select! {
                 () = &mut stop => return Ok(()),
                 Some(completed) = probe_results.join_next() => {
-                    if let Ok((due_probe, found)) = completed {
-                        simulation.record_result(&due_probe, &found);
+                    if let Ok((due_probe, result)) = completed {
+                        simulation.record_result(&due_probe, &result);
                     }
                     Ok(())
                 }
-                (namespace, pod, what) = ended(prober.as_deref()) => {
-                    simulation.ended(&(namespace.into(), pod.into()), &what);
+                (namespace, pod, termination) = next_termination(prober.as_deref()) => {
+                    simulation.record_termination(&(namespace.into(), pod.into()), &termination);
                     Ok(())
                 }
                 batch = node_watch.next_batch() => batch.map(|events| {
@@ -104,7 +104,7 @@ pub async fn run(
                         simulation.handle_node_event(&event);
                     }
                 }),
-                // Handle pending Node events first, so that a pod is scheduled on the nodes' current state.
+                // Handle pending Node events first, so that the scheduler sees the nodes' current state.
                 batch = pod_watch.next_batch() => batch.and_then(|events| {
                     for event in node_watch.poll()? {
                         simulation.handle_node_event(&event);
@@ -136,12 +136,12 @@ async fn run_probe(prober: Arc<dyn Prober>, due_probe: DueProbe) -> (DueProbe, F
         container: due_probe.container.clone(),
         probe: due_probe.probe.clone(),
     };
-    let found = prober.ask(request).await;
-    (due_probe, found)
+    let result = prober.ask(request).await;
+    (due_probe, result)
 }
 
 /// Waits for the next container exit or eviction. Without a prober, it never completes.
-async fn ended(prober: Option<&dyn Prober>) -> (String, String, Ended) {
+async fn next_termination(prober: Option<&dyn Prober>) -> (String, String, Ended) {
     match prober {
         Some(prober) => prober.ended().await,
         None => std::future::pending().await,
@@ -191,15 +191,15 @@ impl Simulation {
         }
     }
 
-    fn record_result(&mut self, due_probe: &DueProbe, found: &Found) {
+    fn record_result(&mut self, due_probe: &DueProbe, result: &Found) {
         let now = Timestamp::now();
-        self.kubelets.record_result(due_probe, found, now);
+        self.kubelets.record_result(due_probe, result, now);
         self.sync_by_key(&due_probe.key, now);
     }
 
-    fn ended(&mut self, key: &Key, what: &Ended) {
+    fn record_termination(&mut self, key: &Key, termination: &Ended) {
         let now = Timestamp::now();
-        self.kubelets.ended(key, what, now);
+        self.kubelets.record_termination(key, termination, now);
         self.sync_by_key(key, now);
     }
 
@@ -207,25 +207,25 @@ impl Simulation {
         let now = Timestamp::now();
         if event.ty != EventType::Deleted {
             self.observe_node(parse(&event.object.body), now);
-        } else if let Some(number) = self.kubelets.node_index(&event.object.name) {
-            self.nodes[number] = None;
+        } else if let Some(node_index) = self.kubelets.node_index(&event.object.name) {
+            self.nodes[node_index] = None;
         }
     }
 
-    /// Records a Node. Its readiness may affect its pods, and pending pods may now fit.
+    /// Records a Node, and syncs its pods if its readiness has changed. Also retries the pending pods, because they may now fit.
     fn observe_node(&mut self, node: Value, now: Timestamp) {
-        let Some(number) = self.kubelets.node_index(meta(&node, "name")) else { return };
+        let Some(node_index) = self.kubelets.node_index(meta(&node, "name")) else { return };
         if taints::readiness(&node) == Readiness::Unreported {
-            // A client recreated the Node without a status, so its kubelet reports one.
-            let simulated = &self.kubelets.simulated_nodes[number];
-            if let Err(error) = registration::report(&self.local, simulated, now) {
+            // A client recreated the Node without a status. Fill in the status, as the node's kubelet would.
+            let simulated = &self.kubelets.simulated_nodes[node_index];
+            if let Err(error) = registration::fill_in_node(&self.local, simulated, now) {
                 tracing::warn!(node = simulated.name, %error, "failed to update the status of a simulated node");
             }
         }
-        let before = self.readiness(number);
-        self.nodes[number] = Some(node);
-        if before != self.readiness(number) {
-            for key in self.kubelets.pods_on(number) {
+        let before = self.readiness(node_index);
+        self.nodes[node_index] = Some(node);
+        if before != self.readiness(node_index) {
+            for key in self.kubelets.pods_on(node_index) {
                 self.sync_by_key(&key, now);
             }
         }
@@ -234,9 +234,9 @@ impl Simulation {
         }
     }
 
-    /// Returns a node's readiness. The kubelet keeps running if its Node object is missing.
-    fn readiness(&self, number: usize) -> Readiness {
-        self.nodes[number].as_ref().map_or(Readiness::Unreported, taints::readiness)
+    /// Returns a node's readiness. If the Node object is missing, returns `Unreported`, so that the kubelet keeps syncing its pods.
+    fn readiness(&self, node_index: usize) -> Readiness {
+        self.nodes[node_index].as_ref().map_or(Readiness::Unreported, taints::readiness)
     }
 
     fn next_wake(&self) -> Instant {
@@ -273,13 +273,13 @@ impl Simulation {
         }
         self.pending.remove(&key);
         let node = pod.pointer("/spec/nodeName").and_then(Value::as_str).unwrap_or_default();
-        let Some(number) = self.kubelets.node_index(node) else { return };
-        let readiness = self.readiness(number);
-        if let Ok(next) = self.kubelets.sync_pod(&key, pod, (number, readiness), now) {
+        let Some(node_index) = self.kubelets.node_index(node) else { return };
+        let readiness = self.readiness(node_index);
+        if let Ok(next) = self.kubelets.sync_pod(&key, pod, (node_index, readiness), now) {
             self.scheduled_syncs.extend(next.map(|next| Reverse((next, key))));
         } else {
             tracing::warn!(pod = %key.1, node, "the node's pod range is full");
-            self.scheduled_syncs.push(Reverse((Instant::now() + RETRY, key)));
+            self.scheduled_syncs.push(Reverse((Instant::now() + RETRY_INTERVAL, key)));
         }
     }
 
@@ -288,18 +288,18 @@ impl Simulation {
             .nodes
             .iter()
             .enumerate()
-            .filter_map(|(number, node)| {
-                Some(Candidate { number, node: node.as_ref()?, pods: self.kubelets.load(number) })
+            .filter_map(|(node_index, node)| {
+                Some(Candidate { node_index, node: node.as_ref()?, pods: self.kubelets.load(node_index) })
             })
             .collect();
-        let number = match scheduler::choose(pod, &candidates, self.last_bound_node) {
-            Ok(number) => number,
+        let node_index = match scheduler::choose(pod, &candidates, self.last_bound_node) {
+            Ok(node_index) => node_index,
             Err(reason) => return self.report_unschedulable(pod, key, &reason, now),
         };
-        let node = self.kubelets.simulated_nodes[number].name.clone();
+        let node = self.kubelets.simulated_nodes[node_index].name.clone();
         match self.local.bind(&key.0, &key.1, &node) {
             Ok(()) => {
-                self.last_bound_node = Some(number);
+                self.last_bound_node = Some(node_index);
                 let text = format!("Successfully assigned {}/{} to {node}", key.0, key.1);
                 let subject = EventSubject { object: pod, component: "default-scheduler", host: "" };
                 events::emit_event(&self.local, &subject, ("Normal", "Scheduled"), &text, None);
@@ -316,7 +316,7 @@ impl Simulation {
         let previous = self.pending.remove(key);
         let scheduled = previous.as_ref().map(|(_, retry)| *retry).filter(|retry| *retry > Instant::now());
         let next = scheduled.unwrap_or_else(|| {
-            let retry = Instant::now() + RETRY;
+            let retry = Instant::now() + RETRY_INTERVAL;
             self.scheduled_syncs.push(Reverse((retry, key.clone())));
             retry
         });
@@ -342,12 +342,12 @@ fn mark_unschedulable(pod: &mut Value, message: &str, now: Timestamp) {
         *conditions = json!([]);
     }
     let Value::Array(list) = conditions else { return };
-    let known = list.iter().position(|known| known["type"] == "PodScheduled");
-    let since = known.map(|at| list.remove(at)).filter(|known| known["status"] == "False");
+    let index = list.iter().position(|old| old["type"] == "PodScheduled");
+    let previous = index.map(|index| list.remove(index)).filter(|old| old["status"] == "False");
     list.push(json!({
         "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message,
         "lastProbeTime": null,
-        "lastTransitionTime": since.map_or(json!(time_text(now)), |known| known["lastTransitionTime"].clone()),
+        "lastTransitionTime": previous.map_or(json!(time_text(now)), |old| old["lastTransitionTime"].clone()),
     }));
 }
 

@@ -1,7 +1,12 @@
-//! A trivial scheduler. It chooses the node for an unbound pod, or explains why no node is suitable. Pure.
+//! A trivial scheduler. It chooses the node for an unbound pod, or explains why no node is suitable. The module does no I/O.
 //!
-//! Pods are assigned round-robin to the nodes that are ready, schedulable and not full, that match the pod's node selector and required
-//! node affinity, and whose taints the pod tolerates. Other resources, preferences and pod affinities are ignored.
+//! Pods are assigned round-robin to the suitable nodes. A node is suitable if all of these conditions hold:
+//!
+//! - The node is ready, schedulable and below its pod capacity.
+//! - The node matches the pod's node selector and required node affinity.
+//! - The pod tolerates the node's taints.
+//!
+//! Resource requests, scheduling preferences and pod affinities are ignored.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +19,7 @@ use super::taints::{self, Readiness};
 pub(super) struct Candidate<'a> {
     /// The index of the simulated node. The round-robin order uses this index, so that the order stays the same when Nodes are added or
     /// deleted.
-    pub number: usize,
+    pub node_index: usize,
     /// The Node object.
     pub node: &'a Value,
     /// The number of non-terminated pods on the node.
@@ -35,11 +40,11 @@ pub(super) fn choose(
     last: Option<usize>,
 ) -> Result<usize, Unschedulable> {
     let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
-    let split = candidates.partition_point(|candidate| last.is_some_and(|last| candidate.number <= last));
+    let split = candidates.partition_point(|candidate| last.is_some_and(|last| candidate.node_index <= last));
     let (before, after) = candidates.split_at(split);
     for candidate in after.iter().chain(before) {
         match filter_reason(pod, candidate) {
-            None => return Ok(candidate.number),
+            None => return Ok(candidate.node_index),
             Some(reason) => *reasons.entry(reason).or_default() += 1,
         }
     }
@@ -75,16 +80,16 @@ fn filter_reason(pod: &Value, candidate: &Candidate<'_>) -> Option<String> {
     if matches!(taints::readiness(node), Readiness::Unreported) {
         return Some("node(s) were not ready".to_owned());
     }
-    if !selects(pod, node) {
+    if !matches_node_selection(pod, node) {
         return Some("node(s) didn't match Pod's node affinity/selector".to_owned());
     }
     (candidate.pods >= pod_capacity(node)).then(|| "Too many pods".to_owned())
 }
 
 /// Whether the pod's node selector and required node affinity allow the node.
-pub(crate) fn selects(pod: &Value, node: &Value) -> bool {
-    let mut wanted = pod["spec"]["nodeSelector"].as_object().into_iter().flatten();
-    wanted.all(|(key, value)| node["metadata"]["labels"].get(key) == Some(value))
+pub(crate) fn matches_node_selection(pod: &Value, node: &Value) -> bool {
+    let mut selector = pod["spec"]["nodeSelector"].as_object().into_iter().flatten();
+    selector.all(|(key, value)| node["metadata"]["labels"].get(key) == Some(value))
         && matches_affinity(pod, node)
 }
 
@@ -95,13 +100,14 @@ fn matches_affinity(pod: &Value, node: &Value) -> bool {
     let Some(terms) = pod.pointer(terms).and_then(Value::as_array) else { return true };
     terms.iter().any(|term| {
         let list = |name: &str| term.get(name).and_then(Value::as_array).into_iter().flatten();
-        let labels = list("matchExpressions").map(|wanted| {
-            let label = wanted["key"].as_str().and_then(|key| node.pointer("/metadata/labels")?.get(key));
-            matches_requirement(wanted, label.and_then(Value::as_str))
+        let labels = list("matchExpressions").map(|requirement| {
+            let label =
+                requirement["key"].as_str().and_then(|key| node.pointer("/metadata/labels")?.get(key));
+            matches_requirement(requirement, label.and_then(Value::as_str))
         });
         // `metadata.name` is the only field that `matchFields` supports.
-        let fields = list("matchFields").map(|wanted| {
-            matches_requirement(wanted, node.pointer("/metadata/name").and_then(Value::as_str))
+        let fields = list("matchFields").map(|requirement| {
+            matches_requirement(requirement, node.pointer("/metadata/name").and_then(Value::as_str))
         });
         let all: Vec<bool> = labels.chain(fields).collect();
         !all.is_empty() && all.into_iter().all(|satisfied| satisfied)
@@ -109,11 +115,11 @@ fn matches_affinity(pod: &Value, node: &Value) -> bool {
 }
 
 /// Returns whether a value, or its absence, satisfies a node selector requirement.
-fn matches_requirement(wanted: &Value, value: Option<&str>) -> bool {
+fn matches_requirement(requirement: &Value, value: Option<&str>) -> bool {
     let values: Vec<&str> =
-        wanted["values"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+        requirement["values"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     let numbers = || Some((value?.parse::<i64>().ok()?, values.first()?.parse::<i64>().ok()?));
-    match wanted["operator"].as_str() {
+    match requirement["operator"].as_str() {
         Some("In") => value.is_some_and(|value| values.contains(&value)),
         Some("NotIn") => value.is_none_or(|value| !values.contains(&value)),
         Some("Exists") => value.is_some(),
@@ -148,7 +154,11 @@ mod tests {
     }
 
     fn candidates_with_indexes<'a>(nodes: &'a [Value], numbers: &[usize]) -> Vec<Candidate<'a>> {
-        nodes.iter().zip(numbers).map(|(node, number)| Candidate { number: *number, node, pods: 0 }).collect()
+        nodes
+            .iter()
+            .zip(numbers)
+            .map(|(node, node_index)| Candidate { node_index: *node_index, node, pods: 0 })
+            .collect()
     }
 
     fn choose_repeatedly(
@@ -159,9 +169,9 @@ mod tests {
     ) -> Vec<usize> {
         (0..count)
             .map(|_| {
-                let number = choose(pod, candidates, last).unwrap();
-                last = Some(number);
-                number
+                let node_index = choose(pod, candidates, last).unwrap();
+                last = Some(node_index);
+                node_index
             })
             .collect()
     }
@@ -180,7 +190,7 @@ mod tests {
             let mut seen =
                 choose_repeatedly(&pod, &candidates_with_indexes(&nodes[..2], &numbers), Some(last), 2);
             seen.sort_unstable();
-            assert_eq!(seen, numbers, "after {last}");
+            assert_eq!(seen, numbers, "last chosen node: {last}");
         }
     }
 
@@ -218,14 +228,17 @@ mod tests {
     #[case(json!([{"matchExpressions": [{"key": "disk", "operator": "DoesNotExist"}]}]), &[0, 1, 2])]
     #[case(json!([{"matchExpressions": [{"key": "zone", "operator": "Gt", "values": ["1"]}]}]), &[])]
     #[case(json!([{}]), &[])]
-    fn a_required_node_affinity_is_respected(#[case] terms: Value, #[case] fits: &[usize]) {
+    fn a_required_node_affinity_is_respected(#[case] terms: Value, #[case] suitable_nodes: &[usize]) {
         let nodes = [node("n1", "a"), node("n2", "b"), node("n3", "a")];
         let pod = json!({"spec": {"affinity": {"nodeAffinity":
             {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}}});
         let candidates = candidates_with_indexes(&nodes, &[0, 1, 2]);
-        let found: Vec<usize> =
-            candidates.iter().filter(|of| filter_reason(&pod, of).is_none()).map(|of| of.number).collect();
-        assert_eq!(found, fits);
+        let found: Vec<usize> = candidates
+            .iter()
+            .filter(|candidate| filter_reason(&pod, candidate).is_none())
+            .map(|candidate| candidate.node_index)
+            .collect();
+        assert_eq!(found, suitable_nodes);
     }
 
     #[test]

@@ -19,9 +19,10 @@ const FIRST_V4: Ipv4Addr = Ipv4Addr::new(192, 168, 10, 20);
 const FIRST_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x192, 0x168, 0x10, 0, 0, 0, 0x20);
 /// The annotation that marks a Node as simulated.
 pub const SIMULATED: &str = "lab.service-controller-manager.io/simulated";
-/// The label of nodes that carry no traffic, because the lab runs without `--network`. The diagnostics read it.
+/// The label of nodes that carry no traffic, because the lab runs without `--network`. The diagnostics check for this label.
 pub const NO_NETWORK: &str = "lab.service-controller-manager.io/no-network";
-/// The annotation with the zone that `--zones` assigned. It distinguishes a change of the flag from a manual change of the label.
+/// The annotation that records which zone `--zones` assigned to the node. If the zone label differs from the flag at a later start, the
+/// annotation shows whether the flag changed or a user edited the label.
 pub const GIVEN_ZONE: &str = "lab.service-controller-manager.io/zone";
 /// The label with a node's zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
@@ -75,8 +76,8 @@ pub fn simulated_nodes(
         .filter(|count| *count <= MAX_NODES)
         .ok_or(SettingsError::TooMany(settings.count))?;
     for zone in &settings.zones {
-        if let Some(why) = service_api::names::label_value(zone).into_iter().next() {
-            return Err(SettingsError::BadZone(zone.clone(), why));
+        if let Some(reason) = service_api::names::label_value(zone).into_iter().next() {
+            return Err(SettingsError::BadZone(zone.clone(), reason));
         }
     }
     let zone = |number: u8| match settings.zones.len() {
@@ -187,20 +188,22 @@ impl SimulatedNode {
         })
     }
 
-    /// Finds addresses for a new pod, at the same offset in each range. It searches from `after` for an offset at which no address is in
-    /// `used`, and also returns the value of `after` for the next call. Returns `None` if the ranges are full.
+    /// Finds addresses for a new pod, at the same offset in each range. The search starts at position `after` and skips offsets that have
+    /// an address in `used`.
+    ///
+    /// Returns the addresses, and the position to pass as `after` in the next call. Returns `None` if the ranges are full.
     pub fn pod_addresses(&self, used: &BTreeSet<IpAddr>, after: u32) -> Option<(Vec<IpAddr>, u32)> {
-        let (low, count) = POD_OFFSETS;
+        let (first_offset, count) = POD_OFFSETS;
         (0..count).map(|step| (after + step) % count).find_map(|position| {
             let addresses: Vec<IpAddr> =
-                self.pod_ranges.iter().map(|range| nth(*range, low + position)).collect();
+                self.pod_ranges.iter().map(|range| address_at(*range, first_offset + position)).collect();
             addresses.iter().all(|address| !used.contains(address)).then_some((addresses, position + 1))
         })
     }
 }
 
 /// The address at an offset of a range.
-fn nth(range: IpNet, offset: u32) -> IpAddr {
+fn address_at(range: IpNet, offset: u32) -> IpAddr {
     match range.network() {
         IpAddr::V4(network) => Ipv4Addr::from_bits(network.to_bits().wrapping_add(offset)).into(),
         IpAddr::V6(network) => Ipv6Addr::from_bits(network.to_bits().wrapping_add(offset.into())).into(),
@@ -263,7 +266,7 @@ mod tests {
     #[rstest]
     #[case(&[Family::V4, Family::V6])]
     #[case(&[Family::V6])]
-    fn addresses_come_from_the_nodes_own_ranges_and_run_out(#[case] families: &[Family]) {
+    fn pod_addresses_come_from_the_node_ranges_until_the_ranges_are_full(#[case] families: &[Family]) {
         let simulated = &three_nodes(families)[1];
         let mut used = BTreeSet::new();
         for _ in 0..253 {

@@ -1,7 +1,7 @@
-//! Taints and tolerations, and the taints that a node's state requires. Pure.
+//! Taints and tolerations, and the taints that a node's state requires. The module does no I/O.
 //!
-//! The sources are the API reference of Node and Pod v1, and "Taints and Tolerations" and "Taint based evictions" in the Kubernetes
-//! documentation.
+//! The behavior follows the API reference of Node and Pod v1, and the sections "Taints and Tolerations" and "Taint based evictions" of the
+//! Kubernetes documentation.
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -56,46 +56,45 @@ fn condition<'a>(node: &'a Value, kind: &str) -> Option<&'a str> {
 }
 
 /// The taints of a node.
-pub(super) fn of(node: &Value) -> &[Value] {
+pub(super) fn taints_of(node: &Value) -> &[Value] {
     node.pointer("/spec/taints").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
 }
 
 /// Returns whether the node has the out-of-service taint and is not ready.
 pub(super) fn is_out_of_service(node: &Value) -> bool {
-    readiness(node) != Readiness::Ready && of(node).iter().any(|taint| taint["key"] == OUT_OF_SERVICE)
+    readiness(node) != Readiness::Ready && taints_of(node).iter().any(|taint| taint["key"] == OUT_OF_SERVICE)
 }
 
-/// Returns the node's taints after adding the taints that its state requires and removing the taints that its state no longer requires.
-/// Returns `None` if the taints are already correct.
-pub(super) fn corrected(node: &Value, now: Timestamp) -> Option<Vec<Value>> {
-    let mut wanted: Vec<(&str, &str)> = Vec::new();
+/// Returns the node's taints, updated to match its conditions and `spec.unschedulable`. Returns `None` if they already match.
+pub(super) fn corrected_taints(node: &Value, now: Timestamp) -> Option<Vec<Value>> {
+    let mut required: Vec<(&str, &str)> = Vec::new();
     for (kind, status, key) in CONDITIONS {
         if condition(node, kind) == Some(status) {
-            wanted.push((key, NO_SCHEDULE));
+            required.push((key, NO_SCHEDULE));
             if kind == "Ready" {
-                wanted.push((key, NO_EXECUTE));
+                required.push((key, NO_EXECUTE));
             }
         }
     }
     if node.pointer("/spec/unschedulable").and_then(Value::as_bool) == Some(true) {
-        wanted.push((UNSCHEDULABLE, NO_SCHEDULE));
+        required.push((UNSCHEDULABLE, NO_SCHEDULE));
     }
     let is_managed = |taint: &Value| {
         taint["key"] == UNSCHEDULABLE || CONDITIONS.iter().any(|(_, _, key)| taint["key"] == *key)
     };
     let has_key_and_effect =
         |taint: &Value, (key, effect): (&str, &str)| taint["key"] == key && taint["effect"] == effect;
-    // A node without a `Ready` condition keeps the not-ready and unreachable taints with which it was created.
+    // If a node was created with a not-ready or unreachable taint, the taint stays until the node has a `Ready` condition.
     let unreported = readiness(node) == Readiness::Unreported;
-    let mut taints: Vec<Value> = of(node)
+    let mut taints: Vec<Value> = taints_of(node)
         .iter()
         .filter(|taint| {
             let kept = unreported && (taint["key"] == NOT_READY || taint["key"] == UNREACHABLE);
-            kept || !is_managed(taint) || wanted.iter().any(|wanted| has_key_and_effect(taint, *wanted))
+            kept || !is_managed(taint) || required.iter().any(|required| has_key_and_effect(taint, *required))
         })
         .cloned()
         .collect();
-    for (key, effect) in wanted {
+    for (key, effect) in required {
         if !taints.iter().any(|taint| has_key_and_effect(taint, (key, effect))) {
             let mut taint = json!({"key": key, "effect": effect});
             if effect == NO_EXECUTE {
@@ -104,7 +103,7 @@ pub(super) fn corrected(node: &Value, now: Timestamp) -> Option<Vec<Value>> {
             taints.push(taint);
         }
     }
-    (taints != of(node)).then_some(taints)
+    (taints != taints_of(node)).then_some(taints)
 }
 
 /// How long a pod tolerates a taint.
@@ -117,7 +116,7 @@ enum Tolerance {
 }
 
 /// Returns how long the pod tolerates the taint, or `None` if it does not tolerate it.
-fn tolerated(pod: &Value, taint: &Value) -> Option<Tolerance> {
+fn tolerance(pod: &Value, taint: &Value) -> Option<Tolerance> {
     let tolerations = pod.pointer("/spec/tolerations").and_then(Value::as_array);
     let matching = tolerations.into_iter().flatten().filter(|toleration| tolerates(toleration, taint));
     let toleration_seconds = |toleration: &Value| toleration.get("tolerationSeconds").and_then(Value::as_i64);
@@ -140,25 +139,26 @@ fn tolerates(toleration: &Value, taint: &Value) -> bool {
     }
 }
 
-/// Returns the first taint that keeps the pod off the node. It includes taints that the node should have but does not have yet.
+/// Returns the first taint that keeps the pod off the node. If the node is cordoned or has a condition that causes a taint, that taint is
+/// considered even before it appears in `spec.taints`.
 pub(crate) fn untolerated_taint(node: &Value, pod: &Value) -> Option<Value> {
     let blocks_scheduling = |taint: &Value| taint["effect"] == NO_SCHEDULE || taint["effect"] == NO_EXECUTE;
-    let is_untolerated = |taint: &&Value| blocks_scheduling(taint) && tolerated(pod, taint).is_none();
-    match corrected(node, Timestamp::UNIX_EPOCH) {
+    let is_untolerated = |taint: &&Value| blocks_scheduling(taint) && tolerance(pod, taint).is_none();
+    match corrected_taints(node, Timestamp::UNIX_EPOCH) {
         Some(taints) => taints.iter().find(is_untolerated).cloned(),
-        None => of(node).iter().find(is_untolerated).cloned(),
+        None => taints_of(node).iter().find(is_untolerated).cloned(),
     }
 }
 
-/// Returns when the node's taints evict the pod. A taint without `timeAdded` is assumed to have been added at `seen`.
-pub(super) fn evicted_at(node: &Value, pod: &Value, seen: Timestamp) -> Option<Timestamp> {
+/// Returns when the node's taints evict the pod. A taint without `timeAdded` is assumed to have been added at `first_seen`.
+pub(super) fn eviction_time(node: &Value, pod: &Value, first_seen: Timestamp) -> Option<Timestamp> {
     let is_no_execute = |taint: &&Value| taint["effect"] == NO_EXECUTE;
-    of(node)
+    taints_of(node)
         .iter()
         .filter(is_no_execute)
         .filter_map(|taint| {
-            let added = taint["timeAdded"].as_str().and_then(|time| time.parse().ok()).unwrap_or(seen);
-            match tolerated(pod, taint) {
+            let added = taint["timeAdded"].as_str().and_then(|time| time.parse().ok()).unwrap_or(first_seen);
+            match tolerance(pod, taint) {
                 None => Some(added),
                 Some(Tolerance::Forever) => None,
                 Some(Tolerance::Seconds(seconds)) => {
@@ -199,7 +199,7 @@ mod tests {
         #[case] taints: Value,
         #[case] expected: Option<Vec<&str>>,
     ) {
-        let taints = corrected(&node(ready, &taints), Timestamp::UNIX_EPOCH);
+        let taints = corrected_taints(&node(ready, &taints), Timestamp::UNIX_EPOCH);
         assert_eq!(
             taints.as_deref().map(keys_and_effects),
             expected.map(|all| all.iter().map(|t| (*t).to_owned()).collect())
@@ -207,15 +207,15 @@ mod tests {
     }
 
     #[test]
-    fn a_cordoned_node_is_tainted_and_one_without_conditions_is_unchanged() {
+    fn a_cordoned_node_is_tainted_and_a_node_without_conditions_keeps_its_taints() {
         let mut cordoned = node("True", &json!([]));
         cordoned["spec"]["unschedulable"] = json!(true);
-        let taints = corrected(&cordoned, Timestamp::UNIX_EPOCH).unwrap();
+        let taints = corrected_taints(&cordoned, Timestamp::UNIX_EPOCH).unwrap();
         assert_eq!(keys_and_effects(&taints), ["node.kubernetes.io/unschedulable:NoSchedule"]);
         cordoned["spec"] = json!({"unschedulable": false, "taints": taints});
-        assert_eq!(corrected(&cordoned, Timestamp::UNIX_EPOCH), Some(Vec::new()));
+        assert_eq!(corrected_taints(&cordoned, Timestamp::UNIX_EPOCH), Some(Vec::new()));
         let without_conditions = json!({"spec": {"taints": [{"key": NOT_READY, "effect": NO_SCHEDULE}]}});
-        assert_eq!(corrected(&without_conditions, Timestamp::UNIX_EPOCH), None);
+        assert_eq!(corrected_taints(&without_conditions, Timestamp::UNIX_EPOCH), None);
     }
 
     #[rstest]
@@ -230,7 +230,7 @@ mod tests {
             &json!([{"key": UNREACHABLE, "effect": NO_EXECUTE, "timeAdded": "1970-01-01T00:01:00Z"}]),
         );
         let pod = json!({"spec": {"tolerations": tolerations}});
-        let at = evicted_at(&lost, &pod, Timestamp::UNIX_EPOCH);
+        let at = eviction_time(&lost, &pod, Timestamp::UNIX_EPOCH);
         assert_eq!(at.map(Timestamp::as_second), seconds.map(|seconds| 60 + seconds));
     }
 
@@ -238,8 +238,8 @@ mod tests {
     fn a_taint_without_a_time_counts_from_when_it_was_seen() {
         let tainted = node("True", &json!([{"key": "mine", "value": "v", "effect": NO_EXECUTE}]));
         let pod = json!({"spec": {"tolerations": [{"key": "mine", "value": "v", "tolerationSeconds": 5}]}});
-        let seen = Timestamp::from_second(100).unwrap();
-        assert_eq!(evicted_at(&tainted, &pod, seen).map(Timestamp::as_second), Some(105));
+        let first_seen = Timestamp::from_second(100).unwrap();
+        assert_eq!(eviction_time(&tainted, &pod, first_seen).map(Timestamp::as_second), Some(105));
         assert_eq!(untolerated_taint(&tainted, &pod), None);
         assert_eq!(untolerated_taint(&tainted, &json!({})), Some(tainted["spec"]["taints"][0].clone()));
         // The taint is added shortly after the condition changes, but the node repels pods immediately.

@@ -24,17 +24,17 @@ struct TestCluster {
 
 impl TestCluster {
     fn start(nodes: usize) -> Self {
-        Self::of_families(nodes, &[Family::V4])
+        Self::start_with_families(nodes, &[Family::V4])
     }
 
-    fn of_families(nodes: usize, families: &[Family]) -> Self {
+    fn start_with_families(nodes: usize, families: &[Family]) -> Self {
         let api = testing::api();
         let stop = CancellationToken::new();
         let settings = Settings { count: nodes, zones: vec!["a".into(), "b".into()] };
         let kubelets = Local::new(Arc::clone(&api), "kubelet");
         let (simulated_nodes, token) = (simulated_nodes(&settings, families).unwrap(), stop.clone());
         tokio::spawn(async move { run(&kubelets, simulated_nodes, None, token.cancelled()).await.unwrap() });
-        let (loss_client, token) = (Local::new(Arc::clone(&api), "keeper"), stop.clone());
+        let (loss_client, token) = (Local::new(Arc::clone(&api), "node-loss"), stop.clone());
         let times = Times { quarantine: SignedDuration::ZERO };
         tokio::spawn(async move { watch_over(&loss_client, times, token.cancelled()).await.unwrap() });
         let controllers = Local::new(Arc::clone(&api), "workloads");
@@ -43,7 +43,12 @@ impl TestCluster {
         Self { user: Local::new(api, "user"), stop }
     }
 
-    async fn until(&self, kind: GroupResource, what: &str, done: impl Fn(&[Value]) -> bool) -> Vec<Value> {
+    async fn wait_until(
+        &self,
+        kind: GroupResource,
+        what: &str,
+        done: impl Fn(&[Value]) -> bool,
+    ) -> Vec<Value> {
         let wait = async {
             loop {
                 let (_, mut watch) = self.user.list_and_watch(kind).unwrap();
@@ -55,7 +60,9 @@ impl TestCluster {
             }
         };
         let objects = tokio::time::timeout(TIMEOUT, wait).await;
-        objects.unwrap_or_else(|_| panic!("never: {what}\n{:#}", json!(self.user.list(kind, None))))
+        objects.unwrap_or_else(|_| {
+            panic!("timed out waiting for {what}\n{:#}", json!(self.user.list(kind, None)))
+        })
     }
 }
 
@@ -84,9 +91,12 @@ fn no_delay_annotations() -> Value {
     })
 }
 
-fn ready(pod: &Value) -> bool {
+fn is_ready(pod: &Value) -> bool {
     let conditions = pod.pointer("/status/conditions").and_then(Value::as_array);
-    conditions.into_iter().flatten().any(|c| c["type"] == "Ready" && c["status"] == "True")
+    conditions
+        .into_iter()
+        .flatten()
+        .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
 #[tokio::test]
@@ -94,7 +104,7 @@ async fn a_deployment_runs_scales_and_is_replaced() {
     let cluster = TestCluster::start(3);
     cluster.user.create(DEPLOYMENTS, "default", &deployment(3, &no_delay_annotations())).unwrap();
     let pods = cluster
-        .until(PODS, "three ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 3)
+        .wait_until(PODS, "three ready pods", |pods| pods.iter().filter(|pod| is_ready(pod)).count() == 3)
         .await;
     let nodes: std::collections::BTreeSet<&str> =
         pods.iter().map(|pod| pod["spec"]["nodeName"].as_str().unwrap()).collect();
@@ -103,19 +113,22 @@ async fn a_deployment_runs_scales_and_is_replaced() {
         pods.iter().map(|pod| pod["status"]["podIP"].as_str().unwrap()).collect();
     assert_eq!(addresses.len(), 3);
     cluster
-        .until(DEPLOYMENTS, "a finished rollout", |all| {
-            all.iter().all(|d| d["status"]["availableReplicas"] == 3)
+        .wait_until(DEPLOYMENTS, "a finished rollout", |all| {
+            all.iter().all(|deployment| deployment["status"]["availableReplicas"] == 3)
         })
         .await;
 
-    cluster.user.update(DEPLOYMENTS, ("default", "hello"), |d| d["spec"]["replicas"] = json!(2)).unwrap();
-    cluster.until(PODS, "two pods", |pods| pods.len() == 2 && pods.iter().all(ready)).await;
+    cluster
+        .user
+        .update(DEPLOYMENTS, ("default", "hello"), |deployment| deployment["spec"]["replicas"] = json!(2))
+        .unwrap();
+    cluster.wait_until(PODS, "two pods", |pods| pods.len() == 2 && pods.iter().all(is_ready)).await;
 
     let first = cluster.user.list(PODS, None).remove(0);
     cluster.user.delete(PODS, ("default", meta(&first, "name")), None, None).unwrap();
     cluster
-        .until(PODS, "a replacement", |pods| {
-            pods.len() == 2 && pods.iter().all(|pod| ready(pod) && meta(pod, "uid") != meta(&first, "uid"))
+        .wait_until(PODS, "a replacement", |pods| {
+            pods.len() == 2 && pods.iter().all(|pod| is_ready(pod) && meta(pod, "uid") != meta(&first, "uid"))
         })
         .await;
     assert_eq!(cluster.user.list(REPLICA_SETS, None).len(), 1);
@@ -125,23 +138,25 @@ async fn a_deployment_runs_scales_and_is_replaced() {
 async fn a_failing_readiness_probe_stops_the_rollout() {
     let cluster = TestCluster::start(2);
     cluster.user.create(DEPLOYMENTS, "default", &deployment(3, &no_delay_annotations())).unwrap();
-    cluster.until(PODS, "three ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 3).await;
+    cluster
+        .wait_until(PODS, "three ready pods", |pods| pods.iter().filter(|pod| is_ready(pod)).count() == 3)
+        .await;
     cluster
         .user
-        .update(DEPLOYMENTS, ("default", "hello"), |d| {
-            d["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] =
+        .update(DEPLOYMENTS, ("default", "hello"), |deployment| {
+            deployment["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] =
                 json!({"httpGet": {"path": "/nope", "port": "http"}, "periodSeconds": 5});
         })
         .unwrap();
     let events = cluster
-        .until(EVENTS, "an Unhealthy Event", |events| {
+        .wait_until(EVENTS, "an Unhealthy Event", |events| {
             events.iter().any(|event| event["reason"] == "Unhealthy")
         })
         .await;
     let emitted = events.iter().find(|event| event["reason"] == "Unhealthy").unwrap();
     assert_eq!(emitted["message"], json!("Readiness probe failed: HTTP probe failed with statuscode: 404"));
     let pods = cluster.user.list(PODS, None);
-    assert_eq!((pods.len(), pods.iter().filter(|pod| ready(pod)).count()), (4, 3));
+    assert_eq!((pods.len(), pods.iter().filter(|pod| is_ready(pod)).count()), (4, 3));
 }
 
 #[tokio::test]
@@ -157,7 +172,7 @@ async fn a_pod_created_while_the_kubelet_was_stopped_gets_an_unused_address() {
         });
         cluster.user.create(PODS, "default", &pod).unwrap();
         let stop = async {
-            cluster.until(PODS, "an address for each pod", have_addresses).await;
+            cluster.wait_until(PODS, "an address for each pod", have_addresses).await;
         };
         let nodes = simulated_nodes(&settings, &[Family::V4]).unwrap();
         run(&cluster.user, nodes, None, stop).await.unwrap();
@@ -169,7 +184,7 @@ async fn a_pod_created_while_the_kubelet_was_stopped_gets_an_unused_address() {
 #[tokio::test]
 async fn a_cordoned_node_gets_no_pods() {
     let cluster = TestCluster::start(2);
-    cluster.until(NODES, "two nodes", |nodes| nodes.len() == 2).await;
+    cluster.wait_until(NODES, "two nodes", |nodes| nodes.len() == 2).await;
     cluster
         .user
         .update(NODES, ("", "k8s-node-1"), |node| node["spec"]["unschedulable"] = json!(true))
@@ -178,8 +193,9 @@ async fn a_cordoned_node_gets_no_pods() {
         let pod = json!({"metadata": {"name": name, "annotations": no_delay_annotations()}, "spec": {"containers": [{"name": "c", "image": "i:1"}]}});
         cluster.user.create(PODS, "default", &pod).unwrap();
     }
-    let pods =
-        cluster.until(PODS, "two ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 2).await;
+    let pods = cluster
+        .wait_until(PODS, "two ready pods", |pods| pods.iter().filter(|pod| is_ready(pod)).count() == 2)
+        .await;
     assert!(pods.iter().all(|pod| pod["spec"]["nodeName"] == "k8s-node-2"));
 }
 
@@ -200,21 +216,21 @@ fn is_on_node(node: &str) -> impl Fn(&&Value) -> bool {
 
 #[tokio::test]
 async fn pods_are_spread_over_the_remaining_nodes_after_a_node_is_deleted() {
-    for gone in ["k8s-node-1", "k8s-node-2", "k8s-node-3"] {
+    for deleted_node in ["k8s-node-1", "k8s-node-2", "k8s-node-3"] {
         let cluster = TestCluster::start(3);
-        cluster.until(NODES, "three nodes", |nodes| nodes.len() == 3).await;
-        cluster.user.delete(NODES, ("", gone), None, None).unwrap();
-        cluster.until(NODES, "two nodes", |nodes| nodes.len() == 2).await;
+        cluster.wait_until(NODES, "three nodes", |nodes| nodes.len() == 3).await;
+        cluster.user.delete(NODES, ("", deleted_node), None, None).unwrap();
+        cluster.wait_until(NODES, "two nodes", |nodes| nodes.len() == 2).await;
         cluster.user.create(DEPLOYMENTS, "default", &deployment(6, &no_delay_annotations())).unwrap();
         let pods = cluster
-            .until(PODS, "six ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 6)
+            .wait_until(PODS, "six ready pods", |pods| pods.iter().filter(|pod| is_ready(pod)).count() == 6)
             .await;
         let mut counts: Vec<usize> = ["k8s-node-1", "k8s-node-2", "k8s-node-3"]
             .iter()
             .map(|node| pods.iter().filter(is_on_node(node)).count())
             .collect();
         counts.sort_unstable();
-        assert_eq!(counts, [0, 3, 3], "without {gone}");
+        assert_eq!(counts, [0, 3, 3], "after deleting {deleted_node}");
     }
 }
 
@@ -222,21 +238,21 @@ async fn pods_are_spread_over_the_remaining_nodes_after_a_node_is_deleted() {
 async fn the_pods_of_a_deleted_node_are_removed_and_replaced() {
     let cluster = TestCluster::start(3);
     cluster.user.create(DEPLOYMENTS, "default", &deployment(3, &no_delay_annotations())).unwrap();
-    let all_ready = |pods: &[Value]| pods.len() == 3 && pods.iter().all(ready);
-    cluster.until(PODS, "three ready pods", all_ready).await;
+    let all_ready = |pods: &[Value]| pods.len() == 3 && pods.iter().all(is_ready);
+    cluster.wait_until(PODS, "three ready pods", all_ready).await;
     cluster.user.delete(NODES, ("", "k8s-node-1"), None, None).unwrap();
     cluster
-        .until(PODS, "a replacement elsewhere", |pods| {
+        .wait_until(PODS, "a replacement elsewhere", |pods| {
             all_ready(pods) && !pods.iter().any(|pod| is_on_node("k8s-node-1")(&pod))
         })
         .await;
-    // When a client recreates the Node, its kubelet reports a status and it accepts pods again.
+    // When a client recreates the Node, the kubelet reports a status and the node accepts pods again.
     cluster.user.create(NODES, "", &json!({"metadata": {"name": "k8s-node-1"}})).unwrap();
     let pinned = json!({"nodeSelector": {"kubernetes.io/hostname": "k8s-node-1"}});
-    cluster.user.create(PODS, "default", &named_pod("back", &json!({}), &pinned)).unwrap();
+    cluster.user.create(PODS, "default", &named_pod("pinned", &json!({}), &pinned)).unwrap();
     cluster
-        .until(PODS, "a pod on the node that is back", |pods| {
-            pods.iter().any(|pod| is_on_node("k8s-node-1")(&pod) && ready(pod))
+        .wait_until(PODS, "a ready pod on the recreated node", |pods| {
+            pods.iter().any(|pod| is_on_node("k8s-node-1")(&pod) && is_ready(pod))
         })
         .await;
 }
@@ -256,17 +272,22 @@ fn set_ready_condition(cluster: &TestCluster, node: &str, status: &str) {
 async fn the_pods_of_an_unreachable_node_become_unready() {
     let cluster = TestCluster::start(2);
     cluster.user.create(DEPLOYMENTS, "default", &deployment(2, &no_delay_annotations())).unwrap();
-    cluster.until(PODS, "two ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 2).await;
-    set_ready_condition(&cluster, "k8s-node-1", "Unknown");
-    let is_lost = |pod: &Value| is_on_node("k8s-node-1")(&pod) && !ready(pod);
-    let pods = cluster.until(PODS, "an unready pod", |pods| pods.iter().any(is_lost)).await;
-    assert_eq!(pods.iter().filter(|pod| ready(pod)).count(), 1);
-    let taints = |node: &Value| node.pointer("/spec/taints").and_then(Value::as_array).map_or(0, Vec::len);
-    cluster.until(NODES, "a taint", |nodes| nodes.iter().map(taints).sum::<usize>() == 2).await;
     cluster
-        .until(EVENTS, "NodeNotReady", |events| events.iter().any(|e| e["reason"] == "NodeNotReady"))
+        .wait_until(PODS, "two ready pods", |pods| pods.iter().filter(|pod| is_ready(pod)).count() == 2)
         .await;
-    // The default five-minute toleration does not cover this taint, so the pod is deleted. It stays terminating until the kubelet is back.
+    set_ready_condition(&cluster, "k8s-node-1", "Unknown");
+    let is_lost = |pod: &Value| is_on_node("k8s-node-1")(&pod) && !is_ready(pod);
+    let pods = cluster.wait_until(PODS, "an unready pod", |pods| pods.iter().any(is_lost)).await;
+    assert_eq!(pods.iter().filter(|pod| is_ready(pod)).count(), 1);
+    let taints = |node: &Value| node.pointer("/spec/taints").and_then(Value::as_array).map_or(0, Vec::len);
+    cluster.wait_until(NODES, "a taint", |nodes| nodes.iter().map(taints).sum::<usize>() == 2).await;
+    cluster
+        .wait_until(EVENTS, "NodeNotReady", |events| {
+            events.iter().any(|event| event["reason"] == "NodeNotReady")
+        })
+        .await;
+    // Add a taint that the default five-minute toleration does not cover, so that the pod is deleted. The pod stays terminating until the
+    // node is ready again.
     let first = pods.iter().find(|pod| is_lost(pod)).unwrap();
     cluster
         .user
@@ -278,18 +299,18 @@ async fn the_pods_of_an_unreachable_node_become_unready() {
     let find_lost_pod =
         |pods: &[Value]| pods.iter().find(|pod| meta(pod, "uid") == meta(first, "uid")).cloned();
     cluster
-        .until(PODS, "an eviction", |pods| {
+        .wait_until(PODS, "an eviction", |pods| {
             find_lost_pod(pods).is_some_and(|pod| !meta(&pod, "deletionTimestamp").is_empty())
         })
         .await;
     set_ready_condition(&cluster, "k8s-node-1", "True");
-    cluster.until(PODS, "the end of the evicted pod", |pods| find_lost_pod(pods).is_none()).await;
+    cluster.wait_until(PODS, "the removal of the evicted pod", |pods| find_lost_pod(pods).is_none()).await;
 }
 
 #[tokio::test]
 async fn an_unschedulable_pod_gets_an_event_and_is_bound_when_there_is_room() {
     let cluster = TestCluster::start(1);
-    cluster.until(NODES, "a node", |nodes| nodes.len() == 1).await;
+    cluster.wait_until(NODES, "a node", |nodes| nodes.len() == 1).await;
     cluster
         .user
         .update_status(NODES, ("", "k8s-node-1"), |node| node["status"]["allocatable"]["pods"] = json!("1"))
@@ -298,7 +319,9 @@ async fn an_unschedulable_pod_gets_an_event_and_is_bound_when_there_is_room() {
         cluster.user.create(PODS, "default", &named_pod(name, &json!({}), &json!({}))).unwrap();
     }
     let events = cluster
-        .until(EVENTS, "FailedScheduling", |events| events.iter().any(|e| e["reason"] == "FailedScheduling"))
+        .wait_until(EVENTS, "FailedScheduling", |events| {
+            events.iter().any(|event| event["reason"] == "FailedScheduling")
+        })
         .await;
     let emitted = events.iter().find(|event| event["reason"] == "FailedScheduling").unwrap();
     assert_eq!(emitted["message"], json!("0/1 nodes are available: 1 Too many pods."));
@@ -307,12 +330,16 @@ async fn an_unschedulable_pod_gets_an_event_and_is_bound_when_there_is_room() {
         conditions
             .into_iter()
             .flatten()
-            .any(|c| c["type"] == "PodScheduled" && c["reason"] == "Unschedulable")
+            .any(|condition| condition["type"] == "PodScheduled" && condition["reason"] == "Unschedulable")
     };
-    let pods = cluster.until(PODS, "an unschedulable pod", |pods| pods.iter().any(unschedulable)).await;
+    let pods = cluster.wait_until(PODS, "an unschedulable pod", |pods| pods.iter().any(unschedulable)).await;
     let bound = pods.iter().find(|pod| !unschedulable(pod)).unwrap();
     cluster.user.delete(PODS, ("default", meta(bound, "name")), None, None).unwrap();
-    cluster.until(PODS, "the other one ready", |pods| pods.len() == 1 && pods.iter().all(ready)).await;
+    cluster
+        .wait_until(PODS, "the remaining pod to become ready", |pods| {
+            pods.len() == 1 && pods.iter().all(is_ready)
+        })
+        .await;
 }
 
 #[tokio::test]
@@ -326,34 +353,35 @@ async fn readiness_follows_a_readiness_gate() {
         ready.map(|condition| condition["reason"].clone())
     };
     cluster
-        .until(PODS, "a closed gate", |pods| {
+        .wait_until(PODS, "an unmet readiness gate", |pods| {
             pods.iter().any(|pod| reason(pod) == Some(json!("ReadinessGatesNotReady")))
         })
         .await;
-    let set = |status: &str| {
+    let set_gate = |status: &str| {
         let condition = json!({"type": "example.com/attached", "status": status, "lastProbeTime": null,
             "lastTransitionTime": "2026-01-01T00:00:00Z"});
         cluster
             .user
             .update_status(PODS, ("default", "gated"), |pod| {
                 let list = pod["status"]["conditions"].as_array_mut().unwrap();
-                list.retain(|known| known["type"] != "example.com/attached");
+                list.retain(|existing| existing["type"] != "example.com/attached");
                 list.push(condition);
             })
             .unwrap();
     };
-    set("True");
-    cluster.until(PODS, "a ready pod", |pods| pods.iter().all(ready)).await;
-    set("False");
-    cluster.until(PODS, "an unready pod", |pods| !pods.iter().any(ready)).await;
+    set_gate("True");
+    cluster.wait_until(PODS, "a ready pod", |pods| pods.iter().all(is_ready)).await;
+    set_gate("False");
+    cluster.wait_until(PODS, "an unready pod", |pods| !pods.iter().any(is_ready)).await;
 }
 
 #[tokio::test]
 async fn a_relabelled_pod_is_released_and_replaced_but_not_deleted() {
     let cluster = TestCluster::start(2);
     cluster.user.create(DEPLOYMENTS, "default", &deployment(2, &no_delay_annotations())).unwrap();
-    let pods =
-        cluster.until(PODS, "two ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 2).await;
+    let pods = cluster
+        .wait_until(PODS, "two ready pods", |pods| pods.iter().filter(|pod| is_ready(pod)).count() == 2)
+        .await;
     let name = meta(&pods[0], "name").to_owned();
     let relabel = |app: &str| {
         cluster
@@ -364,18 +392,25 @@ async fn a_relabelled_pod_is_released_and_replaced_but_not_deleted() {
     let has_owner = |pod: &Value| pod.pointer("/metadata/ownerReferences").is_some();
     relabel("debug");
     let pods = cluster
-        .until(PODS, "a replacement", |pods| {
-            pods.len() == 3 && pods.iter().all(ready) && pods.iter().filter(|pod| has_owner(pod)).count() == 2
+        .wait_until(PODS, "a replacement", |pods| {
+            pods.len() == 3
+                && pods.iter().all(is_ready)
+                && pods.iter().filter(|pod| has_owner(pod)).count() == 2
         })
         .await;
     assert!(pods.iter().any(|pod| meta(pod, "name") == name && !has_owner(pod)));
-    cluster.user.update(DEPLOYMENTS, ("default", "hello"), |d| d["spec"]["replicas"] = json!(0)).unwrap();
     cluster
-        .until(PODS, "only the one that was let go", |pods| pods.len() == 1 && meta(&pods[0], "name") == name)
+        .user
+        .update(DEPLOYMENTS, ("default", "hello"), |deployment| deployment["spec"]["replicas"] = json!(0))
+        .unwrap();
+    cluster
+        .wait_until(PODS, "only the released pod to remain", |pods| {
+            pods.len() == 1 && meta(&pods[0], "name") == name
+        })
         .await;
     // With its original labels, the pod is adopted again and then deleted as surplus.
     relabel("hello");
-    cluster.until(PODS, "no pod", <[Value]>::is_empty).await;
+    cluster.wait_until(PODS, "the removal of all pods", <[Value]>::is_empty).await;
 }
 
 #[tokio::test]
@@ -393,15 +428,15 @@ async fn pod_addresses_follow_the_order_of_the_ip_families() {
             &["192.168.10.20", "fd00:192:168:10::20"],
         ),
     ] {
-        let cluster = TestCluster::of_families(1, families);
-        cluster.user.create(PODS, "default", &named_pod("own", &json!({}), &json!({}))).unwrap();
-        cluster.until(PODS, "a ready pod", |pods| pods.iter().all(ready)).await;
+        let cluster = TestCluster::start_with_families(1, families);
+        cluster.user.create(PODS, "default", &named_pod("pod-network", &json!({}), &json!({}))).unwrap();
+        cluster.wait_until(PODS, "a ready pod", |pods| pods.iter().all(is_ready)).await;
         cluster
             .user
-            .create(PODS, "default", &named_pod("host", &json!({}), &json!({"hostNetwork": true})))
+            .create(PODS, "default", &named_pod("host-network", &json!({}), &json!({"hostNetwork": true})))
             .unwrap();
-        cluster.until(PODS, "both ready", |pods| pods.len() == 2 && pods.iter().all(ready)).await;
-        for (name, expected) in [("own", pod_ips), ("host", node_ips)] {
+        cluster.wait_until(PODS, "two ready pods", |pods| pods.len() == 2 && pods.iter().all(is_ready)).await;
+        for (name, expected) in [("pod-network", pod_ips), ("host-network", node_ips)] {
             let pod = cluster.user.get(PODS, "default", name).unwrap();
             let listed: Vec<Value> = expected.iter().map(|ip| json!({"ip": ip})).collect();
             assert_eq!(pod["status"]["podIP"], json!(expected[0]), "{families:?}");
@@ -416,8 +451,9 @@ async fn a_pod_has_the_zone_of_its_node() {
     let cluster = TestCluster::start(2);
     cluster.user.create(DEPLOYMENTS, "default", &deployment(2, &no_delay_annotations())).unwrap();
     let zone = |pod: &Value| pod["metadata"]["labels"]["topology.kubernetes.io/zone"].clone();
-    let pods =
-        cluster.until(PODS, "two ready pods", |pods| pods.iter().filter(|pod| ready(pod)).count() == 2).await;
+    let pods = cluster
+        .wait_until(PODS, "two ready pods", |pods| pods.iter().filter(|pod| is_ready(pod)).count() == 2)
+        .await;
     for pod in pods {
         let expected = if pod["spec"]["nodeName"] == "k8s-node-1" { "a" } else { "b" };
         assert_eq!(zone(&pod), json!(expected));
@@ -425,13 +461,13 @@ async fn a_pod_has_the_zone_of_its_node() {
     let on_known_node = cluster.user.create(
         PODS,
         "default",
-        &named_pod("there", &json!({}), &json!({"nodeName": "k8s-node-2"})),
+        &named_pod("on-known-node", &json!({}), &json!({"nodeName": "k8s-node-2"})),
     );
     assert_eq!(zone(&on_known_node.unwrap()), json!("b"));
     let on_unknown_node = cluster.user.create(
         PODS,
         "default",
-        &named_pod("nowhere", &json!({}), &json!({"nodeName": "other"})),
+        &named_pod("on-unknown-node", &json!({}), &json!({"nodeName": "other"})),
     );
     assert_eq!(zone(&on_unknown_node.unwrap()), Value::Null);
 }

@@ -1,7 +1,7 @@
-//! Decides which objects a controller keeps, adopts and releases, based on their labels. Pure.
+//! Decides which objects an owner, such as a ReplicaSet, keeps, adopts and releases, based on their labels. The module does no I/O.
 //!
-//! The source is "How a ReplicaSet works" in the Kubernetes documentation. An owner keeps an object that it controls if its selector
-//! matches the object, and releases the object otherwise. It also adopts matching objects that have no controller.
+//! The rules follow "How a ReplicaSet works" in the Kubernetes documentation. An owner keeps a controlled object while the owner's selector
+//! matches the object, and releases the object otherwise. The owner also adopts matching objects that have no controller.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ pub(super) fn claim(owner: &Value, object: &Value) -> Claim {
     match controller(object) {
         Some(uid) if uid != meta(owner, "uid") => Claim::Ignore,
         Some(_) if is_selected => Claim::Keep,
-        // The garbage collector needs the owner reference to delete the object along with its owner.
+        // The owner is being deleted. Keep the owner reference, so that the garbage collector deletes the object too.
         Some(_) if deleted(owner) => Claim::Ignore,
         Some(_) => Claim::Release,
         None if is_selected && !deleted(owner) && !deleted(object) => Claim::Adopt,
@@ -85,7 +85,9 @@ fn selector_matches(selector: &Value, object: &Value) -> bool {
 /// The orphaned objects of one kind, and the owners of another kind that might adopt them.
 #[derive(Debug, Default)]
 pub(super) struct Orphans {
+    /// The labels of each orphan.
     objects: BTreeMap<Key, Value>,
+    /// The selector of each owner.
     owners: BTreeMap<Key, Value>,
 }
 
@@ -115,11 +117,11 @@ impl Orphans {
 
     /// Returns the names of the orphans that the owner might adopt.
     pub(super) fn adoptable_by(&self, owner: &Value) -> Vec<String> {
-        let wanted = |labels: &Value| {
+        let is_selected = |labels: &Value| {
             selector_matches(selector(owner), &serde_json::json!({"metadata": {"labels": labels}}))
         };
         let in_namespace = entries_in_namespace(&self.objects, meta(owner, "namespace"));
-        in_namespace.filter(|(_, labels)| wanted(labels)).map(|(key, _)| key.1.clone()).collect()
+        in_namespace.filter(|(_, labels)| is_selected(labels)).map(|(key, _)| key.1.clone()).collect()
     }
 }
 
@@ -138,15 +140,15 @@ mod tests {
 
     use super::*;
 
-    fn set(deleted: bool) -> Value {
-        let mut set = json!({
+    fn replica_set(deleted: bool) -> Value {
+        let mut replica_set = json!({
             "metadata": {"name": "web", "namespace": "default", "uid": "rs"},
             "spec": {"selector": {"matchLabels": {"app": "web"}}}
         });
         if deleted {
-            set["metadata"]["deletionTimestamp"] = json!("1970-01-01T00:00:00Z");
+            replica_set["metadata"]["deletionTimestamp"] = json!("1970-01-01T00:00:00Z");
         }
-        set
+        replica_set
     }
 
     fn pod(app: &str, owner: Option<&str>) -> Value {
@@ -168,9 +170,9 @@ mod tests {
     fn objects_are_kept_adopted_released_or_ignored(
         #[case] deleted: bool,
         #[case] object: Value,
-        #[case] claimed: Claim,
+        #[case] expected: Claim,
     ) {
-        assert_eq!(claim(&set(deleted), &object), claimed);
+        assert_eq!(claim(&replica_set(deleted), &object), expected);
     }
 
     #[test]
@@ -187,13 +189,13 @@ mod tests {
     fn orphans_and_owners_are_matched_in_both_directions() {
         let key = |namespace: &str, name: &str| (namespace.to_owned(), name.to_owned());
         let mut orphans = Orphans::default();
-        orphans.observe_owner(&key("default", "web"), Some(&set(false)));
-        orphans.observe_owner(&key("other", "web"), Some(&set(false)));
+        orphans.observe_owner(&key("default", "web"), Some(&replica_set(false)));
+        orphans.observe_owner(&key("other", "web"), Some(&replica_set(false)));
         assert_eq!(orphans.observe(&key("default", "p"), Some(&pod("web", None))), [key("default", "web")]);
         assert_eq!(orphans.observe(&key("default", "q"), Some(&pod("debug", None))), []);
         assert_eq!(orphans.observe(&key("default", "r"), Some(&pod("web", Some("rs")))), []);
-        assert_eq!(orphans.adoptable_by(&set(false)), ["p"]);
+        assert_eq!(orphans.adoptable_by(&replica_set(false)), ["p"]);
         orphans.observe(&key("default", "p"), None);
-        assert!(orphans.adoptable_by(&set(false)).is_empty());
+        assert!(orphans.adoptable_by(&replica_set(false)).is_empty());
     }
 }

@@ -1,7 +1,8 @@
-//! Small stand-ins for the workload controllers: enough to give Services their pods and to let kubectl and Helm finish.
+//! Simplified workload controllers. They do enough to give Services their pods, and to satisfy kubectl and Helm commands that wait for a
+//! workload.
 //!
 //! `docs/lab-api.md` lists how they differ from upstream's controllers. Pure functions in [`rollout`], [`replicas`], `direct` and `claims`
-//! make the decisions, and `runner` applies them.
+//! make the decisions, and `runner` applies the decisions.
 
 mod claims;
 mod direct;

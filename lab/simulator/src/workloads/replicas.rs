@@ -1,4 +1,4 @@
-//! Plans one ReplicaSet's reconcile: the pods to create, the pods to delete, and its status. Pure.
+//! Plans one ReplicaSet's reconcile: the pods to create, the pods to delete, and its status. The module does no I/O.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -18,29 +18,35 @@ pub struct Plan {
     pub status: Value,
 }
 
-/// Compares a ReplicaSet with the pods that it owns. `sibling_pods` has the pods of its Deployment's other ReplicaSets, which count
-/// toward how crowded a node is.
+/// Compares a ReplicaSet with the pods that it owns. `sibling_pods` has the pods of the other ReplicaSets in its Deployment. A
+/// scale-down prefers to delete pods from crowded nodes, and the sibling pods count toward how crowded a node is.
 pub fn plan(set: &Value, pods: &[Value], sibling_pods: &[Value]) -> Plan {
     let active_pods: Vec<&Value> = pods.iter().filter(|pod| is_active(pod)).collect();
     let deleting = !meta(set, "deletionTimestamp").is_empty();
-    let wanted = wanted(set);
-    let create = if deleting { 0 } else { wanted.saturating_sub(active_pods.len()) };
-    let excess = if deleting { 0 } else { active_pods.len().saturating_sub(wanted) };
+    let desired_replicas = desired_replicas(set);
+    let create = if deleting { 0 } else { desired_replicas.saturating_sub(active_pods.len()) };
+    let excess = if deleting { 0 } else { active_pods.len().saturating_sub(desired_replicas) };
     let delete = if excess == 0 { Vec::new() } else { pods_to_delete(&active_pods, sibling_pods, excess) };
     Plan { create, delete, status: status(set, &active_pods) }
 }
 
 /// Returns whether the ReplicaSet has more active pods than desired.
 pub fn is_too_large(set: &Value, pods: &[Value]) -> bool {
-    pods.iter().filter(|pod| is_active(pod)).count() > wanted(set)
+    pods.iter().filter(|pod| is_active(pod)).count() > desired_replicas(set)
 }
 
-fn wanted(set: &Value) -> usize {
+fn desired_replicas(set: &Value) -> usize {
     usize::try_from(number(set, "/spec/replicas")).unwrap_or_default()
 }
 
-/// Returns the names of the `count` pods to delete first. As in upstream's ReplicaSet controller, the criteria are, in order: unbound, not
-/// running, not ready, lower deletion cost, on a more crowded node, ready more recently, more restarts, and newer.
+/// Returns the names of the `count` pods to delete first. As in upstream's ReplicaSet controller, the pods are sorted by these criteria:
+///
+/// 1. Unbound pods come first, then pods that are not running, then pods that are not ready.
+/// 2. A lower deletion cost comes first.
+/// 3. A pod on a more crowded node comes first.
+/// 4. A pod that became ready more recently comes first.
+/// 5. A pod with more restarts comes first.
+/// 6. A newer pod comes first.
 fn pods_to_delete(active_pods: &[&Value], sibling_pods: &[Value], count: usize) -> Vec<String> {
     let mut pods_per_node: HashMap<&str, usize> = HashMap::new();
     for pod in active_pods.iter().copied().chain(sibling_pods.iter().filter(|pod| is_active(pod))) {
@@ -166,6 +172,7 @@ mod tests {
         })
     }
 
+    /// Returns a running pod. A pod with a longer name gets a later creation time.
     fn pod_of(name: &str, ready: bool, node: &str) -> Value {
         json!({
             "metadata": {"name": name, "labels": {"a": "1"}, "creationTimestamp": format!("2026-01-01T00:00:0{}Z", name.len())},
@@ -226,17 +233,17 @@ mod tests {
             ready_at("old", "n2", 1),
             ready_at("new", "n2", 4),
             restarted,
-            ready_at("calm", "n2", 3),
+            ready_at("never-restarted", "n2", 3),
             ready_at("crowded", "n3", 1),
             cheap,
             pending,
         ];
         // Most other pods of the Deployment are on n3.
         let sibling_pods =
-            [1, 2, 3, 4, 5, 6].map(|at| ready_at("near", if at == 4 { "n1" } else { "n3" }, at));
+            [1, 2, 3, 4, 5, 6].map(|at| ready_at("sibling", if at == 4 { "n1" } else { "n3" }, at));
         assert_eq!(
             plan(&set(0), &pods, &sibling_pods).delete,
-            ["pending", "cheap", "crowded", "new", "restarted", "calm", "old"]
+            ["pending", "cheap", "crowded", "new", "restarted", "never-restarted", "old"]
         );
     }
 

@@ -1,7 +1,7 @@
-//! Plans one Deployment's reconcile: which ReplicaSets it has, and their sizes. Pure.
+//! Plans one Deployment's reconcile: which ReplicaSets it has, and their sizes. The module does no I/O.
 //!
-//! Old and new pods together never exceed the replicas by more than `maxSurge`. The rollout never reduces the available pods below the
-//! replicas minus `maxUnavailable`.
+//! During a rolling update, the total of old and new pods never exceeds `replicas + maxSurge`. The rollout also never reduces the number of
+//! available pods below `replicas - maxUnavailable`.
 
 use serde_json::{Value, json};
 
@@ -24,8 +24,7 @@ pub struct Plan {
     pub resize: Vec<(String, i64)>,
     /// The names of the ReplicaSets to delete, because they exceed the history limit.
     pub delete: Vec<String>,
-    /// The revision to record on the Deployment, and the name of the current ReplicaSet if it already exists. The revision is also recorded
-    /// on that ReplicaSet.
+    /// The revision to record on the Deployment and on its current ReplicaSet, and that ReplicaSet's name if it already exists.
     pub revision: Option<(i64, Option<String>)>,
     /// The status to report.
     pub status: Value,
@@ -33,9 +32,9 @@ pub struct Plan {
 
 /// Compares a Deployment with the ReplicaSets it owns.
 pub fn plan(deployment: &Value, sets: &[Value], now: &str) -> Plan {
-    let wanted = deployment.pointer("/spec/template").unwrap_or(&Value::Null);
-    let hash = template::hash(wanted, number(deployment, COLLISIONS));
-    let current = current(sets, wanted);
+    let pod_template = deployment.pointer("/spec/template").unwrap_or(&Value::Null);
+    let hash = template::hash(pod_template, number(deployment, COLLISIONS));
+    let current = current_replica_set(sets, pod_template);
     let old: Vec<&Value> =
         sets.iter().filter(|set| current.is_none_or(|current| !std::ptr::eq(*set, current))).collect();
     let mut out = Plan { status: status(deployment, current, sets, now), ..Plan::default() };
@@ -44,27 +43,27 @@ pub fn plan(deployment: &Value, sets: &[Value], now: &str) -> Plan {
         return out;
     }
     let latest = old.iter().map(|set| revision(set)).max().unwrap_or_default();
-    let wanted = current.map_or(latest + 1, |set| revision(set).max(latest + 1));
-    let revision_recorded =
-        current.is_some_and(|set| revision(set) == wanted) && revision(deployment) == wanted;
+    let current_revision = current.map_or(latest + 1, |set| revision(set).max(latest + 1));
+    let revision_recorded = current.is_some_and(|set| revision(set) == current_revision)
+        && revision(deployment) == current_revision;
     if !revision_recorded && (!paused || current.is_some()) {
-        out.revision = Some((wanted, current.map(|set| meta(set, "name").to_owned())));
+        out.revision = Some((current_revision, current.map(|set| meta(set, "name").to_owned())));
     }
     let sizes = Sizes::of(deployment, &old);
     match current {
         None if paused => {}
-        None => out.create = Some(replica_set(deployment, &hash, wanted, sizes.initial_size())),
+        None => out.create = Some(replica_set(deployment, &hash, current_revision, sizes.initial_size())),
         Some(current) if !paused => out.resize = sizes.next_sizes(current, &old),
         Some(current) => out.resize = resize(current, sizes.replicas - sizes.old_total).into_iter().collect(),
     }
     if current.is_some() {
-        out.delete = outdated(deployment, &old);
+        out.delete = beyond_history_limit(deployment, &old);
     }
     out
 }
 
 /// Returns the ReplicaSet with the Deployment's template, regardless of its name. If there are several, it returns the oldest.
-fn current<'a>(sets: &'a [Value], wanted: &Value) -> Option<&'a Value> {
+fn current_replica_set<'a>(sets: &'a [Value], wanted: &Value) -> Option<&'a Value> {
     let wanted = template::without_hash(wanted);
     let same = |set: &&Value| {
         set.pointer("/spec/template").is_some_and(|template| template::without_hash(template) == wanted)
@@ -79,16 +78,17 @@ struct Sizes {
     surge: i64,
     unavailable: i64,
     recreate: bool,
+    /// The sum of the old ReplicaSets' `spec.replicas`.
     old_total: i64,
     /// The number of pods that the old ReplicaSets still report in their status, even if they are already scaled down.
-    old_present: i64,
+    old_reported: i64,
 }
 
 impl Sizes {
     fn of(deployment: &Value, old: &[&Value]) -> Self {
         let replicas = number(deployment, "/spec/replicas");
         let limit = |field: &str, round_up: bool| {
-            percentage(
+            resolve_int_or_percent(
                 deployment.pointer(&format!("/spec/strategy/rollingUpdate/{field}")),
                 replicas,
                 round_up,
@@ -105,14 +105,14 @@ impl Sizes {
             unavailable: unavailable.min(replicas),
             recreate,
             old_total: old.iter().map(|set| number(set, "/spec/replicas")).sum(),
-            old_present: old.iter().map(|set| number(set, "/status/replicas")).sum(),
+            old_reported: old.iter().map(|set| number(set, "/status/replicas")).sum(),
         }
     }
 
     /// Returns the initial size of a new ReplicaSet.
     fn initial_size(&self) -> i64 {
         if self.recreate {
-            return if self.old_total == 0 && self.old_present == 0 { self.replicas } else { 0 };
+            return if self.old_total == 0 && self.old_reported == 0 { self.replicas } else { 0 };
         }
         (self.replicas + self.surge - self.old_total).clamp(0, self.replicas)
     }
@@ -122,7 +122,7 @@ impl Sizes {
         let size = number(current, "/spec/replicas");
         if self.recreate {
             let mut out: Vec<_> = old.iter().filter_map(|set| resize(set, 0)).collect();
-            if self.old_total == 0 && self.old_present == 0 {
+            if self.old_total == 0 && self.old_reported == 0 {
                 out.extend(resize(current, self.replicas));
             }
             return out;
@@ -174,7 +174,7 @@ fn resize(set: &Value, size: i64) -> Option<(String, i64)> {
 }
 
 /// An absolute number or a percentage of the replicas, rounded up or down.
-fn percentage(value: Option<&Value>, base_count: i64, round_up: bool) -> i64 {
+fn resolve_int_or_percent(value: Option<&Value>, base_count: i64, round_up: bool) -> i64 {
     match value {
         Some(Value::Number(number)) => number.as_i64().unwrap_or_default().max(0),
         Some(Value::String(text)) => {
@@ -213,8 +213,8 @@ fn replica_set(deployment: &Value, hash: &str, revision: i64, size: i64) -> Valu
     })
 }
 
-/// Returns the names of the empty old ReplicaSets that exceed `revisionHistoryLimit`, oldest first.
-fn outdated(deployment: &Value, old: &[&Value]) -> Vec<String> {
+/// A Deployment keeps at most `revisionHistoryLimit` old ReplicaSets without pods. Returns the names of the surplus ones, oldest first.
+fn beyond_history_limit(deployment: &Value, old: &[&Value]) -> Vec<String> {
     let limit = deployment.pointer("/spec/revisionHistoryLimit").and_then(Value::as_i64).unwrap_or(10);
     let mut empty: Vec<&&Value> = old
         .iter()
@@ -247,7 +247,7 @@ fn status(deployment: &Value, current: Option<&Value>, sets: &[Value], now: &str
         }
     }
     let sizes = Sizes::of(deployment, &[]);
-    let enough = available >= replicas - sizes.unavailable;
+    let has_minimum_availability = available >= replicas - sizes.unavailable;
     let done = updated == replicas && total == replicas && available == replicas;
     let name = current.map_or("", |set| meta(set, "name"));
     let progress = if done {
@@ -255,13 +255,13 @@ fn status(deployment: &Value, current: Option<&Value>, sets: &[Value], now: &str
     } else {
         ("ReplicaSetUpdated", format!("ReplicaSet \"{name}\" is progressing."))
     };
-    let availability = if enough {
+    let availability = if has_minimum_availability {
         ("MinimumReplicasAvailable", "Deployment has minimum availability.")
     } else {
         ("MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
     };
     out["conditions"] = json!([
-        condition(deployment, "Available", enough, availability.0, availability.1, now),
+        condition(deployment, "Available", has_minimum_availability, availability.0, availability.1, now),
         condition(deployment, "Progressing", true, progress.0, &progress.1, now),
     ]);
     out
@@ -270,15 +270,15 @@ fn status(deployment: &Value, current: Option<&Value>, sets: &[Value], now: &str
 /// Builds a condition. The existing timestamps are kept as long as the condition does not change.
 fn condition(deployment: &Value, kind: &str, is_true: bool, reason: &str, message: &str, now: &str) -> Value {
     let status = if is_true { "True" } else { "False" };
-    let known = deployment.pointer("/status/conditions").and_then(Value::as_array);
-    let known = known.into_iter().flatten().find(|condition| condition["type"] == kind);
-    let kept = |field: &str, same: bool| match known {
-        Some(known) if same => known[field].clone(),
+    let existing = deployment.pointer("/status/conditions").and_then(Value::as_array);
+    let existing = existing.into_iter().flatten().find(|condition| condition["type"] == kind);
+    let kept = |field: &str, same: bool| match existing {
+        Some(existing) if same => existing[field].clone(),
         _ => json!(now),
     };
-    let same_status = known.is_some_and(|known| known["status"] == status);
-    let same =
-        same_status && known.is_some_and(|known| known["reason"] == reason && known["message"] == message);
+    let same_status = existing.is_some_and(|existing| existing["status"] == status);
+    let same = same_status
+        && existing.is_some_and(|existing| existing["reason"] == reason && existing["message"] == message);
     json!({
         "type": kind, "status": status, "reason": reason, "message": message,
         "lastTransitionTime": kept("lastTransitionTime", same_status), "lastUpdateTime": kept("lastUpdateTime", same),
@@ -312,8 +312,8 @@ mod tests {
         })
     }
 
-    /// Simulates the cluster until the rollout settles. ReplicaSets change as planned, and pods with the `unready` image never become
-    /// available.
+    /// Simulates the cluster until the rollout settles. Each plan is applied to `sets`. `unready` is the name of an image whose pods never
+    /// become available.
     fn settle(deployment: &mut Value, sets: &mut Vec<Value>, unready: &str) {
         for _ in 0..50 {
             let plan = plan(deployment, sets, "now");
@@ -332,8 +332,9 @@ mod tests {
             }
             sets.retain(|set| !plan.delete.contains(&meta(set, "name").to_owned()));
             let total: i64 = sets.iter().map(|set| number(set, "/spec/replicas")).sum();
-            let most = number(deployment, "/spec/replicas") + (number(deployment, "/spec/replicas") + 3) / 4;
-            assert!(total <= most, "{total} pods of at most {most}");
+            let max_pods =
+                number(deployment, "/spec/replicas") + (number(deployment, "/spec/replicas") + 3) / 4;
+            assert!(total <= max_pods, "{total} pods exceed the limit of {max_pods}");
             for set in sets.iter_mut() {
                 let size = set["spec"]["replicas"].clone();
                 let ready = if set.pointer("/spec/template/spec/containers/0/image").unwrap() == unready {
@@ -357,18 +358,18 @@ mod tests {
         sets.iter().map(|set| (image(set), number(set, "/spec/replicas"))).collect()
     }
 
-    fn named(pairs: &[(&str, i64)]) -> Vec<(String, i64)> {
+    fn owned_pairs(pairs: &[(&str, i64)]) -> Vec<(String, i64)> {
         pairs.iter().map(|(name, size)| ((*name).to_owned(), *size)).collect()
     }
 
     #[test]
-    fn a_new_template_replaces_the_old() {
+    fn a_new_template_replaces_the_old_pods() {
         let (mut object, mut sets) = (deployment(3, "i:1"), Vec::new());
         settle(&mut object, &mut sets, "");
-        assert_eq!(sizes(&sets), named(&[("i:1", 3)]));
+        assert_eq!(sizes(&sets), owned_pairs(&[("i:1", 3)]));
         object["spec"]["template"]["spec"]["containers"][0]["image"] = json!("i:2");
         settle(&mut object, &mut sets, "");
-        assert_eq!(sizes(&sets), named(&[("i:1", 0), ("i:2", 3)]));
+        assert_eq!(sizes(&sets), owned_pairs(&[("i:1", 0), ("i:2", 3)]));
         assert_eq!((revision(&object), revision(&sets[1])), (2, 2));
     }
 
@@ -379,10 +380,10 @@ mod tests {
         let good = object["spec"]["template"].clone();
         object["spec"]["template"]["spec"]["containers"][0]["image"] = json!("bad");
         settle(&mut object, &mut sets, "bad");
-        assert_eq!(sizes(&sets), named(&[("i:1", 3), ("bad", 1)]));
+        assert_eq!(sizes(&sets), owned_pairs(&[("i:1", 3), ("bad", 1)]));
         object["spec"]["template"] = good;
         settle(&mut object, &mut sets, "bad");
-        assert_eq!(sizes(&sets), named(&[("i:1", 3), ("bad", 0)]));
+        assert_eq!(sizes(&sets), owned_pairs(&[("i:1", 3), ("bad", 0)]));
         assert_eq!(revision(&object), 3);
     }
 
@@ -395,7 +396,7 @@ mod tests {
         settle(&mut object, &mut sets, "");
         object["spec"]["replicas"] = json!(to);
         settle(&mut object, &mut sets, "");
-        assert_eq!(sizes(&sets), named(&[("i:1", to)]));
+        assert_eq!(sizes(&sets), owned_pairs(&[("i:1", to)]));
     }
 
     #[test]
@@ -407,7 +408,7 @@ mod tests {
         let first = plan(&object, &sets, "now");
         assert_eq!(first.create.unwrap()["spec"]["replicas"], json!(0));
         settle(&mut object, &mut sets, "");
-        assert_eq!(sizes(&sets), named(&[("i:1", 0), ("i:2", 2)]));
+        assert_eq!(sizes(&sets), owned_pairs(&[("i:1", 0), ("i:2", 2)]));
     }
 
     #[test]
@@ -417,7 +418,7 @@ mod tests {
             object["spec"]["template"]["spec"]["containers"][0]["image"] = json!(image);
             settle(&mut object, &mut sets, "");
         }
-        assert_eq!(sizes(&sets), named(&[("i:3", 0), ("i:4", 0), ("i:5", 1)]));
+        assert_eq!(sizes(&sets), owned_pairs(&[("i:3", 0), ("i:4", 0), ("i:5", 1)]));
     }
 
     #[test]
@@ -463,6 +464,6 @@ mod tests {
         #[case] round_up: bool,
         #[case] expected: i64,
     ) {
-        assert_eq!(percentage(Some(&value), base_count, round_up), expected);
+        assert_eq!(resolve_int_or_percent(Some(&value), base_count, round_up), expected);
     }
 }

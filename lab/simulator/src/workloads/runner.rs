@@ -1,4 +1,4 @@
-//! The single task that runs all workload controllers. It watches for changes and applies the plans.
+//! The single task that runs all workload controllers. It watches for changes, plans each reconcile and applies the plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -22,13 +22,13 @@ const STATEFUL_SETS: GroupResource = ("apps", "statefulsets");
 const DAEMON_SETS: GroupResource = ("apps", "daemonsets");
 const JOBS: GroupResource = ("batch", "jobs");
 const VOLUME_CLAIMS: GroupResource = ("", "persistentvolumeclaims");
-/// The maximum replicas of one workload. This is more than the largest lab can schedule, which has 250 nodes with 110 pods each.
+/// The maximum replicas of one workload. Even the largest lab, with 250 nodes of 110 pods each, cannot schedule this many pods.
 const MAX_REPLICAS: u64 = 30_000;
 
 /// Runs the workload controllers until `stop` completes.
 ///
 /// # Errors
-/// Fails if the API server does not serve the kinds that they need.
+/// Fails if the API server does not serve the kinds that the controllers need.
 pub async fn run(local: &Local, stop: impl Future<Output = ()>) -> Result<(), ApiError> {
     let mut stop = pin!(stop);
     let runner = Runner { local };
@@ -108,8 +108,8 @@ impl Queues {
             self.pod_owners.insert((kind, key));
             return;
         }
-        // A pod that its StatefulSet released has no owner reference, but still occupies a name that the StatefulSet needs. So find the
-        // StatefulSet through the pod's label.
+        // Find a pod's StatefulSet through the pod's label, because a released pod has no owner reference. The StatefulSet must still
+        // learn when such a pod is deleted, because only then can it create a replacement with the same name.
         if let Some((set, _)) = object["metadata"]["labels"][stateful_set::POD_NAME_LABEL]
             .as_str()
             .and_then(|name| name.rsplit_once('-'))
@@ -267,8 +267,8 @@ impl Runner<'_> {
         let (namespace, name) = (meta(deployment, "namespace"), meta(set, "name"));
         match self.local.create(REPLICA_SETS, namespace, set) {
             Err(error) if error.code() == 409 => {
-                let holder = self.local.get(REPLICA_SETS, namespace, name);
-                if holder.as_ref().and_then(claims::controller) == Some(meta(deployment, "uid")) {
+                let existing = self.local.get(REPLICA_SETS, namespace, name);
+                if existing.as_ref().and_then(claims::controller) == Some(meta(deployment, "uid")) {
                     return Ok(());
                 }
                 ignore_not_found(self.local.update_status(
@@ -402,9 +402,9 @@ impl Runner<'_> {
 }
 
 /// Ignores the error for an object that has been deleted in the meantime.
-fn ignore_not_found<T>(done: Result<T, ApiError>) -> Result<(), ApiError> {
-    match done {
+fn ignore_not_found<T>(result: Result<T, ApiError>) -> Result<(), ApiError> {
+    match result {
         Err(error) if error.code() == 404 => Ok(()),
-        done => done.map(|_| ()),
+        result => result.map(|_| ()),
     }
 }

@@ -7,8 +7,8 @@ pub(super) const HASH_LABEL: &str = "pod-template-hash";
 /// The characters of generated names. They exclude vowels and easily confused characters.
 const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
-/// Returns the hash of a pod template, ignoring its own hash label. Each value of `collisions` gives a different hash, which is needed if
-/// the ReplicaSet name with the previous hash is taken.
+/// Returns the hash of a pod template, ignoring its own hash label. If the resulting ReplicaSet name is taken, the caller increments
+/// `collisions` to get a different hash.
 pub(super) fn hash(template: &Value, collisions: i64) -> String {
     let mut text = without_hash(template).to_string();
     if collisions > 0 {
@@ -20,7 +20,7 @@ pub(super) fn hash(template: &Value, collisions: i64) -> String {
     sum.to_string().bytes().map(|digit| char::from(ALPHABET[usize::from(digit) % ALPHABET.len()])).collect()
 }
 
-/// Returns the template without the hash label that a ReplicaSet's copy has.
+/// Returns the template without the hash label. A ReplicaSet's template has this label, but its Deployment's template does not.
 pub(super) fn without_hash(template: &Value) -> Value {
     let mut out = template.clone();
     if let Some(labels) = out.pointer_mut("/metadata/labels").and_then(Value::as_object_mut) {

@@ -1,4 +1,5 @@
-//! Tests of a disk that is slow or rejects a transaction.
+//! Tests the store on a disk that is slow or rejects a transaction. The tests call `Store::trouble`, which returns the reason why the
+//! store is not writable.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -12,7 +13,7 @@ use crate::{backend::Backend, pending::Pending, state::State, tx::Workspace};
 struct FakeDiskState {
     full: AtomicBool,
     /// Commits block while this lock is held.
-    busy: parking_lot::Mutex<()>,
+    commit_gate: parking_lot::Mutex<()>,
     /// The number of commits that were attempted.
     commit_attempts: AtomicUsize,
     /// The objects that the last recovery wrote to the disk.
@@ -25,7 +26,7 @@ impl Backend for FakeDisk {
     fn commit(&mut self, changes: &[Pending], _revision: u64) -> Result<(), StoreError> {
         assert!(!changes.is_empty());
         self.0.commit_attempts.fetch_add(1, Ordering::SeqCst);
-        drop(self.0.busy.lock());
+        drop(self.0.commit_gate.lock());
         self.check_space()
     }
 
@@ -53,8 +54,8 @@ impl FakeDisk {
     }
 }
 
-fn store_on(disk_state: &Arc<FakeDiskState>) -> Store<Revisions> {
-    let state = State::new(2, 1, History::default(), Revisions::default());
+fn store_on(disk_state: &Arc<FakeDiskState>) -> Store<RevisionIndex> {
+    let state = State::new(2, 1, History::default(), RevisionIndex::default());
     let backend = Box::new(FakeDisk(Arc::clone(disk_state)));
     Store::with_backend(state, Workspace::default(), Some(backend), Arc::default()).unwrap()
 }
@@ -66,8 +67,8 @@ fn a_slow_disk_does_not_block_readers() {
     let store = store_on(&disk_state);
     store.write(|tx| tx.put(PODS, pod("d", "p", 1))).unwrap();
     let before = snapshot(&store);
-    let busy = disk_state.busy.lock();
-    let waiting = std::thread::spawn({
+    let gate_guard = disk_state.commit_gate.lock();
+    let blocked_write = std::thread::spawn({
         let store = store.clone();
         move || store.write(|tx| tx.put(PODS, pod("d", "q", 1))).is_ok()
     });
@@ -78,13 +79,13 @@ fn a_slow_disk_does_not_block_readers() {
         let store = store.clone();
         move || store.try_dry_run(|tx| tx.put(PODS, pod("d", "r", 1)).map(drop))
     });
-    let another = store.write(|tx| tx.put(PODS, pod("d", "r", 1)));
+    let second_write = store.write(|tx| tx.put(PODS, pod("d", "r", 1)));
     assert!(matches!(dry_run.join().unwrap(), Err(WriteError::Storage(StoreError::Slow))));
-    assert!(matches!(another, Err(WriteError::Storage(StoreError::Slow))));
-    assert_eq!(snapshot(&store), before, "reads continue and do not see the uncommitted write");
+    assert!(matches!(second_write, Err(WriteError::Storage(StoreError::Slow))));
+    assert_eq!(snapshot(&store), before, "reads must not see the uncommitted write");
     assert!(store.trouble().unwrap().contains("waiting for a disk write"), "{:?}", store.trouble());
-    drop(busy);
-    assert!(waiting.join().unwrap());
+    drop(gate_guard);
+    assert!(blocked_write.join().unwrap());
     assert_eq!(store.trouble(), None);
 }
 
@@ -92,12 +93,12 @@ fn a_slow_disk_does_not_block_readers() {
 async fn a_write_that_the_disk_rejects_has_no_effect() {
     let disk_state = Arc::new(FakeDiskState::default());
     let store = store_on(&disk_state);
-    let mut trouble = store.watch_trouble();
+    let mut failure_cause = store.watch_trouble();
     store.write(|tx| tx.put(PODS, pod("d", "p", 1))).unwrap();
     let before = snapshot(&store);
     let mut watch = store.watch(PODS, 2).unwrap();
-    let mut waiting = Box::pin(watch.next_batch());
-    assert!(poll!(&mut waiting).is_pending());
+    let mut next_batch = Box::pin(watch.next_batch());
+    assert!(poll!(&mut next_batch).is_pending());
 
     disk_state.full.store(true, Ordering::SeqCst);
     let rejected = store.write(|tx| {
@@ -106,19 +107,19 @@ async fn a_write_that_the_disk_rejects_has_no_effect() {
     });
     assert!(matches!(rejected, Err(WriteError::Storage(StoreError::Full { .. }))));
     assert_eq!(snapshot(&store), before);
-    assert!(poll!(&mut waiting).is_pending());
+    assert!(poll!(&mut next_batch).is_pending());
 
     // While the disk is full, the store reports the problem and rejects writes immediately. Reads continue.
     assert!(store.trouble().unwrap().contains("no space left"), "{:?}", store.trouble());
-    let again = store.write(|tx| tx.put(PODS, pod("d", "q", 1)));
-    assert!(matches!(again, Err(WriteError::Storage(_))));
+    let retried = store.write(|tx| tx.put(PODS, pod("d", "q", 1)));
+    assert!(matches!(retried, Err(WriteError::Storage(_))));
     assert_eq!(snapshot(&store), before);
 
-    // The store detects the free space by itself, and the disk then holds exactly the acknowledged writes.
+    // Once the disk has space again, the store recovers by itself. The disk then holds exactly the acknowledged writes.
     disk_state.full.store(false, Ordering::SeqCst);
-    trouble.wait_for(Option::is_none).await.unwrap();
+    failure_cause.wait_for(Option::is_none).await.unwrap();
     assert_eq!(store.trouble(), None);
     assert_eq!(*disk_state.recovered.lock(), ["d/p"]);
     store.write(|tx| tx.put(PODS, pod("d", "q", 1))).unwrap();
-    assert_eq!(waiting.await.unwrap()[0].revision, 3);
+    assert_eq!(next_batch.await.unwrap()[0].revision, 3);
 }

@@ -1,4 +1,4 @@
-//! The contract of the store. The same test suite runs in memory and on disk.
+//! Tests the guarantees of the store. The same test suite runs against an in-memory store and an on-disk store.
 
 mod faults;
 mod model;
@@ -15,30 +15,33 @@ use super::*;
 const PODS: ResourceId = ResourceId(0);
 const NODES: ResourceId = ResourceId(1);
 
-/// An index for testing the index protocol. It records the revision of each object from the changes that it receives.
+/// An `Index` that tracks the revision of each object, and asserts that each change has the correct previous version.
 #[derive(Default)]
-struct Revisions {
+struct RevisionIndex {
     objects: BTreeMap<(u16, String, String), u64>,
 }
 
-fn text<'a>(object: &'a Value, field: &str) -> &'a str {
+fn metadata_field<'a>(object: &'a Value, field: &str) -> &'a str {
     object["metadata"][field].as_str().unwrap_or_default()
 }
 
-impl Index for Revisions {
+impl Index for RevisionIndex {
     fn apply(&mut self, change: &ObjectChange<'_>) {
         match (change.old, change.new) {
             (old, Some(new)) => {
-                let key =
-                    (change.resource.0, text(new, "namespace").to_owned(), text(new, "name").to_owned());
-                let revision = text(new, "resourceVersion").parse().unwrap();
+                let key = (
+                    change.resource.0,
+                    metadata_field(new, "namespace").to_owned(),
+                    metadata_field(new, "name").to_owned(),
+                );
+                let revision = metadata_field(new, "resourceVersion").parse().unwrap();
                 assert_eq!(self.objects.insert(key, revision), old.map(|old| old.revision));
             }
             (Some(old), None) => {
                 let key = (old.resource.0, old.namespace.to_string(), old.name.to_string());
                 assert_eq!(self.objects.remove(&key), Some(old.revision));
             }
-            (None, None) => panic!("a change of nothing"),
+            (None, None) => panic!("the change has neither an old nor a new object"),
         }
     }
 }
@@ -54,7 +57,7 @@ enum Backing {
 struct Fixture {
     directory: Option<TempDir>,
     options: StoreOptions,
-    store: Store<Revisions>,
+    store: Store<RevisionIndex>,
 }
 
 impl Fixture {
@@ -67,7 +70,7 @@ impl Fixture {
         let mut options = StoreOptions::in_memory(["pods", "nodes"]);
         options.history = history;
         options.data_dir = directory.as_ref().map(|directory| directory.path().to_owned());
-        let store = Store::open(&options, Revisions::default()).unwrap();
+        let store = Store::open(&options, RevisionIndex::default()).unwrap();
         Self { directory, options, store }
     }
 
@@ -75,7 +78,7 @@ impl Fixture {
     fn restart(&mut self) {
         if self.directory.is_some() {
             self.store.close().unwrap();
-            self.store = Store::open(&self.options, Revisions::default()).unwrap();
+            self.store = Store::open(&self.options, RevisionIndex::default()).unwrap();
         }
     }
 
@@ -88,13 +91,15 @@ impl Fixture {
 #[derive(Debug, PartialEq, Eq)]
 struct Snapshot {
     revision: u64,
+    /// For each object: its resource, `namespace/name`, revision, creation revision and JSON.
     objects: Vec<(u16, String, u64, u64, String)>,
     indexed: BTreeMap<(u16, String, String), u64>,
     stats: Vec<ResourceStats>,
+    /// For each resource, the oldest revision from which a watch can start.
     oldest: Vec<u64>,
 }
 
-fn snapshot(store: &Store<Revisions>) -> Snapshot {
+fn snapshot(store: &Store<RevisionIndex>) -> Snapshot {
     store.read(|view| Snapshot {
         revision: view.revision(),
         objects: [PODS, NODES]

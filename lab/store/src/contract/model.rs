@@ -36,7 +36,7 @@ fn action() -> impl Strategy<Value = Action> {
 /// Maps each object's key to its revision, its creation revision and its size.
 type Model = BTreeMap<(u16, String, String), (u64, u64, usize)>;
 
-fn apply(step: &Step, model: &mut Model, revision: &mut u64, tx: &mut Tx<'_, Revisions>) {
+fn apply(step: &Step, model: &mut Model, revision: &mut u64, tx: &mut Tx<'_, RevisionIndex>) {
     let (Step::Put { resource, namespace, name, .. } | Step::Delete { resource, namespace, name }) = step;
     let key = (*resource, format!("n{namespace}"), format!("p{name}"));
     match step {
@@ -58,15 +58,15 @@ fn apply(step: &Step, model: &mut Model, revision: &mut u64, tx: &mut Tx<'_, Rev
 }
 
 fn check(fixture: &Fixture, model: &Model, revision: u64) {
-    let seen = snapshot(&fixture.store);
-    assert_eq!(seen.revision, revision);
+    let state = snapshot(&fixture.store);
+    assert_eq!(state.revision, revision);
     let actual: Model = fixture.store.read(|view| {
         [PODS, NODES]
             .into_iter()
             .flat_map(|resource| view.list(resource, None, None))
             .map(|stored| {
                 let body: Value = serde_json::from_slice(&stored.body).unwrap();
-                assert_eq!(text(&body, "resourceVersion"), stored.revision.to_string());
+                assert_eq!(metadata_field(&body, "resourceVersion"), stored.revision.to_string());
                 let key = (stored.resource.0, stored.namespace.to_string(), stored.name.to_string());
                 let size = body["pad"].as_str().unwrap().len();
                 (key, (stored.revision, stored.created_revision, size))
@@ -76,10 +76,10 @@ fn check(fixture: &Fixture, model: &Model, revision: u64) {
     assert_eq!(&actual, model);
     let indexed: BTreeMap<_, _> =
         model.iter().map(|(key, (revision, ..))| (key.clone(), *revision)).collect();
-    assert_eq!(seen.indexed, indexed);
+    assert_eq!(state.indexed, indexed);
     for resource in [PODS, NODES] {
         let expected = model.keys().filter(|(resource_id, ..)| *resource_id == resource.0).count();
-        assert_eq!(seen.stats[usize::from(resource.0)].objects, expected);
+        assert_eq!(state.stats[usize::from(resource.0)].objects, expected);
     }
 }
 
@@ -90,16 +90,16 @@ fn run(backing: Backing, actions: &[Action]) {
         match action {
             Action::Restart => fixture.restart(),
             Action::Transaction { steps, abort } => {
-                let (mut next, mut reached) = (model.clone(), revision);
+                let (mut next_model, mut next_revision) = (model.clone(), revision);
                 let outcome = fixture.store.write(|tx| {
                     for step in steps {
-                        apply(step, &mut next, &mut reached, tx);
+                        apply(step, &mut next_model, &mut next_revision, tx);
                     }
                     if *abort { Err(()) } else { Ok(()) }
                 });
                 assert_eq!(outcome.is_err(), *abort);
                 if !abort {
-                    (model, revision) = (next, reached);
+                    (model, revision) = (next_model, next_revision);
                 }
             }
         }

@@ -31,7 +31,7 @@ fn list_returns_objects_in_key_order_and_resumes_after_a_key(
     assert_eq!(list(Some("kube"), Some(("kube", "aa"))), all[4..]);
     assert_eq!(list(Some("kube"), Some(("a", "a"))), all[2..]);
     assert_eq!(list(Some("a"), Some(("kube", "a"))), [""; 0]);
-    assert_eq!(list(Some("none"), None), [""; 0]);
+    assert_eq!(list(Some("missing"), None), [""; 0]);
     let counts =
         fixture.store.read(|view| (view.count(PODS), view.count_in(PODS, "kube"), view.count(NODES)));
     assert_eq!(counts, (5, 3, 0));
@@ -88,25 +88,26 @@ fn a_transaction_sees_its_own_changes(#[values(Backing::Memory, Backing::Disk)] 
             assert_eq!(names(&tx.list(PODS, Some("d"))), ["d/new"]);
             assert_eq!(names(&tx.list(PODS, None)), ["d/new", "e/other"]);
             assert_eq!(names(&tx.list(PODS, Some("e"))), ["e/other"]);
-            let again = tx.put(PODS, pod("d", "old", 2))?;
-            assert_eq!((again.revision, again.created_revision), (6, 6));
+            let recreated = tx.put(PODS, pod("d", "old", 2))?;
+            assert_eq!((recreated.revision, recreated.created_revision), (6, 6));
             assert_eq!(tx.index().objects.len(), 2);
             tx.put(PODS, pod("d", "new", 2))?;
             assert_eq!((tx.get(PODS, "d", "new").unwrap().revision, tx.revision()), (7, 7));
-            tx.put(PODS, pod("d", "brief", 1))?;
-            tx.delete(PODS, "d", "brief", pod("d", "brief", 1))?;
+            tx.put(PODS, pod("d", "temporary", 1))?;
+            tx.delete(PODS, "d", "temporary", pod("d", "temporary", 1))?;
             Ok::<_, ObjectError>(())
         })
         .unwrap();
-    let seen = snapshot(&fixture.store);
-    let versions: Vec<_> = seen.objects.iter().map(|(_, key, revision, ..)| (&**key, *revision)).collect();
+    let committed = snapshot(&fixture.store);
+    let versions: Vec<_> =
+        committed.objects.iter().map(|(_, key, revision, ..)| (&**key, *revision)).collect();
     assert_eq!(versions, [("d/new", 7), ("d/old", 6), ("e/other", 3)]);
-    assert_eq!(seen.revision, 9);
+    assert_eq!(committed.revision, 9);
     let events = fixture.store.watch(PODS, 3).unwrap().poll().unwrap();
     let revisions: Vec<_> = events.iter().map(|event| event.revision).collect();
     assert_eq!(revisions, [4, 5, 6, 7, 8, 9]);
     fixture.restart();
-    assert_eq!(snapshot(&fixture.store).objects, seen.objects);
+    assert_eq!(snapshot(&fixture.store).objects, committed.objects);
 }
 
 #[rstest]

@@ -37,7 +37,7 @@ async fn a_watch_delivers_the_events_after_its_list(
 }
 
 #[tokio::test]
-async fn progress_follows_the_store_once_all_events_are_delivered() {
+async fn progress_returns_the_stores_revision_once_all_events_are_read() {
     let fixture = Fixture::new(Backing::Memory);
     let mut watch = fixture.store.watch(PODS, 1).unwrap();
     fixture.put(NODES, node("n"));
@@ -50,7 +50,7 @@ async fn progress_follows_the_store_once_all_events_are_delivered() {
 }
 
 #[tokio::test]
-async fn a_cancelled_wait_loses_no_event_and_other_resources_do_not_wake_it() {
+async fn next_batch_is_cancel_safe_and_ignores_other_resources() {
     let fixture = Fixture::new(Backing::Memory);
     let mut watch = fixture.store.watch(PODS, 1).unwrap();
     {
@@ -61,7 +61,7 @@ async fn a_cancelled_wait_loses_no_event_and_other_resources_do_not_wake_it() {
         fixture.put(PODS, pod("d", "p", 1));
     }
     let Poll::Ready(Ok(events)) = poll!(Box::pin(watch.next_batch())) else {
-        panic!("the event is available")
+        panic!("the event should be available without waiting")
     };
     assert_eq!(events[0].revision, 3);
 }
@@ -71,18 +71,18 @@ async fn list_watch_relists_after_falling_behind() {
     let history = History { max_events: 4, max_bytes: usize::MAX, min_events: 0 };
     let fixture = Fixture::with_history(Backing::Memory, history);
     let revision =
-        |view: &View<'_, Revisions>| view.list(PODS, None, None).next().map(|stored| stored.revision);
-    let mut follower = ListWatch::new(&fixture.store, PODS, revision);
-    assert!(matches!(follower.next().await, Update::Listed(None)));
+        |view: &View<'_, RevisionIndex>| view.list(PODS, None, None).next().map(|stored| stored.revision);
+    let mut list_watch = ListWatch::new(&fixture.store, PODS, revision);
+    assert!(matches!(list_watch.next().await, Update::Listed(None)));
     fixture.put(PODS, pod("d", "p", 0));
-    assert!(matches!(follower.next().await, Update::Events(events) if events[0].revision == 2));
+    assert!(matches!(list_watch.next().await, Update::Events(events) if events[0].revision == 2));
     for n in 1..9 {
         fixture.put(PODS, pod("d", "p", n));
     }
-    assert!(matches!(follower.next().await, Update::Listed(Some(10))));
-    assert!(poll!(Box::pin(follower.next())).is_pending(), "listed objects produce no event");
+    assert!(matches!(list_watch.next().await, Update::Listed(Some(10))));
+    assert!(poll!(Box::pin(list_watch.next())).is_pending(), "listed objects must not produce events");
     fixture.put(PODS, pod("d", "p", 9));
-    assert!(matches!(follower.next().await, Update::Events(events) if events.len() == 1));
+    assert!(matches!(list_watch.next().await, Update::Events(events) if events.len() == 1));
 }
 
 #[rstest]
@@ -92,13 +92,13 @@ async fn a_watch_from_an_evicted_revision_fails_with_gone(
 ) {
     let history = History { max_events: 4, max_bytes: usize::MAX, min_events: 0 };
     let mut fixture = Fixture::with_history(backing, history);
-    let mut slow = fixture.store.watch(PODS, 1).unwrap();
+    let mut slow_watch = fixture.store.watch(PODS, 1).unwrap();
     fixture.put(NODES, node("n"));
     for n in 0..6 {
         fixture.put(PODS, pod("d", "p", n));
     }
     let gone = Gone { requested: 1, oldest: 4 };
-    assert_eq!(slow.next_batch().await.unwrap_err(), gone);
+    assert_eq!(slow_watch.next_batch().await.unwrap_err(), gone);
     assert_eq!(gone.to_string(), "too old resource version: 1 (4)");
     assert_eq!(fixture.store.watch(PODS, 3).err(), Some(Gone { requested: 3, oldest: 4 }));
     assert_eq!(fixture.store.watch(PODS, 4).unwrap().poll().unwrap().len(), 4);
@@ -160,24 +160,25 @@ async fn watches_miss_no_event_with_concurrent_writers(
     let watchers: Vec<_> = (0..5)
         .map(|_| {
             let (objects, from, mut watch) = fixture.store.list_and_watch(PODS, None);
-            let mut known: BTreeMap<_, _> =
+            let mut cache: BTreeMap<_, _> =
                 objects.iter().map(|stored| (names(&[Arc::clone(stored)]), stored.revision)).collect();
             tokio::spawn(async move {
-                let (mut last, mut seen) = (from, 0);
+                let (mut last, mut event_count) = (from, 0);
+                // Each transaction writes a pod and then a node, so the last pod event is one revision before the final revision.
                 while last < 1 + 2 * WRITERS * ROUNDS - 1 {
                     for event in watch.next_batch().await.unwrap() {
                         assert!(event.revision > last);
                         last = event.revision;
-                        seen += 1;
+                        event_count += 1;
                         let key = names(&[Arc::clone(&event.object)]);
                         let before = match event.ty {
-                            EventType::Deleted => known.remove(&key),
-                            EventType::Added | EventType::Modified => known.insert(key, event.revision),
+                            EventType::Deleted => cache.remove(&key),
+                            EventType::Added | EventType::Modified => cache.insert(key, event.revision),
                         };
                         assert_eq!(before, event.previous.as_ref().map(|previous| previous.revision));
                     }
                 }
-                (from, seen, known)
+                (from, event_count, cache)
             })
         })
         .collect();
@@ -189,8 +190,8 @@ async fn watches_miss_no_event_with_concurrent_writers(
     let actual: BTreeMap<_, _> =
         objects.iter().map(|stored| (names(&[Arc::clone(stored)]), stored.revision)).collect();
     for watcher in watchers {
-        let (from, seen, known) = watcher.await.unwrap();
-        assert_eq!(known, actual);
-        assert_eq!(seen, (revision - from) / 2);
+        let (from, event_count, cache) = watcher.await.unwrap();
+        assert_eq!(cache, actual);
+        assert_eq!(event_count, (revision - from) / 2);
     }
 }

@@ -1,5 +1,7 @@
-//! A backup of the database's files from before it was opened. Opening the database truncates a journal at the first unreadable entry, and
-//! removes files that look like leftovers. If that turns out to have lost an acknowledged write, the files are restored.
+//! Backs up the files of the database (fjall) before it is opened.
+//!
+//! Opening can destroy data: fjall truncates a journal at the first unreadable entry, and removes files that it considers unused. If
+//! loading then fails, for example because an acknowledged write is missing, the files are restored from the backup.
 
 use std::{
     ffi::OsStr,
@@ -13,27 +15,28 @@ use super::directory::{private_directory, private_file, remove, rename, sync_dir
 /// The backup of one database. Journals are copied, because they are modified in place. All other files are written only once, so they are
 /// hard-linked.
 pub(super) struct Backup {
-    objects: PathBuf,
+    database_path: PathBuf,
     backup_path: PathBuf,
 }
 
-const CHUNK: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 impl Backup {
-    /// Backs up the files of `objects` in `backup_path`, replacing any backup that an interrupted startup left there.
-    pub(super) fn create(objects: &Path, backup_path: &Path) -> io::Result<Self> {
+    /// Backs up the files of `database_path` in `backup_path`, replacing any backup that an interrupted startup left there.
+    pub(super) fn create(database_path: &Path, backup_path: &Path) -> io::Result<Self> {
         remove(backup_path)?;
-        back_up(objects, backup_path)?;
-        Ok(Self { objects: objects.to_owned(), backup_path: backup_path.to_owned() })
+        back_up(database_path, backup_path)?;
+        Ok(Self { database_path: database_path.to_owned(), backup_path: backup_path.to_owned() })
     }
 
     /// Restores the files from the backup.
     pub(super) fn restore(&self) -> io::Result<()> {
+        // The damaged database is moved aside under this name, and deleted once the backup is in place.
         let damaged = self.backup_path.with_extension("spoilt");
         remove(&damaged)?;
         sync_tree(&self.backup_path)?;
-        rename(&self.objects, &damaged)?;
-        rename(&self.backup_path, &self.objects)?;
+        rename(&self.database_path, &damaged)?;
+        rename(&self.backup_path, &self.database_path)?;
         remove(&damaged)
     }
 
@@ -55,11 +58,13 @@ fn sync_tree(directory: &Path) -> io::Result<()> {
     sync_directory(directory)
 }
 
-/// Returns the journal files of an open database, which always has at least one. The file names are internal to fjall and may change, so
-/// finding no journal is an error. Otherwise a sync would report success without having synced anything.
-pub(super) fn journals(objects: &Path) -> io::Result<Vec<PathBuf>> {
+/// Returns the journal files of an open database.
+///
+/// An open database always has a journal, but a new version of fjall could name it differently. This function fails if it finds no
+/// journal, because a caller that syncs an empty list of files would wrongly report success.
+pub(super) fn journals(database_path: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(objects)? {
+    for entry in fs::read_dir(database_path)? {
         let path = entry?.path();
         if is_journal(&path) {
             found.push(path);
@@ -96,8 +101,8 @@ fn back_up(from: &Path, to: &Path) -> io::Result<()> {
 fn copy_without_trailing_zeros(from: &Path, to: &Path) -> io::Result<()> {
     let mut source = File::open(from)?;
     let mut target = private_file().create(true).truncate(true).open(to)?;
-    let mut buffer = vec![0; CHUNK];
-    let (mut length, mut zeros) = (0, 0_u64);
+    let mut buffer = vec![0; CHUNK_BYTES];
+    let (mut length, mut pending_zeros) = (0, 0_u64);
     loop {
         let count = source.read(&mut buffer)?;
         if count == 0 {
@@ -106,11 +111,11 @@ fn copy_without_trailing_zeros(from: &Path, to: &Path) -> io::Result<()> {
         length += count as u64;
         let used = buffer[..count].iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         if used == 0 {
-            zeros += count as u64;
+            pending_zeros += count as u64;
             continue;
         }
-        io::copy(&mut io::repeat(0).take(zeros), &mut target)?;
+        io::copy(&mut io::repeat(0).take(pending_zeros), &mut target)?;
         target.write_all(&buffer[..used])?;
-        zeros = (count - used) as u64;
+        pending_zeros = (count - used) as u64;
     }
 }

@@ -1,4 +1,4 @@
-//! Manages the data directory: checks that it is a usable directory that no other program or process uses, and names its files.
+//! Manages the data directory: locks it, checks that it holds no other program's files, and provides the paths of the store's files.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, TryLockError},
@@ -49,12 +49,12 @@ impl Directory {
     }
 
     /// The path of the head file, which records the revision that the store has reached.
-    pub(super) fn head(&self) -> PathBuf {
+    pub(super) fn head_path(&self) -> PathBuf {
         self.path.join("head")
     }
 
     /// The path of the database.
-    pub(super) fn objects(&self) -> PathBuf {
+    pub(super) fn database_path(&self) -> PathBuf {
         self.path.join("objects")
     }
 
@@ -64,16 +64,16 @@ impl Directory {
     }
 
     /// The path where a failed database is kept until its replacement is in place.
-    pub(super) fn failed(&self) -> PathBuf {
+    pub(super) fn failed_path(&self) -> PathBuf {
         self.path.join("objects.failed")
     }
 
     /// Cleans up after a database replacement that was interrupted by a crash.
     pub(super) fn finish_replacement(&self) -> Result<(), StoreError> {
-        let (objects, failed) = (self.objects(), self.failed());
+        let (database, failed) = (self.database_path(), self.failed_path());
         for original in [&failed, &self.backup_path()] {
-            if original.exists() && !objects.exists() {
-                rename(original, &objects).map_err(|error| StoreError::io(original, "rename", error))?;
+            if original.exists() && !database.exists() {
+                rename(original, &database).map_err(|error| StoreError::io(original, "rename", error))?;
             }
         }
         for leftover in [failed, self.replacement_path()] {
@@ -82,7 +82,7 @@ impl Directory {
         Ok(())
     }
 
-    /// The path of the backup of the database's files that is kept while the database is being opened.
+    /// The path of the database's backup, which exists only while the database is being opened.
     pub(super) fn backup_path(&self) -> PathBuf {
         self.path.join("found")
     }
@@ -107,8 +107,8 @@ pub(super) fn remove(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Creates a directory that only its owner can access, regardless of the umask. An existing directory loses its group and other
-/// permissions.
+/// Creates a directory that only its owner can access, regardless of the umask. If the directory already exists, the permissions of
+/// everyone else are removed.
 pub(super) fn private_directory(path: &Path) -> io::Result<()> {
     let mut builder = DirBuilder::new();
     builder.recursive(true);
@@ -138,7 +138,8 @@ pub(super) fn private_file() -> OpenOptions {
     options
 }
 
-/// Removes the group and other permissions from all files below a directory, because the database creates its files with the umask.
+/// Makes all files below a directory accessible only to their owner. This is needed because the database creates its files with default
+/// permissions.
 pub(super) fn restrict_permissions(directory: &Path) -> io::Result<()> {
     #[cfg(unix)]
     for entry in fs::read_dir(directory)? {
@@ -154,7 +155,7 @@ pub(super) fn restrict_permissions(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Rejects a directory that has other programs' files, before anything in it is changed.
+/// Rejects a directory that has other programs' files. This check runs before the store changes anything in the directory.
 fn reject_foreign_files(path: &Path) -> Result<(), StoreError> {
     // Other programs also have files named `lock`, so check the content. A store's lock file contains a process ID, or is empty while the
     // ID is being written.

@@ -1,5 +1,5 @@
-//! The head file: a small file that is overwritten after every commit and records the revision that the store has reached. The journal is
-//! checked against this file, because a journal that lost its last entries otherwise looks like a complete journal.
+//! The head file: a small file that is overwritten after every commit and records the revision that the store has reached. At startup,
+//! the database (fjall) is checked against this file. Without that check, a truncated journal would look complete.
 
 use std::{
     fs::{self, File, OpenOptions},

@@ -1,4 +1,9 @@
 //! Loads all objects at startup, and verifies that none is missing.
+//!
+//! The objects are checked against:
+//!
+//! - The summary: a database record with the count and checksum of all objects.
+//! - The head: a separate file with the last committed revision.
 
 use std::{
     panic::{self, AssertUnwindSafe},
@@ -29,12 +34,12 @@ pub(super) struct Contents {
 /// Opens the database, passes every object to `accept_object`, and checks the loaded objects against the summary and the head.
 pub(super) fn load(
     path: &Path,
-    names: &[String],
+    resource_names: &[String],
     head: Head,
     accept_object: &mut dyn FnMut(Loaded) -> Result<(), String>,
 ) -> Result<Contents, StoreError> {
     let (database, objects) = opening::open(path)?;
-    let (stored_summary, computed) = read_all(path, &objects, names, accept_object)?;
+    let (stored_summary, computed) = read_all(path, &objects, resource_names, accept_object)?;
     let summary = match stored_summary {
         Some(summary) => summary,
         None if computed.count == 0 => Summary::default(),
@@ -42,7 +47,7 @@ pub(super) fn load(
     };
     if (summary.count, summary.digest) != (computed.count, computed.digest) {
         let what = format!(
-            "checksum mismatch over {} objects; revision {} had {}",
+            "checksum mismatch: found {} objects, and the summary of revision {} counts {} objects",
             computed.count, summary.revision, summary.count
         );
         return Err(corrupted(path, what));
@@ -55,7 +60,7 @@ pub(super) fn load(
 fn read_all(
     path: &Path,
     objects: &Keyspace,
-    names: &[String],
+    resource_names: &[String],
     accept_object: &mut dyn FnMut(Loaded) -> Result<(), String>,
 ) -> Result<(Option<Summary>, Summary), StoreError> {
     let mut computed = Summary::default();
@@ -63,12 +68,15 @@ fn read_all(
         let (sender, chunks) = sync_channel(8);
         let computed = &mut computed;
         let reader = scope.spawn(move || {
-            panic::catch_unwind(AssertUnwindSafe(|| read_records(path, objects, names, computed, &sender)))
-                .unwrap_or_else(|cause| Err(corrupted(path, panic_text(&*cause))))
+            panic::catch_unwind(AssertUnwindSafe(|| {
+                read_records(path, objects, resource_names, computed, &sender)
+            }))
+            .unwrap_or_else(|cause| Err(corrupted(path, panic_text(&*cause))))
         });
         for loaded in chunks.into_iter().flatten() {
             let record_name =
-                [&names[usize::from(loaded.resource.0)], &*loaded.namespace, &*loaded.name].join("/");
+                [&resource_names[usize::from(loaded.resource.0)], &*loaded.namespace, &*loaded.name]
+                    .join("/");
             accept_object(loaded).map_err(|what| corrupted(path, format!("record {record_name}: {what}")))?;
         }
         reader.join().unwrap_or_else(|cause| Err(corrupted(path, panic_text(&*cause))))
@@ -79,7 +87,7 @@ fn read_all(
 fn read_records(
     path: &Path,
     objects: &Keyspace,
-    names: &[String],
+    resource_names: &[String],
     computed: &mut Summary,
     sender: &SyncSender<Vec<Loaded>>,
 ) -> Result<Option<Summary>, StoreError> {
@@ -98,7 +106,7 @@ fn read_records(
         let (resource, namespace, name) = record::split_key(&key)
             .ok_or_else(|| corrupted(path, format!("record {}: invalid object key", key.escape_ascii())))?;
         let unknown = || StoreError::UnknownResource { path: path.to_owned(), resource: resource.to_owned() };
-        let at = names.iter().position(|known| known == resource).ok_or_else(unknown)?;
+        let at = resource_names.iter().position(|served| served == resource).ok_or_else(unknown)?;
         chunk.push(Loaded {
             resource: u16::try_from(at).map(ResourceId).map_err(|_| unknown())?,
             namespace: namespace.to_owned(),
@@ -117,8 +125,8 @@ fn read_records(
     Ok(stored_summary)
 }
 
-/// Checks that no acknowledged write is missing. Writes may be lost only if the machine went down, and even then only the writes after the
-/// last sync.
+/// Checks that the database has every acknowledged write. There is one exception: if the machine went down, the writes after the last
+/// sync may be missing.
 fn check_head(path: &Path, head: Head, summary: Summary) -> Result<(), StoreError> {
     if head.phase == Phase::Creating || summary.revision > head.committed {
         return Ok(());
@@ -132,6 +140,7 @@ fn check_head(path: &Path, head: Head, summary: Summary) -> Result<(), StoreErro
     }
     let same_boot = head.boot.is_some() && head.boot == head::boot_id();
     if head.phase == Phase::Closed || same_boot || summary.revision < head.synced {
+        // `answered` is the last revision that was acknowledged to a client.
         return Err(StoreError::LostWrites {
             path: path.to_owned(),
             found: summary.revision,

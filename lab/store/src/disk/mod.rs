@@ -1,5 +1,5 @@
-//! The disk backend: a log-structured database (fjall) for the objects, and a head file that detects writes which the database would lose
-//! silently.
+//! The disk backend. A log-structured database (fjall) holds the objects. A separate head file holds the last committed revision, so that
+//! startup can detect whether the database has lost writes.
 //!
 //! ```text
 //! DIR/lock      locked while a process uses the directory; contains its process ID
@@ -49,8 +49,9 @@ use super::{
     types::{EventType, Stored},
 };
 
-/// The number of revisions that are skipped after a power loss, so that an acknowledged but lost revision is never reused.
-const LOST_REVISIONS: u64 = 1_000_000;
+/// The number of revisions that are skipped after a power loss. A power loss can destroy writes that clients have already seen, and their
+/// revisions must never be reused.
+const REVISIONS_SKIPPED_AFTER_POWER_LOSS: u64 = 1_000_000;
 
 /// The size of the database's cache. It is small, because each block is read only once, at startup.
 const CACHE_BYTES: u64 = 1 << 20;
@@ -63,11 +64,11 @@ const JOURNAL_BYTES: u64 = 64 << 20;
 
 /// The open data directory.
 pub(super) struct Disk {
-    names: Arc<[String]>,
+    resource_names: Arc<[String]>,
     /// `None` once closed.
     database: Option<(Database, Keyspace)>,
     summary: Summary,
-    head: Arc<Mutex<HeadFile>>,
+    head_file: Arc<Mutex<HeadFile>>,
     sync: Sync,
     syncer: Syncer,
     failure_state: Arc<FailureState>,
@@ -96,29 +97,41 @@ impl Disk {
         check_names(names)?;
         let directory = Directory::claim(path)?;
         directory.finish_replacement()?;
-        let head = match HeadFile::open(&directory.head())? {
-            Some(head) if head.head.phase != Phase::Creating => head,
+        let head_file = match HeadFile::open(&directory.head_path())? {
+            Some(head_file) if head_file.head.phase != Phase::Creating => head_file,
             unfinished => create(&directory, unfinished.is_some())?,
         };
         let names: Arc<[String]> = names.into();
-        let backup = Backup::create(&directory.objects(), &directory.backup_path())
+        let backup = Backup::create(&directory.database_path(), &directory.backup_path())
             .map_err(|error| StoreError::io(&directory.backup_path(), "write", error))?;
-        let contents = match load::load(&directory.objects(), &names, head.head, accept_object) {
+        let contents = match load::load(&directory.database_path(), &names, head_file.head, accept_object) {
             Ok(contents) => contents,
             Err(error) => {
-                backup.restore().map_err(|error| StoreError::io(&directory.objects(), "restore", error))?;
+                backup
+                    .restore()
+                    .map_err(|error| StoreError::io(&directory.database_path(), "restore", error))?;
                 return Err(error);
             }
         };
         backup.discard().map_err(|error| StoreError::io(&directory.backup_path(), "remove", error))?;
-        let (head, summary) = finish_opening(&directory, &contents, head, first_revision)?;
-        let head = Arc::new(Mutex::new(head));
+        let (head_file, summary) = finish_opening(&directory, &contents, head_file, first_revision)?;
+        let head_file = Arc::new(Mutex::new(head_file));
         restrict_permissions(path).map_err(|error| StoreError::io(path, "restrict permissions of", error))?;
-        let syncer = Syncer::start(directory.objects(), Arc::clone(&head), Arc::clone(failure_state))?;
+        let syncer =
+            Syncer::start(directory.database_path(), Arc::clone(&head_file), Arc::clone(failure_state))?;
         let Contents { database, objects, .. } = contents;
         let database = Some((database, objects));
         let failure_state = Arc::clone(failure_state);
-        let disk = Self { names, database, summary, head, sync, syncer, failure_state, directory };
+        let disk = Self {
+            resource_names: names,
+            database,
+            summary,
+            head_file,
+            sync,
+            syncer,
+            failure_state,
+            directory,
+        };
         Ok(Opened { revision: summary.revision, disk })
     }
 }
@@ -127,30 +140,30 @@ impl Disk {
 fn finish_opening(
     directory: &Directory,
     contents: &Contents,
-    mut head: HeadFile,
+    mut head_file: HeadFile,
     first_revision: u64,
 ) -> Result<(HeadFile, Summary), StoreError> {
     let boot = head::boot_id();
-    let power_lost = head.head.phase == Phase::Open && (boot.is_none() || boot != head.head.boot);
+    let power_lost = head_file.head.phase == Phase::Open && (boot.is_none() || boot != head_file.head.boot);
     let mut summary = contents.summary;
-    summary.revision = match (summary.revision.max(head.head.committed), power_lost) {
+    summary.revision = match (summary.revision.max(head_file.head.committed), power_lost) {
         (0, _) => first_revision,
-        (reached, true) => reached + LOST_REVISIONS,
-        (reached, false) => reached,
+        (last_revision, true) => last_revision + REVISIONS_SKIPPED_AFTER_POWER_LOSS,
+        (last_revision, false) => last_revision,
     };
     let mut batch = contents.database.batch().durability(Some(PersistMode::SyncAll));
     batch.insert(&contents.objects, record::SUMMARY_KEY, summary.encode());
-    batch.commit().map_err(|error| StoreError::database(&directory.objects(), "write", error))?;
-    head.head = Head {
+    batch.commit().map_err(|error| StoreError::database(&directory.database_path(), "write", error))?;
+    head_file.head = Head {
         phase: Phase::Open,
         boot,
         committed: summary.revision,
         synced: summary.revision,
         digest: summary.digest,
     };
-    head.write()?;
-    head.sync()?;
-    Ok((head, summary))
+    head_file.write()?;
+    head_file.sync()?;
+    Ok((head_file, summary))
 }
 
 impl Backend for Disk {
@@ -169,7 +182,7 @@ impl Backend for Disk {
         }
         for Pending { event, superseded, .. } in changes {
             let object = &event.object;
-            let name = &self.names[usize::from(object.resource.0)];
+            let name = &self.resource_names[usize::from(object.resource.0)];
             let key = record::key(name, &object.namespace, &object.name);
             if let Some(previous) = &event.previous {
                 summary.remove(record::checksum_of(&key, previous));
@@ -206,11 +219,11 @@ impl Backend for Disk {
         }
         database.0.persist(PersistMode::SyncAll).map_err(|error| self.syncer.fail("sync", error))?;
         drop(database);
-        let mut head = self.head.lock();
-        head.head.phase = Phase::Closed;
-        head.head.synced = head.head.committed;
-        head.write()?;
-        head.sync()
+        let mut head_file = self.head_file.lock();
+        head_file.head.phase = Phase::Closed;
+        head_file.head.synced = head_file.head.committed;
+        head_file.write()?;
+        head_file.sync()
     }
 }
 
@@ -218,13 +231,13 @@ impl Disk {
     /// Records the committed revision in the head file. The transaction is already on disk and must not be undone, so a failure to write
     /// the head is only logged.
     fn record_committed(&mut self) {
-        let mut head = self.head.lock();
-        head.head.committed = self.summary.revision;
-        head.head.digest = self.summary.digest;
+        let mut head_file = self.head_file.lock();
+        head_file.head.committed = self.summary.revision;
+        head_file.head.digest = self.summary.digest;
         if self.sync == Sync::Always {
-            head.head.synced = self.summary.revision;
+            head_file.head.synced = self.summary.revision;
         }
-        if let Err(error) = head.write() {
+        if let Err(error) = head_file.write() {
             tracing::error!(%error, "failed to update the head file; loss of later writes would go undetected");
         }
     }
@@ -238,24 +251,25 @@ impl Drop for Disk {
     }
 }
 
-/// Initializes a new data directory, or one whose creation was interrupted.
+/// Initializes a data directory. `unfinished` is true if an earlier attempt to create the directory was interrupted.
 fn create(directory: &Directory, unfinished: bool) -> Result<HeadFile, StoreError> {
-    let objects = directory.objects();
-    if objects.exists() {
+    let database_path = directory.database_path();
+    if database_path.exists() {
         if !unfinished {
             return Err(StoreError::Corrupted {
-                path: directory.head(),
-                what: "the file is missing, but there are objects".to_owned(),
+                path: directory.head_path(),
+                what: "the file is missing, but the database exists".to_owned(),
             });
         }
-        std::fs::remove_dir_all(&objects).map_err(|error| StoreError::io(&objects, "remove", error))?;
+        std::fs::remove_dir_all(&database_path)
+            .map_err(|error| StoreError::io(&database_path, "remove", error))?;
     }
     let head = Head { phase: Phase::Creating, boot: head::boot_id(), committed: 0, synced: 0, digest: 0 };
-    let head = HeadFile::create(&directory.head(), head)?;
-    directory::private_directory(&objects)
+    let head_file = HeadFile::create(&directory.head_path(), head)?;
+    directory::private_directory(&database_path)
         .and_then(|()| directory::sync_directory(&directory.path))
-        .map_err(|error| StoreError::io(&objects, "create", error))?;
-    Ok(head)
+        .map_err(|error| StoreError::io(&database_path, "create", error))?;
+    Ok(head_file)
 }
 
 fn check_names(names: &[String]) -> Result<(), StoreError> {
@@ -267,7 +281,7 @@ fn check_names(names: &[String]) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Opens the database with small buffers, because it is written constantly but read only once.
+/// Opens the database with small buffers. Large buffers are not needed, because the database is read only once, at startup.
 fn open_database(path: &Path) -> fjall::Result<(Database, Keyspace)> {
     let database = Database::builder(path)
         .cache_size(CACHE_BYTES)

@@ -24,9 +24,9 @@ pub(super) fn open(path: &Path) -> Result<(Database, Keyspace), StoreError> {
         .map_err(|error| StoreError::database(path, "open", error))
 }
 
-/// Checks the parts of the keyspaces that fjall reads without a check.
+/// Validates the directory name and the manifest of each keyspace, because fjall reads both without validating them.
 ///
-/// Damage to those parts makes fjall panic while it holds a lock that its destructor needs, and that aborts the process.
+/// If either is damaged, fjall panics while it holds a lock. Its destructor needs the same lock, so the process aborts.
 fn verify_keyspaces(keyspaces: &Path) -> Result<(), StoreError> {
     // Read errors are ignored here: a new database has no keyspaces yet, and fjall itself reports a directory that cannot be read.
     for entry in fs::read_dir(keyspaces).into_iter().flatten().flatten() {

@@ -1,4 +1,5 @@
-//! The on-disk encoding of objects and of their summary: keys, values and checksums. This module does no I/O.
+//! The on-disk encoding of objects and of the [`Summary`]. Each is stored as a record, which is a key-value pair in the database. This
+//! module does no I/O.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
@@ -9,7 +10,7 @@ use crate::types::Stored;
 pub(super) const SUMMARY_KEY: &[u8] = b"\0summary";
 
 /// The length of the header that precedes the JSON: the revision, the creation revision and the checksum.
-const HEADER: usize = 24;
+const HEADER_BYTES: usize = 24;
 
 /// Builds an object's key: `resource NUL namespace NUL name`.
 pub(super) fn key(resource: &str, namespace: &str, name: &str) -> Vec<u8> {
@@ -47,7 +48,7 @@ pub(super) fn checksum_of(key: &[u8], stored: &Stored) -> u64 {
 
 /// The value of an object's record.
 pub(super) fn encode(stored: &Stored, checksum: u64) -> Vec<u8> {
-    let mut value = Vec::with_capacity(HEADER + stored.body.len());
+    let mut value = Vec::with_capacity(HEADER_BYTES + stored.body.len());
     value.extend_from_slice(&stored.revision.to_le_bytes());
     value.extend_from_slice(&stored.created_revision.to_le_bytes());
     value.extend_from_slice(&checksum.to_le_bytes());
@@ -65,7 +66,7 @@ pub(super) struct Record {
 
 /// Decodes a record and verifies its checksum, which also covers the key. The error describes the damage.
 pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<Record, &'static str> {
-    let (header, body) = value.split_at_checked(HEADER).ok_or("the record is too short")?;
+    let (header, body) = value.split_at_checked(HEADER_BYTES).ok_or("the record is too short")?;
     let [revision, created_revision, expected] = words(header).ok_or("the record is too short")?;
     if checksum(key, revision, created_revision, body) != expected {
         return Err("the record's checksum does not match");
@@ -110,7 +111,7 @@ impl Summary {
     pub(super) fn decode(value: &[u8]) -> Result<Self, &'static str> {
         let [revision, count, digest, expected] = words(value).ok_or("the summary has the wrong length")?;
         let mut hash = Xxh3::new();
-        hash.update(&value[..HEADER]);
+        hash.update(&value[..HEADER_BYTES]);
         if hash.digest() != expected {
             return Err("the summary's checksum does not match");
         }

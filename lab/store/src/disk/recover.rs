@@ -31,7 +31,7 @@ impl Disk {
             opening::close_with_timeout(database);
         }
         let replacement = self.directory.replacement_path();
-        let summary = match write_replacement(&replacement, &self.names, objects, revision) {
+        let summary = match write_replacement(&replacement, &self.resource_names, objects, revision) {
             Ok(summary) => summary,
             Err(error) => {
                 // Remove the partial database, because the disk may be short of space.
@@ -40,18 +40,18 @@ impl Disk {
             }
         };
         self.swap(&replacement)?;
-        let path = self.directory.objects();
+        let path = self.directory.database_path();
         let database = opening::open(&path)?;
         {
-            let mut head = self.head.lock();
-            head.head.committed = revision;
-            head.head.synced = revision;
-            head.head.digest = summary.digest;
-            head.write()?;
-            head.sync()?;
+            let mut head_file = self.head_file.lock();
+            head_file.head.committed = revision;
+            head_file.head.synced = revision;
+            head_file.head.digest = summary.digest;
+            head_file.write()?;
+            head_file.sync()?;
         }
         self.summary = summary;
-        self.syncer = Syncer::start(path, Arc::clone(&self.head), Arc::clone(&self.failure_state))?;
+        self.syncer = Syncer::start(path, Arc::clone(&self.head_file), Arc::clone(&self.failure_state))?;
         self.database = Some(database);
         Ok(())
     }
@@ -59,36 +59,36 @@ impl Disk {
     /// Moves the new database into the place of the failed database. If the process crashes at any point, the next startup finds either the
     /// new database or the failed database.
     fn swap(&self, replacement: &Path) -> Result<(), StoreError> {
-        let (path, failed) = (self.directory.objects(), self.directory.failed());
-        let io = |action| {
+        let (path, failed) = (self.directory.database_path(), self.directory.failed_path());
+        let io_error = |action| {
             let path = path.clone();
             move |error| StoreError::io(&path, action, error)
         };
         if path.exists() {
-            remove(&failed).map_err(io("remove the failed copy of"))?;
-            rename(&path, &failed).map_err(io("rename"))?;
+            remove(&failed).map_err(io_error("remove the failed copy of"))?;
+            rename(&path, &failed).map_err(io_error("rename"))?;
         }
-        rename(replacement, &path).map_err(io("replace"))?;
-        remove(&failed).map_err(io("remove the failed copy of"))
+        rename(replacement, &path).map_err(io_error("replace"))?;
+        remove(&failed).map_err(io_error("remove the failed copy of"))
     }
 }
 
 /// Writes a database with these objects, syncs it, and closes it.
 fn write_replacement(
     path: &Path,
-    names: &[String],
+    resource_names: &[String],
     objects: &[Arc<Stored>],
     revision: u64,
 ) -> Result<Summary, StoreError> {
-    let io = |error| StoreError::io(path, "write", error);
-    remove(path).map_err(io)?;
-    private_directory(path).map_err(io)?;
+    let io_error = |error| StoreError::io(path, "write", error);
+    remove(path).map_err(io_error)?;
+    private_directory(path).map_err(io_error)?;
     let (database, keyspace) = opening::open(path)?;
     let written = (|| {
         let mut summary = Summary { revision, ..Summary::default() };
         let (mut batch, mut bytes) = (database.batch(), 0);
         for object in objects {
-            let name = &names[usize::from(object.resource.0)];
+            let name = &resource_names[usize::from(object.resource.0)];
             let key = record::key(name, &object.namespace, &object.name);
             let checksum = record::checksum_of(&key, object);
             summary.add(checksum);
@@ -106,6 +106,6 @@ fn write_replacement(
     })();
     opening::close_with_timeout((database, keyspace));
     let summary = written.map_err(|error| StoreError::database(path, "write", error))?;
-    restrict_permissions(path).map_err(io)?;
+    restrict_permissions(path).map_err(io_error)?;
     Ok(summary)
 }

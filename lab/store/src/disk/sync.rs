@@ -1,4 +1,4 @@
-//! The background thread that syncs writes about once a second without blocking writers. This module also records disk failures.
+//! A background thread syncs the committed data about once a second, without blocking writers. This module also records disk failures.
 
 use std::{
     fs::File,
@@ -23,7 +23,7 @@ pub(super) struct Syncer {
 }
 
 struct SyncState {
-    objects: PathBuf,
+    database_path: PathBuf,
     state: Mutex<State>,
     wake: Condvar,
     failure_state: Arc<FailureState>,
@@ -37,32 +37,36 @@ struct State {
 }
 
 impl Syncer {
-    /// Starts the thread for the database in `objects`.
+    /// Starts the thread for the database in `database_path`.
     pub(super) fn start(
-        objects: PathBuf,
-        head: Arc<Mutex<HeadFile>>,
+        database_path: PathBuf,
+        head_file: Arc<Mutex<HeadFile>>,
         failure_state: Arc<FailureState>,
     ) -> Result<Self, StoreError> {
-        let shared =
-            Arc::new(SyncState { objects, state: Mutex::default(), wake: Condvar::new(), failure_state });
+        let shared = Arc::new(SyncState {
+            database_path,
+            state: Mutex::default(),
+            wake: Condvar::new(),
+            failure_state,
+        });
         let thread = thread::Builder::new()
             .name("store-sync".to_owned())
             .spawn({
                 let shared = Arc::clone(&shared);
-                move || run(&shared, &head)
+                move || run(&shared, &head_file)
             })
-            .map_err(|error| StoreError::io(&shared.objects, "sync", error))?;
+            .map_err(|error| StoreError::io(&shared.database_path, "sync", error))?;
         Ok(Self { shared, thread: Some(thread) })
     }
 
-    /// Remembers a failure of the disk and returns it.
-    pub(super) fn fail(&self, what: &'static str, error: fjall::Error) -> StoreError {
-        let error = StoreError::database(&self.shared.objects, what, error);
+    /// Records that `action` (such as "write") failed, so that later writes are rejected. Returns the failure as a `StoreError`.
+    pub(super) fn fail(&self, action: &'static str, error: fjall::Error) -> StoreError {
+        let error = StoreError::database(&self.shared.database_path, action, error);
         self.shared.record_failure(&error);
         error
     }
 
-    /// Returns the failure that causes writes to be rejected, if there was one.
+    /// Returns the first disk failure, if there was one. After a failure, all writes are rejected.
     pub(super) fn failure(&self) -> Option<StoreError> {
         let state = self.shared.state.lock();
         let cause = state.failure.clone()?;
@@ -84,11 +88,11 @@ impl Syncer {
 impl SyncState {
     fn record_failure(&self, error: &StoreError) {
         self.state.lock().failure.get_or_insert_with(|| error.to_string());
-        self.failure_state.begin(&error.to_string());
+        self.failure_state.record_failure(&error.to_string());
     }
 }
 
-fn run(shared: &SyncState, head: &Mutex<HeadFile>) {
+fn run(shared: &SyncState, head_file: &Mutex<HeadFile>) {
     loop {
         {
             let mut state = shared.state.lock();
@@ -99,34 +103,36 @@ fn run(shared: &SyncState, head: &Mutex<HeadFile>) {
                 return;
             }
         }
-        if let Err(error) = sync_once(&shared.objects, head) {
+        if let Err(error) = sync_once(&shared.database_path, head_file) {
             shared.record_failure(&error);
         }
     }
 }
 
 /// Syncs everything that was committed so far, and records that in the head file.
-fn sync_once(objects: &Path, head: &Mutex<HeadFile>) -> Result<(), StoreError> {
+fn sync_once(database_path: &Path, head_file: &Mutex<HeadFile>) -> Result<(), StoreError> {
     let (target, handle) = {
-        let head = head.lock();
-        if head.head.committed == head.head.synced {
+        let head_file = head_file.lock();
+        if head_file.head.committed == head_file.head.synced {
             return Ok(());
         }
-        (head.head.committed, head.handle()?)
+        (head_file.head.committed, head_file.handle()?)
     };
-    sync_journals(objects).map_err(|error| StoreError::io(objects, "sync", error))?;
+    sync_journals(database_path).map_err(|error| StoreError::io(database_path, "sync", error))?;
     {
-        let mut head = head.lock();
-        head.head.synced = head.head.synced.max(target);
-        head.write()?;
+        let mut head_file = head_file.lock();
+        head_file.head.synced = head_file.head.synced.max(target);
+        head_file.write()?;
     }
-    handle.sync_data().map_err(|error| StoreError::io(objects, "sync", error))
+    handle.sync_data().map_err(|error| StoreError::io(database_path, "sync", error))
 }
 
-/// Syncs the journal files through our own handles, because syncing through the database would block every writer. A journal that has
-/// disappeared needs no sync: the database has flushed it to table files, and it syncs those before it removes a journal.
-fn sync_journals(objects: &Path) -> io::Result<()> {
-    for path in journals(objects)? {
+/// Opens and syncs the journal files directly, because syncing through the database would block every writer.
+///
+/// A journal that has disappeared needs no sync. The database removes a journal only after writing its contents to table files and syncing
+/// those files.
+fn sync_journals(database_path: &Path) -> io::Result<()> {
+    for path in journals(database_path)? {
         match File::open(&path) {
             Ok(file) => file.sync_data()?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -1,5 +1,7 @@
-//! Tests of data directories that are locked, damaged, outdated, in another format or used by another program. Every rejection gives its
-//! reason and changes nothing.
+//! Tests of data directories that are locked, damaged, outdated, in another format or used by another program. Opening such a directory
+//! must fail with the reason, and must leave the directory unchanged.
+//!
+//! In `StoreError::LostWrites`, `found` is the last revision in the database, and `answered` is the last acknowledged revision.
 
 use std::{
     cell::Cell,
@@ -56,7 +58,7 @@ fn files(root: &Path) -> Vec<PathBuf> {
 }
 
 /// Returns the contents of the head file and of every file of the database.
-fn listing(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+fn file_contents(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = files(root);
     files.retain(|path| !path.ends_with("lock"));
     files.into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect()
@@ -84,13 +86,13 @@ fn journal(path: &Path) -> PathBuf {
 
 /// Returns a directory as `kill -9` leaves it: with everything that was passed to the operating system, but never closed.
 fn directory_after_kill(objects: usize) -> TempDir {
-    let (alive, dead) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let store = open(alive.path()).unwrap();
+    let (running, killed) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let store = open(running.path()).unwrap();
     for n in 0..objects {
         put(&store, &format!("p{n}"), 100);
     }
-    copy(alive.path(), dead.path());
-    dead
+    copy(running.path(), killed.path());
+    killed
 }
 
 fn edit_head(path: &Path, edit: impl FnOnce(&mut Head)) {
@@ -126,11 +128,13 @@ fn opening_a_locked_directory_reports_the_owning_process() {
 #[test]
 fn a_path_that_is_not_a_data_directory_is_rejected_unchanged() {
     let directory = TempDir::new().unwrap();
-    let file = directory.path().join("letter");
-    fs::write(&file, "dear").unwrap();
+    let file = directory.path().join("notes.txt");
+    fs::write(&file, "text").unwrap();
     assert!(matches!(open_error(&file), StoreError::NotADirectory { .. }));
     assert!(matches!(open_error(&file.join("below")), StoreError::NotADirectory { .. }));
-    assert!(matches!(open_error(directory.path()), StoreError::NotAStore { found, .. } if found == "letter"));
+    assert!(
+        matches!(open_error(directory.path()), StoreError::NotAStore { found, .. } if found == "notes.txt")
+    );
     assert_eq!(files(directory.path()), [file]);
     let fresh = directory.path().join("a/b/c");
     put(&open(&fresh).unwrap(), "p", 1);
@@ -160,7 +164,7 @@ fn an_interrupted_creation_is_restarted() {
 }
 
 #[test]
-fn a_newer_format_is_not_touched() {
+fn a_newer_format_is_rejected_and_left_unchanged() {
     let directory = directory_after_kill(1);
     let path = directory.path().join("head");
     let mut bytes = fs::read(&path).unwrap();
@@ -181,10 +185,10 @@ fn an_unsupported_database_format_is_distinguished_from_corruption(
 ) {
     let directory = directory_after_kill(1);
     fs::write(directory.path().join("objects/version"), marker).unwrap();
-    let before = listing(directory.path());
+    let before = file_contents(directory.path());
     let error = open_error(directory.path()).to_string();
     assert!(error.contains(message), "{error}");
-    assert_eq!(listing(directory.path()), before);
+    assert_eq!(file_contents(directory.path()), before);
 }
 
 #[test]
@@ -206,12 +210,12 @@ fn a_crash_between_two_renames_loses_nothing(#[values("found", "objects.failed")
 #[test]
 fn objects_of_a_resource_that_is_not_served_are_kept() {
     let directory = directory_after_kill(3);
-    let fewer = StoreOptions::in_memory(["services"]).with_data_dir(directory.path());
-    let error = Store::open(&fewer, NoIndex).err().unwrap();
+    let without_pods = StoreOptions::in_memory(["services"]).with_data_dir(directory.path());
+    let error = Store::open(&without_pods, NoIndex).err().unwrap();
     assert!(matches!(error, StoreError::UnknownResource { resource, .. } if resource == "pods"));
     assert_eq!(contents(&open(directory.path()).unwrap()).len(), 3);
-    let more = StoreOptions::in_memory(["services", "pods"]).with_data_dir(directory.path());
-    assert_eq!(Store::open(&more, NoIndex).unwrap().read(|view| view.count(ResourceId(1))), 3);
+    let with_pods = StoreOptions::in_memory(["services", "pods"]).with_data_dir(directory.path());
+    assert_eq!(Store::open(&with_pods, NoIndex).unwrap().read(|view| view.count(ResourceId(1))), 3);
 }
 
 #[rstest]
@@ -225,20 +229,23 @@ fn invalid_resource_names_are_rejected(#[case] names: &[&str]) {
 }
 
 #[test]
-fn a_missing_or_damaged_head_is_noticed() {
+fn a_missing_or_damaged_head_file_is_rejected() {
     let directory = directory_after_kill(1);
     let path = directory.path().join("head");
     let original = fs::read(&path).unwrap();
-    for (length, flip) in
+    for (length, flipped_index) in
         [(original.len(), 5), (original.len(), 14), (original.len(), 40), (63, 0), (10, 0), (0, 0)]
     {
         let mut bytes = original[..length].to_vec();
-        if let Some(byte) = bytes.get_mut(flip) {
+        if let Some(byte) = bytes.get_mut(flipped_index) {
             *byte ^= 4;
         }
         fs::write(&path, bytes).unwrap();
         let error = open_error(directory.path());
-        assert!(matches!(&error, StoreError::Corrupted { path: at, .. } if *at == path), "{error}");
+        assert!(
+            matches!(&error, StoreError::Corrupted { path: reported, .. } if *reported == path),
+            "{error}"
+        );
     }
     fs::remove_file(&path).unwrap();
     assert!(matches!(open_error(directory.path()), StoreError::Corrupted { .. }));
@@ -251,11 +258,11 @@ fn a_truncated_journal_is_rejected_and_left_unchanged() {
     let directory = directory_after_kill(20);
     let path = journal(directory.path());
     let original = fs::read(&path).unwrap();
-    for cut in [original.len() - 1, original.len() * 2 / 3, 1, 0] {
-        fs::write(&path, &original[..cut]).unwrap();
+    for length in [original.len() - 1, original.len() * 2 / 3, 1, 0] {
+        fs::write(&path, &original[..length]).unwrap();
         let error = open_error(directory.path());
         assert!(matches!(error, StoreError::LostWrites { answered: 21, .. }), "{error}");
-        assert_eq!(fs::read(&path).unwrap(), original[..cut]);
+        assert_eq!(fs::read(&path).unwrap(), original[..length]);
     }
     fs::write(&path, original).unwrap();
     assert_eq!(contents(&open(directory.path()).unwrap()).len(), 20);
@@ -302,21 +309,21 @@ fn opening_fails_if_writes_are_missing_and_the_machine_did_not_reboot() {
 
 /// Returns a directory whose database has grown enough to have table files, sealed journals and an active journal.
 fn large_directory() -> TempDir {
-    let (alive, dead) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let store = open(alive.path()).unwrap();
+    let (running, killed) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let store = open(running.path()).unwrap();
     for n in 0..1200_u32 {
         put(&store, &format!("p{}", n % 300), 16_000);
     }
     let removed = store.write(|tx| tx.delete(PODS, "", "p7", json!({"metadata": {"name": "p7"}})));
     removed.map_err(|error: crate::WriteError<ObjectError>| error).unwrap();
     store.close().unwrap();
-    copy(alive.path(), dead.path());
-    assert!(files(dead.path()).iter().any(|path| path.parent().unwrap().ends_with("tables")));
-    dead
+    copy(running.path(), killed.path());
+    assert!(files(killed.path()).iter().any(|path| path.parent().unwrap().ends_with("tables")));
+    killed
 }
 
-/// fjall does not verify its manifests. Some of the bit flips in this test would make fjall panic while it holds a lock that its destructor
-/// needs.
+/// The store must verify the manifests of the database (fjall), because fjall does not. Without that check, some of these bit flips would
+/// make fjall panic while it holds a lock. Its destructor needs the same lock, so the process would abort.
 #[test]
 fn a_damaged_manifest_is_rejected() {
     let directory = directory_after_kill(3);
@@ -328,7 +335,7 @@ fn a_damaged_manifest_is_rejected() {
         fs::write(&path, bytes).unwrap();
         let error = open_error(directory.path());
         assert!(
-            matches!(&error, StoreError::Corrupted { path: named, .. } if *named == path),
+            matches!(&error, StoreError::Corrupted { path: reported, .. } if *reported == path),
             "{at}: {error}"
         );
     }
@@ -344,7 +351,7 @@ fn a_foreign_directory_among_the_keyspaces_is_rejected() {
     let path = directory.path().join("objects/keyspaces/1.bak");
     fs::create_dir(&path).unwrap();
     let error = open_error(directory.path());
-    assert!(matches!(&error, StoreError::Corrupted { path: named, .. } if *named == path), "{error}");
+    assert!(matches!(&error, StoreError::Corrupted { path: reported, .. } if *reported == path), "{error}");
 }
 
 /// A way to damage a file.
@@ -353,32 +360,32 @@ enum Damage {
     /// The given bits of one byte are flipped.
     Flipped(u8),
     /// The file is truncated.
-    Cut,
-    /// This many bytes are zeroed, at most one disk block.
+    Truncated,
+    /// This many bytes are zeroed. The number is at most the size of a disk block.
     Zeroed(usize),
 }
 
 fn damage() -> impl Strategy<Value = Damage> {
     prop_oneof![
         (1..=255_u8).prop_map(Damage::Flipped),
-        Just(Damage::Cut),
+        Just(Damage::Truncated),
         prop_oneof![Just(64), Just(512), Just(4096)].prop_map(Damage::Zeroed),
     ]
 }
 
-/// Wherever a file is damaged, the store either reports the damage or has lost nothing. It never panics.
+/// After damage anywhere in any file, opening the store must either report the damage or load all objects intact. It must never panic.
 #[test]
 fn random_file_damage_is_reported_or_loses_no_data() {
     let pristine = large_directory();
     let before = contents(&open(pristine.path()).unwrap());
     assert_eq!(before.len(), 299);
-    let noticed = Cell::new(0);
+    let detected_count = Cell::new(0);
     let mut runner = proptest::test_runner::TestRunner::new(ProptestConfig {
         failure_persistence: None,
         ..ProptestConfig::with_cases(24)
     });
-    let anywhere = (any::<prop::sample::Index>(), any::<prop::sample::Index>(), damage());
-    let outcome = runner.run(&anywhere, |(file, at, damage)| {
+    let damage_cases = (any::<prop::sample::Index>(), any::<prop::sample::Index>(), damage());
+    let outcome = runner.run(&damage_cases, |(file, at, damage)| {
         let directory = TempDir::new().unwrap();
         copy(pristine.path(), directory.path());
         let all = files(directory.path());
@@ -390,20 +397,20 @@ fn random_file_damage_is_reported_or_loses_no_data() {
         let at = at.index(bytes.len());
         match damage {
             Damage::Flipped(bits) => bytes[at] ^= bits,
-            Damage::Cut => bytes.truncate(at),
+            Damage::Truncated => bytes.truncate(at),
             Damage::Zeroed(length) => {
                 let end = (at + length).min(bytes.len());
                 bytes[at..end].fill(0);
             }
         }
         fs::write(path, bytes).unwrap();
-        let damaged = listing(directory.path());
+        let damaged = file_contents(directory.path());
         match open(directory.path()) {
             Err(
                 StoreError::Corrupted { .. } | StoreError::LostWrites { .. } | StoreError::NewerFormat { .. },
             ) => {
-                noticed.set(noticed.get() + 1);
-                prop_assert!(listing(directory.path()) == damaged, "{path:?} at {at} was modified");
+                detected_count.set(detected_count.get() + 1);
+                prop_assert!(file_contents(directory.path()) == damaged, "{path:?} at {at} was modified");
             }
             Err(StoreError::Io { source, .. }) if source.kind() == std::io::ErrorKind::Unsupported => {
                 prop_assert!(path.ends_with("version"));
@@ -414,5 +421,5 @@ fn random_file_damage_is_reported_or_loses_no_data() {
         Ok(())
     });
     outcome.unwrap();
-    assert!(noticed.get() > 0);
+    assert!(detected_count.get() > 0);
 }

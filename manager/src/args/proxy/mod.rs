@@ -18,9 +18,9 @@ use crate::levels::Level;
 
 pub(crate) const HEALTH_PORT: u16 = 10256;
 pub(crate) const METRICS_PORT: u16 = 10249;
-/// The placeholder to which an empty bind address is parsed. It disables the server.
+/// The value that represents an empty bind address. An empty address turns off the health or metrics server.
 pub(crate) const DISABLED: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
-/// The placeholder to which an empty `--cluster-cidr` is parsed.
+/// The value that represents an empty `--cluster-cidr`.
 pub(crate) const NO_CIDR: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 32));
 
 /// Parses `IP:PORT`, `IP` or an empty string.
@@ -37,8 +37,8 @@ fn cidr(text: &str) -> Result<IpNet, ipnet::AddrParseError> {
 
 /// Makes `--vmodule` accept any value, because kube-proxy's values name Go source files. The proxy only notes that the flag was given.
 fn any_vmodule(arg: Arg) -> Arg {
-    let given = Level::new(Controller::ALL[0].into(), 0);
-    arg.value_name("LIST").help("Has no effect").value_parser(move |_: &str| Ok::<_, String>(given))
+    let placeholder = Level::new(Controller::ALL[0].into(), 0);
+    arg.value_name("LIST").help("Has no effect").value_parser(move |_: &str| Ok::<_, String>(placeholder))
 }
 
 /// Flags of `proxy`. A flag that is not set takes its value from the file in `--config`, or else its default.
@@ -108,7 +108,7 @@ pub struct RunningArgs {
     /// Address of /metrics; empty disables it (default 127.0.0.1:10249).
     #[arg(long, env = "SCM_METRICS_BIND_ADDRESS", value_parser = |text: &str| listen_address(text, METRICS_PORT), value_name = "ADDRESS")]
     pub metrics_bind_address: Option<SocketAddr>,
-    /// Exit if one of these addresses cannot be bound, instead of retrying.
+    /// Exit if the health or metrics address cannot be bound, instead of retrying.
     #[arg(long, env = "SCM_BIND_ADDRESS_HARD_FAIL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set, value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub bind_address_hard_fail: Option<bool>,
     /// Interval for detecting external rule changes and retrying failed updates (default 30s).
@@ -119,7 +119,7 @@ pub struct RunningArgs {
     pub min_sync_period: Option<GoDuration>,
 }
 
-/// One-off actions.
+/// One-off actions, which the command performs instead of running the proxy.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "One-off actions")]
 pub struct InsteadArgs {

@@ -1,4 +1,4 @@
-//! The flags of `proxy` that are kept as text, and parsed together with the configuration fields that they override.
+//! A table of further flags for `proxy`. Their values stay text here, and are parsed later together with the configuration file.
 
 use std::sync::LazyLock;
 
@@ -6,7 +6,7 @@ use clap::{Arg, ArgAction, ArgMatches};
 
 /// A flag's name, its value name, the configuration field that it overrides (or an empty string), and its help text.
 ///
-/// A field that starts with a dot is relative to the configuration section of the proxy mode, such as `iptables`.
+/// A field that starts with a dot belongs to the section of the proxy mode. In mode `iptables`, `.syncPeriod` means `iptables.syncPeriod`.
 type Row = (&'static str, &'static str, &'static str, &'static str);
 
 #[rustfmt::skip]
@@ -33,12 +33,12 @@ const GROUPS: [(&str, &[Row]); 6] = [
         ("iptables-min-sync-period", "DURATION", ".minSyncPeriod", "Same as --min-sync-period"),
         ("ipvs-sync-period", "DURATION", "ipvs.syncPeriod", "Same as --sync-period, in mode ipvs"),
         ("ipvs-min-sync-period", "DURATION", "ipvs.minSyncPeriod", "Same as --min-sync-period, in mode ipvs"),
-        ("probe-bind-address", "ADDRESS", "", "IP:PORT of /startupz, /readyz, /livez and /metrics, served also while another proxy has the node; off by default"),
+        ("probe-bind-address", "ADDRESS", "", "IP:PORT of /startupz, /readyz, /livez and /metrics, served even while another proxy manages the node; off by default"),
         ("oom-score-adj", "NUMBER", "oomScoreAdj", "OOM score adjustment of the process, from -1000 to 1000 [default: -999]"),
     ]),
     ("Connection tracking", &[
         ("conntrack-max-per-core", "NUMBER", "conntrack.maxPerCore", "Raise the conntrack limit to this many entries per CPU; 0 leaves it unchanged [default: 32768]"),
-        ("conntrack-min", "NUMBER", "conntrack.min", "Lower bound of that limit [default: 131072]"),
+        ("conntrack-min", "NUMBER", "conntrack.min", "Lower bound of the conntrack limit [default: 131072]"),
         ("conntrack-tcp-timeout-established", "DURATION", "conntrack.tcpEstablishedTimeout", "Idle timeout of TCP connections; 0 leaves it unchanged [default: 24h]"),
         ("conntrack-tcp-timeout-close-wait", "DURATION", "conntrack.tcpCloseWaitTimeout", "Timeout in CLOSE_WAIT; 0 leaves it unchanged [default: 1h]"),
         ("conntrack-tcp-be-liberal", "BOOL", "conntrack.tcpBeLiberal", "Accept out-of-window TCP segments"),

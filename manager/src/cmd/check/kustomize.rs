@@ -13,7 +13,7 @@ use crate::args::CheckArgs;
 /// The maximum number of characters of kubectl's error that are shown.
 const CAUSE_LENGTH: usize = 300;
 
-/// Why no kustomization can be checked.
+/// Why the kustomizations cannot be checked.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KustomizeError {
     #[error("{0}: {1}")]
@@ -27,7 +27,7 @@ pub(crate) enum KustomizeError {
 #[derive(Default)]
 pub(super) struct Kustomizations {
     pub all: Vec<Kustomization>,
-    /// The kustomizations that no other kustomization uses as a base.
+    /// The kustomizations that are not a base of another kustomization.
     pub top_level: Vec<Kustomization>,
 }
 
@@ -55,8 +55,7 @@ pub(super) fn find(
         let all = source::all_kustomizations(root, is_excluded)
             .map_err(|error| KustomizeError::Search(printable_path(root), error))?;
         let top_level = source::top_level(&all);
-        // Finding no kustomization is not an error if -f is given too, so one command works for repositories with and without
-        // kustomizations.
+        // If -f is given too, kustomizations are optional, so the same command works for every repository.
         if top_level.is_empty() && args.filename.is_empty() {
             return Err(KustomizeError::NotFound(printable_path(root)));
         }
@@ -68,7 +67,7 @@ pub(super) fn find(
     Ok(found)
 }
 
-/// Renders a kustomization. The inner error is kubectl's error message.
+/// Renders a kustomization. The outer error means that kubectl could not be run. The inner error says why kubectl failed.
 pub(super) async fn render(
     kustomization: &Kustomization,
     enable_helm: bool,
@@ -87,7 +86,7 @@ pub(super) async fn render(
     if !enable_helm && errors.contains("must specify --enable-helm") {
         return Ok(Err("it uses helmCharts; pass --enable-helm to render them".to_owned()));
     }
-    // Older versions of kustomize run `helm version -c`, and suggest that Helm is not installed when that fails.
+    // Older versions of kustomize run `helm version -c`. Helm 4 rejects that flag, and kustomize wrongly suggests that Helm is missing.
     if errors.contains("unknown shorthand flag: 'c'") {
         return Ok(Err("this kubectl cannot run Helm 4; put Helm 3 first on PATH".to_owned()));
     }
@@ -97,7 +96,7 @@ pub(super) async fn render(
 
 /// The canonical directories of the local charts that a kustomization and its bases render.
 ///
-/// The kustomization must have been rendered, which proves that its bases have no cycle.
+/// Call this only after rendering succeeded. Otherwise the bases may form a cycle, and the recursion would not end.
 pub(super) fn rendered_charts(kustomization: &Kustomization) -> HashSet<PathBuf> {
     let text = std::fs::read_to_string(kustomization.file()).unwrap_or_default();
     let content: Value = serde_saphyr::from_str(&text).unwrap_or_default();

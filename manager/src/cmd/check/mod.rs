@@ -40,9 +40,9 @@ pub(crate) enum CheckError {
     #[error("the check is incomplete: see \"Not read\" for {}; use --exclude to leave a path out", counted(*.0, "path"))]
     Incomplete(usize),
     #[error(
-        "nothing to check: the Services, if any, are in input that was not read; render charts with `helm template`, or pass --allow-empty"
+        "nothing to check: no Services found, and some input was not read; render charts with `helm template`, or pass --allow-empty"
     )]
-    OnlyUnread,
+    NoServicesAndUnreadInput,
     #[error("cannot list Services: {0}")]
     Forbidden(String),
     #[error("nothing to check: no Services found{0}; {1}, or pass --allow-empty")]
@@ -68,25 +68,25 @@ pub(crate) async fn run(args: &CheckArgs) -> Result<bool, CheckError> {
         args,
         client,
         report: CheckReport::default(),
-        failures: 0,
+        failed_paths: 0,
         has_services: false,
         has_pools: false,
-        lacks_pools: false,
+        has_input_without_pools: false,
     };
-    let is_only_batch = batches.len() == 1;
+    let is_only_input = batches.len() == 1;
     let mut reports = Vec::new();
     for batch in batches {
-        reports.push(run.check(sources.input(batch), &namespace, is_only_batch).await?);
+        reports.push(run.check(sources.input(batch), &namespace, is_only_input).await?);
     }
     run.report.merge_sets(reports, &|file| sources.is_rendered(file));
-    if run.has_pools && run.lacks_pools {
+    if run.has_pools && run.has_input_without_pools {
         run.report.add_unknown_pools();
     }
     let mut unread = sources.unread;
     // A file that is meant for another tool gives an error for each of its documents. Only the first error is kept.
     unread.dedup_by(|next, first| next.file == first.file && next.line.is_some());
     for unread in unread {
-        run.failures += usize::from(unread.is_failure);
+        run.failed_paths += usize::from(unread.is_failure);
         run.report.add_unread(unread.file, unread.line, unread.message);
     }
     run.finish()
@@ -98,13 +98,13 @@ struct Run<'a> {
     client: Option<Client>,
     report: CheckReport,
     /// The number of unread paths that make the check incomplete.
-    failures: usize,
+    failed_paths: usize,
     /// Whether any input has Services, in scope or not.
     has_services: bool,
     /// Whether any input has load balancer pools.
     has_pools: bool,
     /// Whether any input has LoadBalancer Services and no pool.
-    lacks_pools: bool,
+    has_input_without_pools: bool,
 }
 
 impl Run<'_> {
@@ -123,7 +123,7 @@ impl Run<'_> {
         &mut self,
         mut input: Input,
         namespace: &str,
-        is_only_batch: bool,
+        is_only_input: bool,
     ) -> Result<CheckReport, CheckError> {
         let args = self.args;
         let mut scope = Scope::default();
@@ -144,8 +144,8 @@ impl Run<'_> {
         let report = check(&snapshot, &scope, &question);
         self.has_services |= snapshot.index.namespaces.values().any(|contents| !contents.services.is_empty());
         self.has_pools |= snapshot.has_load_balancer_pools();
-        self.lacks_pools |= snapshot.has_load_balancers() && !snapshot.has_load_balancer_pools();
-        if is_only_batch {
+        self.has_input_without_pools |= snapshot.has_load_balancers() && !snapshot.has_load_balancer_pools();
+        if is_only_input {
             // The process is about to exit, and freeing a large snapshot takes a noticeable share of the run.
             std::mem::forget(snapshot);
         }
@@ -158,10 +158,10 @@ impl Run<'_> {
         let is_empty = report.services == 0 && !has_problems;
         let outcome = if args.fail_on.is_met(report) {
             Ok(false)
-        } else if self.failures > 0 {
-            Err(CheckError::Incomplete(self.failures))
+        } else if self.failed_paths > 0 {
+            Err(CheckError::Incomplete(self.failed_paths))
         } else if is_empty && !args.allow_empty && !report.unread.is_empty() {
-            Err(CheckError::OnlyUnread)
+            Err(CheckError::NoServicesAndUnreadInput)
         } else if is_empty && !args.allow_empty {
             Err(self.no_services())
         } else {
@@ -182,7 +182,7 @@ impl Run<'_> {
         outcome
     }
 
-    /// Describes what the run covered and what it left out. Each omission names the flag or command that controls it.
+    /// Describes what the run covered and what it left out. For each part that was left out, the text names the relevant flag or command.
     fn describe_scope(&self) -> String {
         let args = self.args;
         let (source, omitted) = match (&self.client, args.has_manifests()) {
@@ -244,7 +244,7 @@ async fn add_cluster(
         load::one_namespace(client, input, namespace).await?;
     }
     match input.snapshot().missing().find(|(kind, _)| *kind == Kind::Service) {
-        Some((_, why)) => Err(CheckError::Forbidden(why.to_owned())),
+        Some((_, reason)) => Err(CheckError::Forbidden(reason.to_owned())),
         None => Ok(()),
     }
 }

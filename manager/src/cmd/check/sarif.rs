@@ -22,9 +22,10 @@ pub(super) fn log(report: &CheckReport, is_complete: bool) -> Value {
         let location = json!({"physicalLocation": physical_location(&unread.file, unread.line)});
         json!({"level": "warning", "message": message(&unread.message), "locations": [location]})
     });
-    let unknown = gaps(report)
+    // A gap is a kind of object that the check lacked. `why` is the cause, and `means` is the consequence for the findings.
+    let gap_notes = gaps(report)
         .map(|gap| json!({"level": "note", "message": message(&format!("{}: {}; {}", gap.kind, gap.why, gap.means))}));
-    let notifications: Vec<Value> = unread.chain(unknown).collect();
+    let notifications: Vec<Value> = unread.chain(gap_notes).collect();
     json!({
         "$schema": SCHEMA,
         "version": "2.1.0",
@@ -57,7 +58,7 @@ fn physical_location(file: &str, line: Option<usize>) -> Value {
     json!({"artifactLocation": {"uri": uri}, "region": {"startLine": line.unwrap_or(1).max(1)}})
 }
 
-/// Builds a SARIF message and escapes its text, because in SARIF braces mark placeholders and `[text](address)` is a link.
+/// Builds a SARIF message. The text is escaped, because SARIF reads braces as placeholders and `[text](address)` as a link.
 fn message(text: &str) -> Value {
     json!({"text": text.replace('{', "{{").replace('}', "}}").replace("](", "] (")})
 }

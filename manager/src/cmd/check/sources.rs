@@ -19,9 +19,9 @@ pub(super) struct Unread {
     pub file: String,
     pub line: Option<usize>,
     pub message: String,
-    /// Whether the unread path fails the run. An unread Helm chart is not a failure, because no flag would make `-f` read it.
+    /// Whether the unread path fails the run. This is false for a Helm chart, because `-f` can never read charts.
     pub is_failure: bool,
-    /// Whether the path was skipped because no kustomization uses it. Such a path cannot explain why an object is missing from the input.
+    /// Whether the path was skipped because no kustomization uses it. Its objects would not be deployed, so the input is still complete.
     is_unused: bool,
 }
 
@@ -29,7 +29,7 @@ pub(super) struct Unread {
 pub(super) enum Batch {
     /// All objects of `-f`, as they were read.
     Whole(Box<Input>),
-    /// Some objects, and the definitions that they refer to.
+    /// A subset of the objects, together with the other objects that they refer to.
     Part(Box<Set>),
 }
 
@@ -38,8 +38,9 @@ pub(super) struct Sources<'a> {
     args: &'a CheckArgs,
     /// The namespace for manifests that do not specify a namespace.
     namespace: &'a str,
+    /// Divides the objects into the sets that are checked separately.
     layout: Layout,
-    /// The objects, in the order in which they were added to the layout. The objects of a dump are not kept.
+    /// The objects, in the order in which they were added to the layout. A cluster dump is checked as a whole, so its objects are not kept.
     objects: Vec<OwnedItem>,
     /// The files of the kustomizations that were rendered.
     rendered: HashSet<String>,
@@ -100,12 +101,12 @@ impl<'a> Sources<'a> {
                     set.objects().iter().map(|position| &self.objects[*position]).collect();
                 input.arrange(*set);
                 for item in items {
-                    // The error can be ignored, because an object is kept only if adding it succeeded when it was first read.
+                    // The error can be ignored. Each of these objects was already added to another input without an error.
                     let _ = self.add(&mut input, item.as_item());
                 }
                 if !self.args.from_server {
                     load::record_covered_kinds(&mut input, &Summary::default());
-                    // Services count as known even if the set has no Service, so that the set's routes to missing Services are reported.
+                    // Treat the list of Services as complete even if it is empty, so that routes to missing Services are reported.
                     input.snapshot().know(Kind::Service);
                 }
                 input
@@ -157,23 +158,23 @@ impl<'a> Sources<'a> {
         });
     }
 
-    /// Reads the files of `-f` that none of the kustomizations uses.
+    /// Reads the files of `-f`, except those that a kustomization uses.
     fn read_files(&mut self, kustomizations: &[Kustomization]) -> Result<Input, DumpError> {
         let args = self.args;
         let canonical = |path: &Path| path.canonicalize().ok();
         let used: HashSet<PathBuf> = kustomizations.iter().flat_map(Kustomization::files).collect();
         let folders: HashSet<PathBuf> =
             kustomizations.iter().filter_map(|kustomization| canonical(kustomization.directory())).collect();
-        let transforming = kustomizations.iter().filter(|kustomization| !kustomization.is_plain());
-        let transforming: HashSet<PathBuf> =
-            transforming.filter_map(|kustomization| canonical(kustomization.directory())).collect();
+        let transforming_folders = kustomizations.iter().filter(|kustomization| !kustomization.is_plain());
+        let transforming_folders: HashSet<PathBuf> =
+            transforming_folders.filter_map(|kustomization| canonical(kustomization.directory())).collect();
         let is_in = |paths: &HashSet<PathBuf>, path: &Path| {
             !paths.is_empty() && canonical(path).is_some_and(|path| paths.contains(&path))
         };
-        let is_left_out = |path: &Path| is_excluded(&args.exclude, path) || is_in(&used, path);
+        let is_excluded_or_used = |path: &Path| is_excluded(&args.exclude, path) || is_in(&used, path);
         let is_rendered = |path: &Path| is_in(&folders, path);
         let mut options = Options::default();
-        options.is_excluded = &is_left_out;
+        options.is_excluded = &is_excluded_or_used;
         options.is_rendered = &is_rendered;
         options.keep_going = true;
 
@@ -185,7 +186,7 @@ impl<'a> Sources<'a> {
             // Skip a file that lies in a kustomization's folder but is not listed there. The file may be a disabled patch, and its objects
             // would lack the namespace and labels that the kustomization adds.
             let folder = Path::new(item.file).ancestors().skip(1).find(|folder| !folder.ends_with("patches"));
-            if folder.is_some_and(|folder| is_in(&transforming, folder)) {
+            if folder.is_some_and(|folder| is_in(&transforming_folders, folder)) {
                 unlisted.insert(item.file.to_owned());
                 return Ok(());
             }
@@ -271,7 +272,7 @@ fn print_warnings(summary: &Summary) {
     tracing::info!(summary.objects, summary.skipped_files, summary.skipped_documents, "read the input");
 }
 
-/// Whether a pattern matches the last components of a path.
+/// Whether any of the patterns matches the end of a path. Only whole path components are compared.
 fn is_excluded(patterns: &[glob::Pattern], path: &Path) -> bool {
     let options = glob::MatchOptions { require_literal_separator: true, ..glob::MatchOptions::new() };
     let mut endings =

@@ -10,7 +10,8 @@ use service_controllers::words::counted;
 
 use crate::paint::{Paint, Style};
 
-/// Formats the findings, the gaps in the input, and then the summary. If the run found no problem, the text also states its scope.
+/// Formats the findings, what could not be read, and then the summary. If no finding is a problem, the text also includes `scope`, which
+/// describes what was checked.
 pub(super) fn report(report: &CheckReport, scope: &str, paint: Paint) -> String {
     let mut out = findings(&report.findings, paint);
     for unread in &report.unread {
@@ -33,8 +34,9 @@ pub(super) fn report(report: &CheckReport, scope: &str, paint: Paint) -> String 
     out
 }
 
-/// The gaps in the input, which are the facts that the check needed but could not read. Possible causes of failure that no manifest or
-/// object could show are left out.
+/// The gaps in the input: facts that the check needed but could not read. In a gap, `why` is the cause and `means` is the consequence.
+///
+/// The other entries of `report.unknown` are skipped. They describe possible faults that no manifest or object could reveal.
 pub(super) fn gaps(report: &CheckReport) -> impl Iterator<Item = &Unknown> {
     report.unknown.iter().filter(|unknown| !unknown.is_next_step() && unknown.kind != "Cluster")
 }
@@ -78,7 +80,7 @@ fn file_and_line(file: &str, line: Option<usize>) -> String {
     line.map_or_else(|| file.to_owned(), |line| format!("{file}:{line}"))
 }
 
-/// Groups the findings that differ only in their file and line. The groups are in the order of their first occurrence.
+/// Groups the findings that differ only in their file and line. The groups are ordered by their first finding.
 fn group_duplicates(findings: &[Diagnostic]) -> Vec<(&Diagnostic, Vec<String>)> {
     let mut groups = Vec::new();
     let mut positions = HashMap::new();

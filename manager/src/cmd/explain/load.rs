@@ -1,6 +1,9 @@
 //! Loads the objects for `check`, `explain`, `simulate` and the web UI, from files or from a server.
 //!
-//! Each kind is listed once, in one namespace where that is enough. A kind that is forbidden is recorded as unknown.
+//! Each kind is listed once, and only in one namespace if possible. A kind that the user may not list is recorded as unknown.
+//!
+//! The objects are collected in an `Input`, which contains a `Snapshot`. On these two types, a `know` method records that a kind was read,
+//! and a `miss` method records that something could not be read or was not found. The subject is the object or set of objects to explain.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -17,7 +20,7 @@ use crate::objects::dump::{self, DumpError, Summary};
 use crate::objects::live::{FetchError, Fetched, ObjectRequest, fetch};
 use crate::progress::Progress;
 
-/// The maximum number of pods fetched from other namespaces for a selector that matches nothing.
+/// If a selector matches no pod in its own namespace, other namespaces are searched. One search fetches at most this many pods.
 const MAX_PODS_IN_OTHER_NAMESPACES: usize = 200;
 /// The maximum number of selectors that are tried in other namespaces.
 const MAX_SEARCHES: usize = 20;
@@ -100,7 +103,7 @@ pub(in crate::cmd) fn add_files(target: &mut dyn Target, files: &[PathBuf]) -> R
     Ok(())
 }
 
-/// Records which kinds the files cover.
+/// Records which kinds the files cover. A kind is covered if the files show all of the cluster's objects of that kind.
 pub(in crate::cmd) fn record_covered_kinds(input: &mut Input, summary: &Summary) {
     for kind in Kind::ALL {
         // Even an empty list in a dump covers its kind, because it shows that the cluster has no such objects. A manifest does not cover
@@ -144,10 +147,10 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
     if matches!(subject, Subject::Address(_)) {
         use service_controllers::keys::{MANAGED_BY, SLICE_MANAGER};
         // The EndpointSlice controller's slices are skipped, because they list only pods, and the matching pods are already loaded.
-        let manual = format!("{MANAGED_BY}!={SLICE_MANAGER}");
+        let custom_slices = format!("{MANAGED_BY}!={SLICE_MANAGER}");
         loader
             .load_optional(vec![
-                ObjectRequest::all(Kind::EndpointSlice, None).selected("labelSelector", &manual),
+                ObjectRequest::all(Kind::EndpointSlice, None).selected("labelSelector", &custom_slices),
             ])
             .await;
     }
@@ -211,7 +214,7 @@ pub(in crate::cmd) async fn one_namespace(
     namespace: &str,
 ) -> Result<(), FetchError> {
     let loader = Loader::new(client, input);
-    loader.load([cluster_scoped(), namespaced(Some(namespace))].concat()).await?;
+    loader.load([cluster_scoped_requests(), namespaced_requests(Some(namespace))].concat()).await?;
     loader.load_pools().await;
     loader.load_related(Some(namespace)).await?;
     loader
@@ -220,17 +223,17 @@ pub(in crate::cmd) async fn one_namespace(
     Ok(())
 }
 
-/// Loads all Services, which the manifests in `input` may collide with or refer to, and the other objects of the
-/// namespaces that the manifests affect. Returns those namespaces.
+/// Loads the cluster's objects in the namespaces that the manifests in `input` affect, and returns those namespaces. Services are loaded
+/// from all namespaces, because the manifests may collide with or refer to any Service.
 pub(in crate::cmd) async fn context_of_manifests(
     client: &Client,
     input: &mut Input,
 ) -> Result<BTreeSet<String>, FetchError> {
     let loader = Loader::new(client, input);
-    loader.load(cluster_scoped()).await?;
+    loader.load(cluster_scoped_requests()).await?;
     loader.load_pools().await;
-    if let Fetched::Refused(why) = loader.fetch(&ObjectRequest::all(Kind::Service, None)).await? {
-        loader.target.lock().input().miss_related("Services of other namespaces", why);
+    if let Fetched::Refused(reason) = loader.fetch(&ObjectRequest::all(Kind::Service, None)).await? {
+        loader.target.lock().input().miss_related("Services of other namespaces", reason);
     }
     if loader.target.lock().input().snapshot().has_policy_manifests() {
         // If the Namespaces' labels cannot be read, the report states that pool membership was not checked.
@@ -239,7 +242,7 @@ pub(in crate::cmd) async fn context_of_manifests(
     }
     let namespaces = loader.target.lock().input().namespaces();
     for namespace in &namespaces {
-        loader.load(namespaced(Some(namespace))).await?;
+        loader.load(namespaced_requests(Some(namespace))).await?;
         loader.load_related(Some(namespace)).await?;
     }
     Ok(namespaces)
@@ -281,7 +284,7 @@ impl<'a> Loader<'a> {
                 Fetched::Whole => snapshot.know(query.kind),
                 Fetched::NotFound if query.is_one() => snapshot.know(query.kind),
                 Fetched::NotFound => snapshot.miss(query.kind, Snapshot::NOT_SERVED),
-                Fetched::Refused(why) => snapshot.miss(query.kind, why),
+                Fetched::Refused(reason) => snapshot.miss(query.kind, reason),
             }
         }
         Ok(())
@@ -296,14 +299,14 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Whether the server serves an API group. Authorization precedes routing, so a list can be forbidden even if its group is not
-    /// installed.
+    /// Whether the server serves an API group. A 403 for a list does not prove that the group exists, because the server checks
+    /// permissions before it looks up the group.
     async fn serves(&self, group: &str) -> bool {
         let query = Query::one("/apis", group);
         !matches!(source::fetch(self.client, &query, &mut |_: Item<'_>| Ok(())).await, Ok(Fetched::NotFound))
     }
 
-    /// Loads the load balancer pools. Most clusters have no such pools, and most users may not list them, so neither case is an error.
+    /// Loads the load balancer pools. It is common that a pool's CRD is missing or that the user may not list it, so neither is an error.
     async fn load_pools(&self) {
         let requests = pools::KINDS.map(|[group, version, kind, resource]| async move {
             let query = Query::list(format!("/apis/{group}/{version}/{resource}"));
@@ -318,7 +321,8 @@ impl<'a> Loader<'a> {
         self.look_for_announcers().await;
     }
 
-    /// Searches for an announcer pod if any Service has the condition Announced set to true.
+    /// If any Service has the condition `Announced=True`, checks that an announcer pod exists. Announcers answer ARP and NDP for load
+    /// balancer addresses.
     async fn look_for_announcers(&self) {
         if !self.target.lock().input().snapshot().expects_announcers() {
             return;
@@ -352,19 +356,19 @@ impl<'a> Loader<'a> {
             let fetched =
                 source::fetch(self.client, &query, &mut |item: Item<'_>| self.put(group, kind, item)).await;
             let is_extension = !matches!(group, "" | "apps" | "networking.k8s.io");
-            let why = match fetched {
+            let reason = match fetched {
                 // A forbidden list of Namespaces is not recorded here. Only pools need Namespaces, and the snapshot itself reports when a
                 // pool needs their labels.
-                Ok(Fetched::Refused(why))
+                Ok(Fetched::Refused(reason))
                     if kind != "Namespace" && (!is_extension || self.serves(group).await) =>
                 {
-                    why
+                    reason
                 }
-                // An extension whose server or conversion webhook is down must not prevent the diagnosis.
+                // The server or the conversion webhook of an API extension may be down. The command must still work in that case.
                 Err(error) if is_extension => error.to_string(),
                 other => return other.map(drop),
             };
-            self.target.lock().input().miss_related(kind, why);
+            self.target.lock().input().miss_related(kind, reason);
             Ok(())
         });
         try_join_all(requests).await?;
@@ -377,7 +381,7 @@ impl<'a> Loader<'a> {
     }
 }
 
-fn cluster_scoped() -> Vec<ObjectRequest> {
+fn cluster_scoped_requests() -> Vec<ObjectRequest> {
     let kinds = [
         Kind::Node,
         Kind::ServiceCidr,
@@ -389,13 +393,13 @@ fn cluster_scoped() -> Vec<ObjectRequest> {
     kinds.map(|kind| ObjectRequest::all(kind, None)).into()
 }
 
-fn namespaced(namespace: Option<&str>) -> Vec<ObjectRequest> {
+fn namespaced_requests(namespace: Option<&str>) -> Vec<ObjectRequest> {
     let kinds = [Kind::Service, Kind::Pod, Kind::EndpointSlice, Kind::Endpoints];
     let warnings = ObjectRequest::all(Kind::Event, namespace).selected("fieldSelector", "type=Warning");
     kinds.into_iter().map(|kind| ObjectRequest::all(kind, namespace)).chain([warnings]).collect()
 }
 
-/// Returns requests that search all namespaces for pods, one for each Service selector that matches no pod in `namespace`.
+/// Finds the Service selectors that match no pod in `namespace`. For each, returns a request that searches all namespaces for such pods.
 fn other_namespace_requests(snapshot: &Snapshot, namespace: &str) -> Vec<ObjectRequest> {
     let namespace_index = snapshot.index.namespace(namespace).filter(|_| snapshot.knows(Kind::Pod));
     let names = namespace_index.into_iter().flat_map(|namespace_index| namespace_index.services.keys());
@@ -412,8 +416,9 @@ fn other_namespace_requests(snapshot: &Snapshot, namespace: &str) -> Vec<ObjectR
 
 /// The first requests for a subject, which are sent concurrently.
 fn initial_requests(subject: &Subject) -> Vec<ObjectRequest> {
-    let named = |kind: &str, name: &str| format!("involvedObject.kind={kind},involvedObject.name={name}");
-    let ranges = || [Kind::ServiceCidr, Kind::ServicePool].map(|kind| ObjectRequest::all(kind, None));
+    let events_about =
+        |kind: &str, name: &str| format!("involvedObject.kind={kind},involvedObject.name={name}");
+    let range_requests = || [Kind::ServiceCidr, Kind::ServicePool].map(|kind| ObjectRequest::all(kind, None));
     match subject {
         Subject::Service { namespace, name } => {
             let in_namespace = Some(namespace.as_str());
@@ -428,23 +433,24 @@ fn initial_requests(subject: &Subject) -> Vec<ObjectRequest> {
                     .selected("fieldSelector", &format!("involvedObject.name={name}")),
                 ObjectRequest::all(Kind::NodePortRange, None),
             ];
-            queries.extend(ranges());
+            queries.extend(range_requests());
             queries
         }
         Subject::Selected { kind: Kind::Service, namespace, .. } => {
             let in_namespace = Some(namespace.as_str());
-            let of_namespace = [Kind::Service, Kind::Pod, Kind::EndpointSlice, Kind::Endpoints, Kind::Event];
+            let namespaced_kinds =
+                [Kind::Service, Kind::Pod, Kind::EndpointSlice, Kind::Endpoints, Kind::Event];
             let mut queries: Vec<ObjectRequest> =
-                of_namespace.map(|kind| ObjectRequest::all(kind, in_namespace)).into();
-            let of_cluster = [Kind::Node, Kind::NodePortRange, Kind::IpAddress, Kind::NodePort];
-            queries.extend(of_cluster.map(|kind| ObjectRequest::all(kind, None)));
-            queries.extend(ranges());
+                namespaced_kinds.map(|kind| ObjectRequest::all(kind, in_namespace)).into();
+            let cluster_scoped_kinds = [Kind::Node, Kind::NodePortRange, Kind::IpAddress, Kind::NodePort];
+            queries.extend(cluster_scoped_kinds.map(|kind| ObjectRequest::all(kind, None)));
+            queries.extend(range_requests());
             queries
         }
         Subject::Selected { namespace, .. } => {
-            let of_namespace = [Kind::Service, Kind::Pod, Kind::EndpointSlice, Kind::Event];
+            let namespaced_kinds = [Kind::Service, Kind::Pod, Kind::EndpointSlice, Kind::Event];
             let mut queries: Vec<ObjectRequest> =
-                of_namespace.map(|kind| ObjectRequest::all(kind, Some(namespace))).into();
+                namespaced_kinds.map(|kind| ObjectRequest::all(kind, Some(namespace))).into();
             queries.push(ObjectRequest::all(Kind::Node, None));
             queries
         }
@@ -455,7 +461,8 @@ fn initial_requests(subject: &Subject) -> Vec<ObjectRequest> {
                 ObjectRequest::all(Kind::Pod, in_namespace),
                 ObjectRequest::all(Kind::EndpointSlice, in_namespace),
                 ObjectRequest::all(Kind::Node, None),
-                ObjectRequest::all(Kind::Event, in_namespace).selected("fieldSelector", &named("Pod", name)),
+                ObjectRequest::all(Kind::Event, in_namespace)
+                    .selected("fieldSelector", &events_about("Pod", name)),
             ]
         }
         Subject::Slice { namespace, name } => {
@@ -467,7 +474,7 @@ fn initial_requests(subject: &Subject) -> Vec<ObjectRequest> {
                 ObjectRequest::all(Kind::Endpoints, in_namespace),
                 ObjectRequest::all(Kind::Node, None),
                 ObjectRequest::all(Kind::Event, in_namespace)
-                    .selected("fieldSelector", &named("EndpointSlice", name)),
+                    .selected("fieldSelector", &events_about("EndpointSlice", name)),
             ]
         }
         Subject::Address(ip) => {
@@ -477,7 +484,7 @@ fn initial_requests(subject: &Subject) -> Vec<ObjectRequest> {
                 ObjectRequest::all(Kind::Pod, None).selected("fieldSelector", &format!("status.podIP={ip}")),
                 ObjectRequest::all(Kind::Node, None),
             ];
-            queries.extend(ranges());
+            queries.extend(range_requests());
             queries
         }
         Subject::NodePort(_) => [Kind::Service, Kind::NodePort, Kind::NodePortRange, Kind::ServicePool]
@@ -488,14 +495,15 @@ fn initial_requests(subject: &Subject) -> Vec<ObjectRequest> {
             ObjectRequest::all(Kind::IpAddress, None),
             ObjectRequest::all(Kind::Service, None),
             ObjectRequest::all(Kind::Node, None),
-            ObjectRequest::all(Kind::Event, None).selected("fieldSelector", &named("ServiceCIDR", name)),
+            ObjectRequest::all(Kind::Event, None)
+                .selected("fieldSelector", &events_about("ServiceCIDR", name)),
         ],
-        Subject::All => [cluster_scoped(), namespaced(None)].concat(),
+        Subject::All => [cluster_scoped_requests(), namespaced_requests(None)].concat(),
     }
 }
 
-/// Returns the requests that can be built only once the Service is loaded: first the required ones, for its allocation records, and then
-/// the optional ones, such as the request for its pods' warning Events.
+/// Returns the requests that can be built only once the Service is loaded. The first list has the required requests, for IPAddress and
+/// NodePort objects. The second list has the optional requests, such as the request for the warning Events of the Service's pods.
 fn follow_up_requests(snapshot: &Snapshot) -> (Vec<ObjectRequest>, Vec<ObjectRequest>) {
     let (mut required, mut optional) = (Vec::new(), Vec::new());
     let Subject::Service { namespace, name } = snapshot.subject() else { return (required, optional) };
@@ -587,10 +595,10 @@ mod tests {
         assert!(unknown.contains(&("Node", "nodes is forbidden")), "{unknown:?}");
         assert!(unknown.contains(&("ServicePool", "the server does not have this kind")), "{unknown:?}");
         let mut requested = requested.lock().clone();
-        let all = requested.len();
+        let request_count = requested.len();
         requested.sort();
         requested.dedup();
-        assert_eq!(requested.len(), all, "{requested:?}");
+        assert_eq!(requested.len(), request_count, "{requested:?}");
         assert!(requested.contains(&"/apis/networking.k8s.io/v1/ipaddresses/10.96.0.9".to_owned()));
         assert!(!requested.iter().any(|path| path == "/api/v1/pods"), "{requested:?}");
     }
@@ -605,10 +613,10 @@ mod tests {
             let expected = if kind == Kind::Pod { ["a", "b"].as_slice() } else { &[] };
             assert_eq!(snapshot.selected(), expected);
             let mut requested = requested.lock().clone();
-            let all = requested.len();
+            let request_count = requested.len();
             requested.sort();
             requested.dedup();
-            assert_eq!(requested.len(), all, "{requested:?}");
+            assert_eq!(requested.len(), request_count, "{requested:?}");
         }
     }
 

@@ -1,4 +1,6 @@
-//! `explain`: reads objects from a cluster or from files, and prints their explanation from `service_controllers::explain`.
+//! `explain`: reads objects from a cluster or from files, passes them to `service_controllers::explain`, and prints the explanation.
+//!
+//! The subject is the object or set of objects that the user asks about. A `Question` holds the slice size limit and the current time.
 
 pub(super) mod load;
 mod range;
@@ -29,7 +31,7 @@ pub enum ExplainError {
     /// A request to the API server failed.
     #[error(transparent)]
     Fetch(#[from] FetchError),
-    /// `-A` was given with a subject other than all Services.
+    /// `-A` was given with a name or with another kind. It works only as `explain services -A`.
     #[error("--all-namespaces works only for services without a name: `explain services -A`")]
     AllNamespaces,
     /// The object does not exist.
@@ -48,7 +50,7 @@ pub enum ExplainError {
         /// The namespace.
         namespace: String,
     },
-    /// Objects of that kind cannot be read.
+    /// It is unknown whether the object exists, because objects of its kind cannot be read.
     #[error("cannot explain {what}: {why}")]
     Unknown {
         /// Its kind and name.
@@ -58,11 +60,11 @@ pub enum ExplainError {
     },
 }
 
-fn suggestion(what: &str, near: &[String]) -> String {
-    match near {
-        [] if what.contains('/') => "; check the name and the namespace".to_owned(),
+fn suggestion(object: &str, similar_names: &[String]) -> String {
+    match similar_names {
+        [] if object.contains('/') => "; check the name and the namespace".to_owned(),
         [] => "; check the name".to_owned(),
-        _ => format!("; did you mean {}?", service_client::source::printable(&near.join(" or "))),
+        _ => format!("; did you mean {}?", service_client::source::printable(&similar_names.join(" or "))),
     }
 }
 
@@ -82,16 +84,16 @@ pub(super) async fn run(args: ExplainArgs, flags: ExplainFlags) -> Result<(), Co
         }
     };
     // Invalid arguments are reported before any connection is made.
-    let mut offline = Snapshot::new(subject("default")?);
+    let mut file_snapshot = Snapshot::new(subject("default")?);
     let mut server = None;
     let mut input = if args.dump.is_empty() {
         let client = &*server.insert(cluster::connect_as_kubectl(&args.place, Watched::default()).await?);
         load::from_server(client, subject(client.default_namespace())?).await.map_err(ExplainError::from)?
     } else {
-        offline.keep_service_details();
+        file_snapshot.keep_service_details();
         let namespace =
-            offline.subject().namespace().or(args.namespace.as_deref()).unwrap_or("default").to_owned();
-        load::from_files(offline, &namespace, &args.dump).map_err(ExplainError::from)?
+            file_snapshot.subject().namespace().or(args.namespace.as_deref()).unwrap_or("default").to_owned();
+        load::from_files(file_snapshot, &namespace, &args.dump).map_err(ExplainError::from)?
     };
     input.set_node_port_range(flags.service_node_port_range);
     let snapshot = input.finish(jiff::Timestamp::now().as_second());
@@ -125,7 +127,8 @@ async fn in_other_namespaces(client: &kube::Client, subject: &Subject) -> Vec<St
     found
 }
 
-/// Converts the explanation of an address or port to JSON. Unless `certain` is true, the field `holding` is set to `Unknown`.
+/// Converts the explanation of an address or port to JSON. The field `holding` is the allocation state, such as `Free`. If `certain` is
+/// false, that field is set to `Unknown`.
 fn with_certainty(explanation: &impl Serialize, certain: bool) -> serde_json::Value {
     let mut value = serde_json::to_value(explanation).unwrap_or_default();
     if !certain {
@@ -233,7 +236,7 @@ struct ExplanationList<'a, T> {
     items: &'a [T],
 }
 
-/// The error for an object that the snapshot lacks, because it does not exist or because its kind could not be read.
+/// The error for an object that is missing from the snapshot. Either the object does not exist, or its kind could not be read.
 fn missing_object_error(snapshot: &Snapshot, kind: Kind, name: &str, near: Vec<String>) -> ExplainError {
     let what = format!("{} {name}", kind.name());
     let unknown = snapshot.missing().find(|(missing, _)| *missing == kind);

@@ -1,6 +1,8 @@
 //! Provides the web UI with explanations, in the same JSON that the command prints with `-o json`.
 //!
-//! Objects are loaded and plans are computed on blocking threads, with limited concurrency, so that explanations do not delay other tasks.
+//! Explanations are computed on blocking threads, with limited concurrency, so that they do not delay other tasks.
+//!
+//! `Later` is a boxed future, and `Refused` is an HTTP error response.
 
 use http::StatusCode;
 use jiff::Timestamp;

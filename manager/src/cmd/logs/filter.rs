@@ -1,4 +1,4 @@
-//! Selects the lines to print, including those that match only because of an earlier line.
+//! Selects the log lines to print. Whether a line is selected can depend on earlier lines.
 
 use std::net::IpAddr;
 
@@ -37,24 +37,25 @@ impl ProcessEvent {
     }
 }
 
-/// Chooses the lines that show when the controllers were not working, to be printed among an object's own lines.
+/// Chooses the lines that show when the controllers were not working. They are printed among the lines about the selected object.
 ///
 /// Between two lines about the object, each kind of event is printed at most twice, so a crash loop shows only its start and its end.
 /// Nothing is printed until the first line about the object arrives.
 #[derive(Debug, Default)]
 pub(super) struct Interruptions {
+    /// Whether a line about the object has arrived.
     has_matched: bool,
     /// The events that were printed since the object's last line.
     printed: Vec<ProcessEvent>,
     /// The latest unprinted line for each kind of event, oldest first.
     deferred: Vec<(ProcessEvent, Line)>,
-    /// The number of held lines that were dropped, because a later line for the same kind of event replaced them.
+    /// The number of deferred lines that were dropped, because a later line for the same kind of event replaced them.
     omitted: u64,
 }
 
 impl Interruptions {
     /// Takes a line that is not about the object, and returns it if it is to be printed now.
-    pub(super) fn offer(&mut self, line: Line) -> Option<Line> {
+    pub(super) fn print_now_or_defer(&mut self, line: Line) -> Option<Line> {
         let event = ProcessEvent::of(&line)?;
         if self.has_matched && self.deferred.is_empty() && !self.printed.contains(&event) {
             self.printed.push(event);
@@ -68,8 +69,8 @@ impl Interruptions {
         None
     }
 
-    /// Returns the lines to print before a line of the object.
-    pub(super) fn before_match(&mut self) -> Vec<Line> {
+    /// Records that a line about the object has arrived, and returns the deferred lines to print before that line.
+    pub(super) fn take_deferred(&mut self) -> Vec<Line> {
         self.has_matched = true;
         self.printed.clear();
         self.deferred.drain(..).map(|(_, line)| line).collect()
@@ -77,7 +78,7 @@ impl Interruptions {
 
     /// Returns the lines to print at the end of the input, and the number of lines that were omitted.
     pub(super) fn finish(mut self) -> (Vec<Line>, u64) {
-        (if self.has_matched { self.before_match() } else { Vec::new() }, self.omitted)
+        (if self.has_matched { self.take_deferred() } else { Vec::new() }, self.omitted)
     }
 }
 
@@ -85,7 +86,7 @@ impl Interruptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Match {
     Selected,
-    /// The line has the requested time and level, but is about another subject.
+    /// The line has the requested time and level, but another flag such as `--object` or `--controller` does not match it.
     OtherSubject,
     Excluded,
 }
@@ -96,21 +97,21 @@ pub(super) struct Filter {
     pub(super) selection: Selection,
     until: Option<Timestamp>,
     /// The conditions on the time and the level.
-    any_subject: Selection,
-    /// All conditions but `--object`.
-    any_object: Selection,
+    time_and_level: Selection,
+    /// The same conditions as in `selection`, except for `--object`.
+    without_object: Selection,
     address: Option<IpAddr>,
-    /// The last Service that had `address`. Its lines are still selected after it has released the address, because a client may keep using
-    /// the old address.
+    /// The last Service that had `address`. The Service's lines are still selected after it has released the address, because a client
+    /// may keep using the old address.
     holder: Option<String>,
 }
 
 impl Filter {
     pub(super) fn new(selection: Selection, until: Option<Timestamp>, address: Option<IpAddr>) -> Self {
-        let any_subject =
+        let time_and_level =
             Selection { since: selection.since, level: selection.level, ..Selection::default() };
-        let any_object = Selection { objects: None, ..selection.clone() };
-        Self { selection, until, any_subject, any_object, address, holder: None }
+        let without_object = Selection { objects: None, ..selection.clone() };
+        Self { selection, until, time_and_level, without_object, address, holder: None }
     }
 
     /// Classifies the next line of the log.
@@ -119,8 +120,8 @@ impl Filter {
             self.holder = line.object();
         }
         let is_about_holder = self.holder.is_some() && self.holder == line.object();
-        let conditions = if is_about_holder { &self.any_object } else { &self.selection };
-        if self.until.is_some_and(|until| line.time > until) || !self.any_subject.takes(line) {
+        let conditions = if is_about_holder { &self.without_object } else { &self.selection };
+        if self.until.is_some_and(|until| line.time > until) || !self.time_and_level.takes(line) {
             Match::Excluded
         } else if conditions.takes(line) {
             Match::Selected
@@ -154,12 +155,12 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_loop_is_reduced_to_its_start_and_its_end() {
+    fn only_the_first_and_last_lines_of_a_crash_loop_are_printed() {
         let mut interruptions = Interruptions::default();
-        let mut printed = interruptions.before_match();
+        let mut printed = interruptions.take_deferred();
         for attempt in 1..=100 {
-            printed.extend(interruptions.offer(line(&format!("ERROR failure {attempt}"))));
-            printed.extend(interruptions.offer(line("INFO leading")));
+            printed.extend(interruptions.print_now_or_defer(line(&format!("ERROR failure {attempt}"))));
+            printed.extend(interruptions.print_now_or_defer(line("INFO leading")));
         }
         let (last, omitted) = interruptions.finish();
         let messages: Vec<&str> = printed.iter().chain(&last).map(|line| line.message.as_str()).collect();

@@ -1,4 +1,4 @@
-//! Finds the one Service that `--timeline --object` refers to, and collects its history in a single pass over the log.
+//! Collects the history that `--timeline` draws. A single pass over the log both finds the Service of `--object` and builds its timeline.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -48,7 +48,7 @@ pub enum TimelineError {
     },
 }
 
-/// The Services with the lowest distance from the requested name.
+/// The Services whose names are closest to the requested name, each with its edit distance.
 #[derive(Debug, Default)]
 struct Candidates {
     closest: BTreeSet<(usize, String)>,
@@ -57,7 +57,8 @@ struct Candidates {
 
 impl Candidates {
     fn add(&mut self, distance: usize, service: String) {
-        if self.closest.iter().any(|(known, name)| *name == service && *known <= distance) {
+        if self.closest.iter().any(|(stored_distance, name)| *name == service && *stored_distance <= distance)
+        {
             return;
         }
         self.closest.retain(|(_, name)| *name != service);

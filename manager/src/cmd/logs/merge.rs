@@ -19,8 +19,8 @@ struct Input<'a> {
 
 pub(super) struct Merge<'a> {
     inputs: Vec<Input<'a>>,
-    /// The next entry of each input, by its time and the input's index. An unrecognized entry has no time and sorts
-    /// first, so a stack trace stays with the line before it.
+    /// The next entry of each input. The key is the entry's time and the input's index. An unrecognized entry has no time and sorts first,
+    /// so a stack trace stays with the line before it.
     next_entries: BTreeMap<(Option<Timestamp>, usize), Entry>,
     /// The inputs that have no entry in `next_entries`. They are read only when the next entry is requested, so that a line from a stream
     /// is printed without waiting for the line after it.

@@ -1,4 +1,4 @@
-//! `logs`: merges this program's logs from files or a stream, and prints the selected lines as they arrive, or draws a timeline.
+//! `logs`: merges this program's logs from files or a stream. It either prints the selected lines as they arrive, or draws a timeline.
 
 pub(super) mod drawing;
 mod filter;
@@ -65,7 +65,7 @@ pub enum SelectError {
         /// The selector.
         selector: String,
     },
-    /// The list is forbidden.
+    /// The user may not list the Services or pods.
     #[error("cannot list {kind} to resolve --selector: {why}")]
     Refused {
         /// The resource.
@@ -81,7 +81,7 @@ pub enum SelectError {
     Timeline(#[from] TimelineError),
 }
 
-/// Prints the selected lines or the timeline, and then notes about the input.
+/// Prints the selected lines or the timeline. Afterwards, prints any notes about the input.
 pub(super) async fn run(args: &LogsArgs, flags: LogsFlags, yaml: bool) -> Result<(), CommandError> {
     let (namespace, objects) = match &args.selector {
         Some(_) => {
@@ -125,7 +125,8 @@ fn print(
     Ok(())
 }
 
-/// Prints the selected lines of all files. Unrecognized lines, such as a panic message, are printed too unless a subject is selected.
+/// Prints the selected lines of all files. Unrecognized lines, such as a panic message, are printed too, unless the flags select a subject:
+/// an object, a namespace, a controller or a reconcile ID.
 fn print_lines<'a>(
     merge: &mut Merge<'a>,
     filter: &mut Filter,
@@ -134,7 +135,8 @@ fn print_lines<'a>(
     let mut out = BufWriter::new(io::stdout().lock());
     let (mut summary, progress) = (Summary::default(), Progress::new("lines read"));
     let has_subject = filter.selection.is_about_something();
-    // A program that parses the output expects only the lines that it selected.
+    // Interruptions are lines about the controllers' restarts and failures. Only text output includes them, because a program that parses
+    // the output expects only the lines that it selected.
     let shows_interruptions = matches!(format.form, Form::Text { .. }) && filter.selection.id.is_none();
     let mut interruptions = Interruptions::default();
     loop {
@@ -147,10 +149,10 @@ fn print_lines<'a>(
         progress.set(summary.read);
         match (entry, found) {
             (Ok(line), Match::Selected) => {
-                format.write(&mut out, interruptions.before_match().iter().chain([&line]))?;
+                format.write(&mut out, interruptions.take_deferred().iter().chain([&line]))?;
             }
             (Ok(line), Match::OtherSubject) if shows_interruptions => {
-                format.write(&mut out, &interruptions.offer(line))?;
+                format.write(&mut out, &interruptions.print_now_or_defer(line))?;
             }
             (Err(record), _) if !has_subject => {
                 out.write_all(format.prefix.as_bytes())?;
@@ -194,7 +196,7 @@ fn draw(
     text.map(drop).map_err(|error| SelectError::from(error).into())
 }
 
-/// Returns the last read error, after printing the others.
+/// Fails if an input could not be read. If several inputs failed, the last error is returned and the others are printed.
 fn check_inputs(merge: &mut Merge<'_>) -> Result<(), ReadError> {
     let Some(last) = merge.errors.pop() else { return Ok(()) };
     print_notes(merge.errors.iter().map(|error| format!("error: {error}")));
@@ -280,7 +282,7 @@ async fn resolve_selector(args: &LogsArgs) -> Result<(String, ObjectNames), Comm
         let request =
             ObjectRequest::all(kind, Some(&namespace)).selected("labelSelector", selector).metadata();
         let mut sink = |item: Item<'_>| {
-            let object: Named = serde_json::from_slice(item.json)?;
+            let object: NameOnly = serde_json::from_slice(item.json)?;
             names.push(ObjectName { namespace: Some(namespace.clone()), name: object.metadata.name });
             Ok(())
         };
@@ -294,14 +296,14 @@ async fn resolve_selector(args: &LogsArgs) -> Result<(String, ObjectNames), Comm
     Ok((namespace, names.into_iter().collect()))
 }
 
-/// An object of which only the name is read.
+/// The part of an object that holds its name.
 #[derive(Debug, Deserialize)]
-struct Named {
-    metadata: NamedMeta,
+struct NameOnly {
+    metadata: NameOnlyMetadata,
 }
 
 #[derive(Debug, Deserialize)]
-struct NamedMeta {
+struct NameOnlyMetadata {
     name: String,
 }
 

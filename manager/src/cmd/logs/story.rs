@@ -1,4 +1,4 @@
-//! The default output of `logs`: the time, the object and the decision, followed by the cause and the pods.
+//! The default output of `logs`. Each entry shows the time, the object and what the controller decided, followed by the cause and the pods.
 
 use std::fmt::Write as _;
 
@@ -35,7 +35,7 @@ const WIDE_ONLY_FIELDS: [&str; 11] = [
     "newest",
     "unconfirmed_ms",
 ];
-/// The fields that are also left out of a routine line about an object. A warning needs them to say where the problem is.
+/// The fields that are hidden in routine lines about an object. Warnings and errors show them, because they locate the problem.
 const FIELDS_HIDDEN_BELOW_WARN: [&str; 4] = ["controller", "slices", "objects", "rule"];
 const INDENT: &str = "    ";
 const CONTINUATION_INDENT: &str = "      ";
@@ -43,7 +43,7 @@ const CONTINUATION_INDENT: &str = "      ";
 /// Formats the lines of one log for a person.
 pub(super) struct HumanFormatter {
     paint: Paint,
-    /// The width of the terminal. In a pipe, nothing is wrapped and every entry has its date and level, for `grep` and `sort`.
+    /// The width of the terminal, or `None` for a pipe. To suit `grep` and `sort`, piped entries are not wrapped and have a date and level.
     width: Option<usize>,
     /// The date that was last printed as a heading. Only output to a terminal has such headings.
     date: Option<Date>,
@@ -100,7 +100,7 @@ impl HumanFormatter {
         labels.into_iter().filter_map(|(style, text)| Some((style, text?))).collect()
     }
 
-    /// Formats styled labels followed by a text, which is wrapped after `separator` where possible.
+    /// Formats the labels and then the text. If the text must be wrapped, it is preferably broken after `separator`.
     fn paragraph(&self, indent: &str, labels: &[(Style, String)], text: &str, separator: &str) -> String {
         let mut out = indent.to_owned();
         let mut used = indent.len();
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pipe_gets_whole_lines_with_the_date_and_level() {
+    fn piped_output_is_not_wrapped_and_includes_the_date_and_level() {
         let expected = "\
 2026-11-30T13:59:57.903Z  INFO demo/hello wrote slices: 2 endpoints no longer ready; 1 slice updated, 3/100 full
     because: pod web-1 not ready; endpoints: 1 of 3 ready
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_terminal_gets_wrapped_rows_and_each_date_once() {
+    fn terminal_output_is_wrapped_and_shows_each_date_once() {
         let later = ["2026-11-30T14:00:00Z  INFO stopping", "2026-12-01T00:00:00Z  INFO leading"];
         let expected = "\
 2026-11-30 (UTC)

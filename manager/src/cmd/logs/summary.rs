@@ -11,9 +11,9 @@ use crate::{args::LogsArgs, logs::Entry};
 
 /// The maximum number of controllers that a hint names.
 const HINTED_CONTROLLERS: usize = 20;
-/// How far a line's time may go backwards without a note, because the threads of one process can log slightly out of order.
+/// The threads of one process can log slightly out of order. A note about the order is printed only if time goes back by more than this.
 const TOLERATED_DISORDER: SignedDuration = SignedDuration::from_secs(1);
-/// journalctl prints these in place of a long or coloured message.
+/// The placeholders that journalctl prints instead of a long or coloured message.
 const JOURNAL_PLACEHOLDERS: [&str; 3] = [r#""MESSAGE":null"#, r#""MESSAGE" : null"#, " blob data]"];
 const FORMATS: &str = "expected this program's log in the format text, json or logfmt, either alone or within \
     the output of journalctl, a CRI runtime, Docker, kubectl logs, stern or grep";
@@ -56,7 +56,8 @@ impl<'a> Summary<'a> {
         }
     }
 
-    /// The lines about the input to print on standard error. `has_subject` means that unrecognized lines were skipped.
+    /// Returns the notes about the input, for standard error. `has_subject` is true if the flags select an object, a namespace, a
+    /// controller or a reconcile ID. In that case, unrecognized lines were skipped.
     pub(super) fn notes(&self, has_subject: bool) -> Vec<String> {
         let mut notes = Vec::new();
         if self.read == 0 {

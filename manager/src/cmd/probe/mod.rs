@@ -1,4 +1,4 @@
-//! `probe`: loads a Service, runs the connection tests that `service_controllers::probe` plans, and prints its verdict.
+//! `probe`: tests connections to a Service and prints the findings. `service_controllers::probe` plans the tests and evaluates the results.
 
 pub(super) mod objects;
 pub(super) mod pods;
@@ -33,7 +33,7 @@ use crate::paint::Paint;
 use crate::shutdown;
 use crate::trace::{self, TraceError};
 
-/// How long after `--timeout` the cluster removes the pods, so that the command's own error comes first.
+/// The cluster removes the pods this long after `--timeout`. The margin lets the command report its timeout while the pods still exist.
 const DEADLINE_MARGIN: Duration = Duration::from_secs(10);
 /// The time between two connections to a target. A burst could fill a small server's accept queue.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -146,8 +146,8 @@ fn dry_run(args: &ProbeArgs, plan: &Plan, template: &Template) -> String {
     format_output(format, &json!({"apiVersion": "v1", "kind": "List", "items": items}), String::new)
 }
 
-/// Creates the pods and collects their results. A signal never cancels the creation of a pod, because a request in flight could create the
-/// pod after the clean-up.
+/// Creates the pods and collects their results. A signal never cancels a create request, because the server could still process the request
+/// after the clean-up, and the pod would be left behind.
 async fn run_pods(
     args: &ProbeArgs,
     plan: &Plan,
@@ -171,7 +171,7 @@ async fn run_pods(
     };
     match recheck {
         Ok(recheck) => results.add_recheck(recheck),
-        // Without the second test, the findings name the backend as another possible cause.
+        // The probe still has a result, but its findings cannot rule out the backend as the cause.
         Err(error) => progress(&format!("warning: the endpoints were not tested again: {error}")),
     }
     Ok(results)
@@ -229,7 +229,7 @@ async fn handshake(addresses: &[SocketAddr]) -> Outcome {
     }
 }
 
-/// Writes a line to standard error. A closed pipe must not prevent the clean-up.
+/// Writes a line to standard error. Write errors are ignored, so that a closed pipe does not prevent the clean-up.
 pub(super) fn progress(line: &str) {
     let _ = writeln!(io::stderr(), "{}", printable(line));
 }

@@ -29,11 +29,11 @@ pub(super) async fn load(
     let mut objects = Objects::default();
     objects.service = service;
     objects.slices = slices(client, namespace, name).await?;
-    objects.nodes = optional(read(client, Query::list(Kind::Node.path(None))).await)?;
+    objects.nodes = none_if_forbidden(read(client, Query::list(Kind::Node.path(None))).await)?;
     if let (None, Some(selector)) = (&objects.nodes, selector) {
         let pods =
             Query::list(Kind::Pod.path(Some(namespace))).selected("labelSelector", &selector).first(MAX_PODS);
-        objects.pods = optional(read(client, pods).await)?.unwrap_or_default();
+        objects.pods = none_if_forbidden(read(client, pods).await)?.unwrap_or_default();
     }
     Ok(Some(objects))
 }
@@ -67,12 +67,12 @@ async fn read<T: DeserializeOwned>(client: &Client, query: Query) -> Result<Vec<
         service_controllers::objects::stored::from_slice(item.json).map(|object| found.push(object))
     };
     match source::fetch(client, &query, &mut keep).await? {
-        Fetched::Refused(why) => Err(ProbeError::Forbidden(why)),
+        Fetched::Refused(reason) => Err(ProbeError::Forbidden(reason)),
         Fetched::Whole | Fetched::NotFound => Ok(found),
     }
 }
 
-fn optional<T>(result: Result<T, ProbeError>) -> Result<Option<T>, ProbeError> {
+fn none_if_forbidden<T>(result: Result<T, ProbeError>) -> Result<Option<T>, ProbeError> {
     match result {
         Err(ProbeError::Forbidden(_)) => Ok(None),
         other => other.map(Some),

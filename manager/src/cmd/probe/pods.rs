@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{objects, progress};
 
-/// The interval at which the pods are polled. Waiting a few seconds for a few pods does not justify a watch, or the permission to watch.
+/// The interval at which the pods are polled. Polling is enough for a few pods and a few seconds, and it needs no permission to watch.
 const POLL: Duration = Duration::from_millis(400);
 
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +53,7 @@ impl PodError {
 const NEEDS_PODS: &str = "; probe needs to create, get and delete pods in the Service's namespace";
 const NEEDS_HOST_NETWORK: &str = "; --host-network needs a namespace with the privileged Pod Security level";
 const NEEDS_QUOTA: &str =
-    "; probe needs room in the ResourceQuota for one pod on each node, and --node chooses fewer";
+    "; probe needs room in the ResourceQuota for one pod on each node; choose fewer nodes with --node";
 const NEEDS_EPHEMERAL: &str = "; --inspect-backend needs permission to patch pods/ephemeralcontainers";
 
 fn request_error(
@@ -104,6 +104,7 @@ pub(crate) struct Pods<'a> {
     /// Whether the Job may exist. Like `started`, this field is set before the request is sent, because a failed request may still have
     /// taken effect.
     has_job: bool,
+    /// The number of pods for which a create request was sent.
     started: usize,
     job_uid: Option<String>,
 }
@@ -148,7 +149,7 @@ impl<'a> Pods<'a> {
     /// Checks that a task's pod can be created and removed, and creates the Job that will own the pods.
     pub(crate) async fn prepare(&mut self, task: &Task) -> Result<(), PodError> {
         self.choose_resources(task).await?;
-        // Nothing is created unless it can be removed. Deleting a pod that does not exist yet tests the permission to delete.
+        // Before creating anything, check that the user may delete pods. The check deletes a pod that does not exist yet.
         delete(&self.api, &self.template.pod_name(0))
             .await
             .map_err(request_error("delete pods", NEEDS_PODS))?;
@@ -158,9 +159,11 @@ impl<'a> Pods<'a> {
 
     /// Uses dry runs to find resource requests and limits that admission accepts.
     ///
-    /// The template's small requests fit on a busy node, but a LimitRange may reject them. A LimitRange with a minimum or a maximum also
-    /// has defaults, so a pod without resources is tried next. A LimitRange that only restricts the ratio of limit to request admits
-    /// requests that equal the limits, so those are tried last.
+    /// These are tried in order:
+    ///
+    /// 1. The template's small requests. They fit on a busy node, but a LimitRange may reject them.
+    /// 2. No requests or limits. A LimitRange with a minimum or a maximum then fills in its defaults.
+    /// 3. Requests that equal the limits. They satisfy a LimitRange that only restricts the ratio of limit to request.
     async fn choose_resources(&mut self, task: &Task) -> Result<(), PodError> {
         let dry_run = PostParams { dry_run: true, ..PostParams::default() };
         let error = match self.create_pod(&dry_run, self.next_pod(task)).await {
@@ -189,7 +192,7 @@ impl<'a> Pods<'a> {
         Ok(())
     }
 
-    /// Creates a task's pod after `edit` has changed its manifest, and returns its name.
+    /// Creates a task's pod and returns the pod's name. `edit` can change the manifest first.
     pub(crate) async fn start_edited(
         &mut self,
         task: &Task,
@@ -215,8 +218,8 @@ impl<'a> Pods<'a> {
         created.map(drop).map_err(request_error("create pods", NEEDS_PODS))
     }
 
-    /// Creates the Job that removes the pods if the command is killed, and returns its UID. If the API server rejects the Job, this returns
-    /// `None` and the probe continues without a Job.
+    /// Creates a Job to own the pods, and returns the Job's UID. If this command is killed, the cluster removes the pods together with the
+    /// Job. If the API server rejects the Job, this returns `None` and the probe continues without a Job.
     async fn create_job(&mut self) -> Result<Option<String>, PodError> {
         let mut job = self.template.job();
         self.add_labels(&mut job);
@@ -240,7 +243,7 @@ impl<'a> Pods<'a> {
         }
     }
 
-    /// Waits for the tasks that were started last.
+    /// Waits for the results of `tasks`, which must be the most recently started tasks.
     pub(super) async fn results(&self, plan: &Plan, tasks: &[Task]) -> Result<Results, PodError> {
         let first = self.started - tasks.len();
         let waits = tasks.iter().enumerate().map(|(index, task)| async move {
@@ -256,7 +259,7 @@ impl<'a> Pods<'a> {
         Ok(results)
     }
 
-    /// Runs a task in an ephemeral container of its backend pod.
+    /// Adds an ephemeral container to the backend pod that the task names, and runs the task in that container.
     pub(super) async fn inspect(
         &self,
         plan: &Plan,
@@ -324,10 +327,11 @@ impl<'a> Pods<'a> {
     }
 }
 
-/// Returns a container's termination message, or the reason why there will be none. Returns `None` while the outcome is still undecided.
+/// Returns a container's termination message, or an error if the container failed or cannot start. Returns `None` while the container is
+/// starting or running.
 fn container_outcome(pod: &str, status: &PodStatus, container: &str) -> Option<Result<String, PodError>> {
     let pod = pod.to_owned();
-    let why = |reason: &Option<String>, message: &Option<String>| {
+    let cause = |reason: &Option<String>, message: &Option<String>| {
         in_a_line(
             message
                 .as_deref()
@@ -348,13 +352,13 @@ fn container_outcome(pod: &str, status: &PodStatus, container: &str) -> Option<R
     }
     // The kubelet gives a reason if it rejects or evicts the pod.
     if status.phase.as_deref() == Some("Failed") && status.reason.is_some() {
-        return Some(Err(PodError::Failed { pod, why: why(&status.reason, &status.message) }));
+        return Some(Err(PodError::Failed { pod, why: cause(&status.reason, &status.message) }));
     }
     if let Some(end) = state.terminated {
-        return Some(Err(PodError::Container { pod, why: why(&end.reason, &end.message) }));
+        return Some(Err(PodError::Container { pod, why: cause(&end.reason, &end.message) }));
     }
     if let Some(waiting) = state.waiting {
-        let why = why(&waiting.reason, &waiting.message);
+        let why = cause(&waiting.reason, &waiting.message);
         return match waiting.reason.as_deref()? {
             "ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull" | "InvalidImageName" => {
                 Some(Err(PodError::Image { pod, why }))
@@ -365,7 +369,7 @@ fn container_outcome(pod: &str, status: &PodStatus, container: &str) -> Option<R
     }
     let condition =
         status.conditions.iter().flatten().find(|entry| entry.reason.as_deref() == Some("Unschedulable"))?;
-    Some(Err(PodError::Unschedulable { pod, why: why(&condition.reason, &condition.message) }))
+    Some(Err(PodError::Unschedulable { pod, why: cause(&condition.reason, &condition.message) }))
 }
 
 /// Deletes an object and its dependents, unless it is already gone.

@@ -45,8 +45,8 @@ fn table(connections: &[Connection], paint: Paint) -> String {
     for connection in connections {
         targets.entry(&connection.to).or_default().push(connection);
     }
-    let all = targets.len();
-    targets.retain(|_, row| all <= MAX_ROWS || row.iter().any(|connection| connection.failed > 0));
+    let target_count = targets.len();
+    targets.retain(|_, row| target_count <= MAX_ROWS || row.iter().any(|connection| connection.failed > 0));
 
     let heading =
         clients.iter().map(|client| (Style::Bold, client.to_string().trim_start_matches("a ").to_owned()));
@@ -57,8 +57,8 @@ fn table(connections: &[Connection], paint: Paint) -> String {
             .map(|client| cell(row.iter().find(|connection| connection.from == **client).copied()));
         rows.push([(Style::Plain, target.to_string())].into_iter().chain(cells).collect());
     }
-    match (targets.len(), all - targets.len()) {
-        (0, _) => format!("  Every client reached all of its targets ({all} in total).\n"),
+    match (targets.len(), target_count - targets.len()) {
+        (0, _) => format!("  Every client reached all of its targets ({target_count} in total).\n"),
         (_, 0) => paint.table(&rows),
         (_, hidden) => {
             format!("{}  Not shown: {} without a failure.\n", paint.table(&rows), counted(hidden, "target"))

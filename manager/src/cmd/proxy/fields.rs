@@ -1,5 +1,5 @@
-//! Holds configuration fields and flags as one set of values. Reading a value removes it from the set, so the values that remain at the end
-//! had no effect.
+//! Holds the proxy's flags and the fields of its configuration file as one set of values. Reading a value removes it from the set. Any
+//! value that is still in the set at the end has had no effect.
 
 use std::{collections::BTreeMap, str::FromStr, time::Duration};
 
@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use crate::args::{GoDuration, ProxyFlag};
 
-/// Fields of a KubeProxyConfiguration that may be left unread and are not in the flag table.
+/// Valid fields of a KubeProxyConfiguration that [`ProxyFlag::fields`] does not list. Without this list, these fields would be reported
+/// as unknown when they remain unread.
 const OTHER_FIELDS: [&str; 18] = [
     "clientConnection.acceptContentTypes",
     "detectLocal.bridgeInterface",
@@ -52,7 +53,7 @@ impl RawValue {
     }
 }
 
-/// Values by field path, such as `conntrack.min`. A flag without a field is kept as `--name`.
+/// The values, keyed by field path, such as `conntrack.min`. If a flag has no matching field, its key is its name, such as `--master`.
 #[derive(Debug)]
 pub(super) struct Fields {
     unread: BTreeMap<String, RawValue>,
@@ -67,7 +68,7 @@ impl Fields {
             json!({"apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "kind": "KubeProxyConfiguration"});
         let mut fields = Self { unread: BTreeMap::new(), ignored_gates: Vec::new(), effective };
         for (name, value) in document.and_then(Value::as_object).into_iter().flatten() {
-            // The configuration that the tool kind generates has a `metadata` field.
+            // The configuration that `kind` (Kubernetes in Docker) generates has a `metadata` field.
             if !matches!(name.as_str(), "apiVersion" | "kind" | "metadata") {
                 fields.flatten(name.escape_debug().to_string(), value);
             }

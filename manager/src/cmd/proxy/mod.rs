@@ -42,7 +42,7 @@ use resolve::{Action, Resolved, resolve};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CONFIG_POLL: Duration = Duration::from_secs(2);
-/// The delay before an edited configuration that failed its check is checked again. The cause may be temporary, such as an unreachable API
+/// If an edited configuration fails its check, it is checked again after this delay. The cause may be temporary, such as an unreachable API
 /// server.
 const CONFIG_RETRY: Duration = Duration::from_mins(1);
 /// The size limit of a ConfigMap.
@@ -99,7 +99,7 @@ pub enum ProxyError {
     Dump(#[from] DumpError),
 }
 
-/// Starts the log, which the configuration file can affect, and runs the command.
+/// Runs the command. The configuration file is loaded before logging starts, because the file can contain logging settings.
 pub(super) async fn run(args: ProxyArgs, flags: &[ProxyFlag]) -> Result<(), CommandError> {
     let loaded = load(&args, flags);
     trace::start(loaded.as_ref().map_or(&args.logging, |(resolved, _)| &resolved.logging), false, None)?;
@@ -177,7 +177,8 @@ fn read_config(file: &Path) -> io::Result<String> {
     Ok(text)
 }
 
-/// Completes when the configuration file has changed and the proxy would work after a restart.
+/// Waits until the configuration file has changed and the new configuration passes a check. The caller then exits, so that a restart
+/// applies the change.
 ///
 /// An edited ConfigMap reaches all nodes at the same time. If the proxies exited after a faulty edit, no node in the cluster would update
 /// its rules.
@@ -220,7 +221,7 @@ async fn check_restart(args: &ProxyArgs, flags: &[ProxyFlag]) -> Result<String, 
     Ok(text)
 }
 
-/// Fails if the back end is unusable, before the API server is contacted.
+/// Checks that the back end (nftables or iptables) is usable. This does not contact the API server.
 async fn check_backend(resolved: &Resolved) -> Result<(), ProxyError> {
     if resolved.options.backend == Backend::Iptables {
         IptablesSyncer::open(&[Family::V4]).await?;
@@ -252,7 +253,7 @@ async fn serve(resolved: Resolved) -> Result<(), CommandError> {
     Ok(agent::run_with(client, settings, options, registry, shutdown).await.map_err(ProxyError::from)?)
 }
 
-/// The part of the preflight that needs little memory, so that a serving proxy can run it too.
+/// Runs the first part of `--preflight`. This part needs little memory, so a running proxy also uses it to check an edited configuration.
 async fn check_settings(resolved: &Resolved) -> Result<(), CommandError> {
     check_backend(resolved).await?;
     let Resolved { settings, options, place, .. } = resolved;
@@ -277,6 +278,7 @@ fn failed_preflight(error: PreflightError) -> ProxyError {
 }
 
 async fn dry_run(args: &ProxyArgs, resolved: Resolved) -> Result<String, CommandError> {
+    // `args.instead` holds the flags of the one-off actions.
     let objects = match &args.instead.dump {
         Some(file) => dump::read(&crate::objects::dump::split_paths(file)),
         None => dump::fetch(cluster::connect_as_kubectl(resolved.place, Watched::default()).await?).await,

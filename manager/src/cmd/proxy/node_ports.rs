@@ -16,10 +16,11 @@ pub(super) struct NodePorts {
 
 impl NodePorts {
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let only = |keyword| items(text).all(|item| item == keyword);
+        let has_only = |keyword| items(text).all(|item| item == keyword);
+        // An empty list is invalid.
         items(text).next()?;
-        if only("primary") || only("all") {
-            let addresses = if only("all") { NodePortAddresses::All } else { NodePortAddresses::Primary };
+        if has_only("primary") || has_only("all") {
+            let addresses = if has_only("all") { NodePortAddresses::All } else { NodePortAddresses::Primary };
             return Some(Self { addresses, with_primary: false });
         }
         let (mut nets, mut with_primary) = (Vec::new(), false);

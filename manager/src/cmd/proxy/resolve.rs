@@ -57,7 +57,9 @@ pub(super) struct Resolved {
     pub(super) logging: LoggingArgs,
     pub(super) mode: &'static str,
     pub(super) oom_score_adj: i32,
+    /// The flags and fields that were given but have no effect.
     pub(super) ignored: Vec<String>,
+    /// The fields of the configuration file that this proxy does not recognize.
     pub(super) unknown: Vec<String>,
     pub(super) warnings: Vec<String>,
 }
@@ -69,9 +71,10 @@ pub(super) fn resolve(
     families: Vec<Family>,
 ) -> Result<Resolved, InvalidValue> {
     let mut fields = Fields::new(file);
-    let (of_section, others): (Vec<_>, Vec<_>) =
+    // A field path such as `.syncPeriod` is relative to the section of the proxy mode. Flags with such a path wait until the mode is known.
+    let (section_flags, other_flags): (Vec<_>, Vec<_>) =
         flags.iter().cloned().chain(typed_flags(args)).partition(|flag| flag.field.starts_with('.'));
-    for ProxyFlag { name, field, value } in others {
+    for ProxyFlag { name, field, value } in other_flags {
         fields.set(if field.is_empty() { format!("--{name}") } else { field.to_owned() }, name, value);
     }
     let mut options = Options::default();
@@ -83,9 +86,9 @@ pub(super) fn resolve(
             fields.read("--rule-layout", "kube-proxy", "kube-proxy or shared", |text| text.parse().ok())?;
     }
     // kube-proxy's default mode applies if the file or the flags were written for kube-proxy.
-    let inherited =
+    let is_from_kube_proxy =
         file.is_some() || flags.iter().any(|flag| flag.name == "master" || flag.name.starts_with(IPTABLES));
-    let default = if inherited { IPTABLES } else { options.backend.as_str() };
+    let default = if is_from_kube_proxy { IPTABLES } else { options.backend.as_str() };
     let expected = "iptables, nftables or ipvs; to replace another mode, add --proxy-mode=nftables";
     let mode = fields.read("mode", default, expected, |text| match text {
         "" | IPTABLES => Some(IPTABLES),
@@ -93,23 +96,23 @@ pub(super) fn resolve(
         IPVS => Some(IPVS),
         _ => None,
     })?;
-    // A file with only an `nftables` section was written for this proxy, whatever its mode.
+    // If the file has only an `nftables` section, it was written for this proxy. That section is then used, whichever mode is set.
     let only_nftables = file.is_some_and(|file| {
         file.get(IPTABLES).is_none()
             && file.get(NFTABLES).is_some()
             && (mode != IPVS || file.get(IPVS).is_none())
     });
     let section = if only_nftables { NFTABLES } else { mode };
-    for ProxyFlag { name, field, value } in of_section {
-        let of_iptables = field.starts_with(".masquerade") || name.starts_with(IPTABLES);
+    for ProxyFlag { name, field, value } in section_flags {
+        let uses_masquerade_section = field.starts_with(".masquerade") || name.starts_with(IPTABLES);
         fields.set(
-            format!("{}{field}", if of_iptables { masquerade_section(section) } else { section }),
+            format!("{}{field}", if uses_masquerade_section { masquerade_section(section) } else { section }),
             name,
             value,
         );
     }
     options.sysctls = conntrack(&mut fields)?;
-    let (node_port_addresses, warning) = frontends(&mut fields, mode, &mut options)?;
+    let (node_port_addresses, warning) = resolve_node_port_addresses(&mut fields, mode, &mut options)?;
     let mut warnings = Vec::from_iter(warning.map(str::to_owned));
     if mode == IPVS {
         warnings.extend(ipvs_options(&mut fields, &mut options)?);
@@ -125,7 +128,7 @@ pub(super) fn resolve(
     if fields.has(EXCLUDE_CIDRS) {
         match fields.read(EXCLUDE_CIDRS, json!([]), "comma-separated CIDRs", networks) {
             Ok(ranges) => options.ipvs.excluded = ranges,
-            // kube-proxy ignores the field in its other modes, so a working file can have any value.
+            // This is only a warning. Outside mode `ipvs`, kube-proxy ignores the field, so a file that works there may have any value.
             Err(error) => warnings.push(error.to_string()),
         }
     }
@@ -204,9 +207,9 @@ fn ipvs_scheduler(fields: &mut Fields, options: &mut Options) -> Result<Option<S
     let name = fields.read("ipvs.scheduler", "rr", "a name", |text| Some(text.to_owned()))?;
     let backend = options.backend;
     let equivalent = match name.as_str() {
-        // kube-proxy gives all endpoints the same weight.
+        // `wrr` is weighted round robin. It equals `rr` here, because kube-proxy gives all endpoints the same weight.
         "" | "rr" | "wrr" => Some(Scheduler::RoundRobin),
-        // kube-proxy makes `mh` hash the client's port too, which spreads connections as a random choice does.
+        // With kube-proxy, the hash of `mh` includes the client's port. Connections are therefore spread as if at random.
         "mh" | "random" => Some(Scheduler::Random),
         "sh" if backend == Backend::Nftables => Some(Scheduler::SourceHash),
         _ => None,
@@ -220,7 +223,7 @@ fn ipvs_scheduler(fields: &mut Fields, options: &mut Options) -> Result<Option<S
     }))
 }
 
-/// The given flags of [`ProxyArgs`], with the fields that they override.
+/// Returns the flags that are set in [`ProxyArgs`], each with the configuration field that it overrides.
 fn typed_flags(args: &ProxyArgs) -> impl Iterator<Item = ProxyFlag> {
     fn text(value: Option<impl ToString>) -> Option<String> {
         value.map(|value| value.to_string())
@@ -277,6 +280,7 @@ fn action(args: &ProxyArgs, fields: &mut Fields) -> Result<Action, InvalidValue>
     if fields.text("--version").is_some_and(|value| value == "true" || value == "raw") {
         return Ok(Action::Version);
     }
+    // `args.instead` holds the flags of the one-off actions.
     if args.instead.dry_run {
         return Ok(Action::DryRun);
     }
@@ -297,9 +301,9 @@ fn action(args: &ProxyArgs, fields: &mut Fields) -> Result<Action, InvalidValue>
     })
 }
 
-/// Decides on which addresses Services are reachable. Also returns a warning if `nodePortAddresses` lists loopback addresses that will not
-/// be served.
-fn frontends(
+/// Chooses the addresses that serve node ports, and whether external IPs are served.
+/// Also returns a warning if `nodePortAddresses` lists loopback addresses that will not be served.
+fn resolve_node_port_addresses(
     fields: &mut Fields,
     mode: &str,
     options: &mut Options,
@@ -343,7 +347,7 @@ fn settings(
     };
     let health = address("healthzBindAddress", "0.0.0.0", "--healthz-port", HEALTH_PORT)?;
     let metrics = address("metricsBindAddress", "127.0.0.1", "--metrics-port", METRICS_PORT)?;
-    // The name becomes part of a selector and of a table's name.
+    // The name is validated, because it becomes part of a label selector and of an nftables table name.
     let proxy_name = fields.read("--service-proxy-name", "", "a label value", |text| {
         let is_valid =
             text.len() < 64 && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
@@ -386,7 +390,7 @@ fn local_traffic(fields: &mut Fields) -> Result<LocalTraffic, InvalidValue> {
     let mode = fields.read("detectLocalMode", "ClusterCIDR", expected, |text| {
         DetectLocalMode::from_str(text, false).ok()
     })?;
-    // The name becomes a word of an nft or iptables script.
+    // The name is inserted into an nft or iptables script, so quotes and spaces are rejected.
     let interface = |text: &str| {
         let is_valid = text.chars().all(|c| c.is_ascii_graphic() && !"\"'\\/".contains(c));
         (is_valid && (1..16).contains(&text.len())).then(|| text.to_owned())

@@ -10,7 +10,7 @@ use crate::args::{Cli, Command};
 
 /// Resolves `flags` together with a configuration file that contains `fields`, or without a file if `fields` is empty. The file has two
 /// YAML documents, as kubeadm's files do.
-fn resolved(flags: &str, fields: &str) -> Result<Resolved, InvalidValue> {
+fn resolve_settings(flags: &str, fields: &str) -> Result<Resolved, InvalidValue> {
     let matches = Cli::command()
         .try_get_matches_from(["scm", "proxy"].into_iter().chain(flags.split_whitespace()))
         .unwrap();
@@ -25,15 +25,16 @@ fn resolved(flags: &str, fields: &str) -> Result<Resolved, InvalidValue> {
 #[test]
 fn flags_override_the_file() {
     let file = "clusterCIDR: '10.0.0.0/8, fd00::/64'\nhostnameOverride: Two\nnftables: {syncPeriod: 10s, masqueradeBit: 3}";
-    let settings = resolved("", file).unwrap().settings;
+    let settings = resolve_settings("", file).unwrap().settings;
     assert_eq!(
         (settings.node_name.as_str(), settings.rules.mark, settings.sync_period.as_secs()),
         ("two", 8, 10)
     );
     assert!(matches!(settings.rules.local_traffic, LocalTraffic::ClusterCidrs(nets) if nets.len() == 2));
-    let settings = resolved("--hostname-override=N1 --sync-period=1m --detect-local-mode=NodeCIDR", file)
-        .unwrap()
-        .settings;
+    let settings =
+        resolve_settings("--hostname-override=N1 --sync-period=1m --detect-local-mode=NodeCIDR", file)
+            .unwrap()
+            .settings;
     assert_eq!((settings.node_name.as_str(), settings.sync_period.as_secs()), ("n1", 60));
     assert_eq!(settings.rules.local_traffic, LocalTraffic::NodeCidr);
 }
@@ -43,14 +44,18 @@ fn flags_override_the_file() {
 #[case("''", 10, "nftables.masqueradeBit")]
 #[case("iptables", 10, "nftables.masqueradeBit")]
 #[case("nftables", 3, "iptables.masqueradeBit")]
-fn the_mode_selects_the_section(#[case] mode: &str, #[case] bit: u8, #[case] ignored: &str) {
-    let found = resolved(
+fn the_proxy_mode_selects_which_configuration_section_is_read(
+    #[case] mode: &str,
+    #[case] bit: u8,
+    #[case] ignored: &str,
+) {
+    let resolved = resolve_settings(
         "",
         &format!("mode: {mode}\niptables: {{masqueradeBit: 10}}\nnftables: {{masqueradeBit: 3}}"),
     )
     .unwrap();
-    assert_eq!((found.settings.rules.mark, found.options.backend), (1 << bit, Backend::Nftables));
-    assert_eq!(found.ignored, [ignored]);
+    assert_eq!((resolved.settings.rules.mark, resolved.options.backend), (1 << bit, Backend::Nftables));
+    assert_eq!(resolved.ignored, [ignored]);
 }
 
 #[rstest]
@@ -91,7 +96,7 @@ fn configurations_of_common_installers_get_the_defaults_of_mode_iptables(
     #[case] per_core: u32,
     #[case] established: u64,
 ) {
-    let Resolved { settings, options, unknown, .. } = resolved(flags, file).unwrap();
+    let Resolved { settings, options, unknown, .. } = resolve_settings(flags, file).unwrap();
     assert_eq!(
         (settings.rules.node_port_addresses, settings.sync_period.as_secs()),
         (NodePortAddresses::All, 30)
@@ -109,7 +114,7 @@ fn configurations_of_common_installers_get_the_defaults_of_mode_iptables(
 #[case("--proxy-mode=iptables --nodeport-addresses=10.0.0.0/8")]
 #[case("--proxy-mode=nftables --nodeport-addresses=0.0.0.0/0")]
 fn route_localnet_stays_off_unless_node_ports_need_it(#[case] flags: &str) {
-    assert!(!resolved(flags, "").unwrap().options.sysctls.route_localnet);
+    assert!(!resolve_settings(flags, "").unwrap().options.sysctls.route_localnet);
 }
 
 #[rstest]
@@ -128,16 +133,16 @@ fn node_ports_on_loopback_are_served_or_cause_a_warning(
     #[case] served: bool,
     #[case] warns: bool,
 ) {
-    let found = resolved(flags, "").unwrap();
-    assert_eq!((found.options.sysctls.route_localnet, !found.warnings.is_empty()), (served, warns));
+    let resolved = resolve_settings(flags, "").unwrap();
+    assert_eq!((resolved.options.sysctls.route_localnet, !resolved.warnings.is_empty()), (served, warns));
 }
 
 #[rstest]
 #[case("--feature-gates=AllowServiceExternalIPs=false", "")]
 #[case("", "featureGates: {AllowServiceExternalIPs: false}")]
-fn a_gate_turns_external_ips_off(#[case] flags: &str, #[case] file: &str) {
-    let found = resolved(flags, file).unwrap();
-    assert!(found.options.ignore_external_ips && found.ignored.is_empty(), "{found:?}");
+fn a_feature_gate_disables_external_ips(#[case] flags: &str, #[case] file: &str) {
+    let resolved = resolve_settings(flags, file).unwrap();
+    assert!(resolved.options.ignore_external_ips && resolved.ignored.is_empty(), "{resolved:?}");
 }
 
 #[rstest]
@@ -157,16 +162,16 @@ fn mode_ipvs_selects_the_default_scheduler(
     #[case] scheduler: Scheduler,
     #[case] warnings: usize,
 ) {
-    let found = resolved(flags, file).unwrap();
-    assert_eq!((found.options.scheduler, found.warnings.len()), (scheduler, warnings));
+    let resolved = resolve_settings(flags, file).unwrap();
+    assert_eq!((resolved.options.scheduler, resolved.warnings.len()), (scheduler, warnings));
 }
 
 #[test]
-fn mode_ipvs_has_its_own_periods_and_the_masquerade_settings_of_iptables() {
+fn mode_ipvs_reads_sync_periods_from_its_section_and_masquerading_from_the_iptables_section() {
     let file =
         "mode: ipvs\niptables: {masqueradeBit: 10, syncPeriod: 5s}\nipvs: {syncPeriod: 7s, strictARP: true}";
     let flags = "--masquerade-all --ipvs-min-sync-period=2s --iptables-min-sync-period=3s";
-    let Resolved { settings, options, ignored, .. } = resolved(flags, file).unwrap();
+    let Resolved { settings, options, ignored, .. } = resolve_settings(flags, file).unwrap();
     assert_eq!((settings.rules.mark, settings.rules.masquerade_all), (1 << 10, true));
     assert_eq!((settings.sync_period.as_secs(), settings.min_sync_period.as_secs()), (7, 2));
     assert_eq!(
@@ -179,25 +184,31 @@ fn mode_ipvs_has_its_own_periods_and_the_masquerade_settings_of_iptables() {
 
 #[test]
 fn the_ipvs_drain_is_configured_in_every_mode() {
-    let found =
-        resolved("--ipvs-drain-timeout=5m", "mode: nftables\nipvs: {excludeCIDRs: [10.0.0.0/8]}").unwrap();
-    assert_eq!(found.options.ipvs.timeout.as_secs(), 300);
-    assert_eq!(found.options.ipvs.excluded, ["10.0.0.0/8".parse::<ipnet::IpNet>().unwrap()]);
-    assert!(resolved("--ipvs-exclude-cidrs=all", "").unwrap().warnings[0].contains("--ipvs-exclude-cidrs"));
+    let resolved =
+        resolve_settings("--ipvs-drain-timeout=5m", "mode: nftables\nipvs: {excludeCIDRs: [10.0.0.0/8]}")
+            .unwrap();
+    assert_eq!(resolved.options.ipvs.timeout.as_secs(), 300);
+    assert_eq!(resolved.options.ipvs.excluded, ["10.0.0.0/8".parse::<ipnet::IpNet>().unwrap()]);
+    assert!(
+        resolve_settings("--ipvs-exclude-cidrs=all", "").unwrap().warnings[0]
+            .contains("--ipvs-exclude-cidrs")
+    );
 }
 
 #[test]
 fn the_deprecated_port_flags_apply() {
-    let settings = resolved("--healthz-port=1234 --metrics-port=0", "").unwrap().settings;
+    let settings = resolve_settings("--healthz-port=1234 --metrics-port=0", "").unwrap().settings;
     assert_eq!((settings.health, settings.metrics), ("0.0.0.0:1234".parse().ok(), None));
 }
 
 #[test]
 fn empty_values_and_addresses_without_ports_are_accepted() {
-    let settings =
-        resolved("--cluster-cidr= --metrics-bind-address= --cleanup=false", "healthzBindAddress: '::1'")
-            .unwrap()
-            .settings;
+    let settings = resolve_settings(
+        "--cluster-cidr= --metrics-bind-address= --cleanup=false",
+        "healthzBindAddress: '::1'",
+    )
+    .unwrap()
+    .settings;
     assert_eq!((settings.health, settings.metrics), ("[::1]:10256".parse().ok(), None));
     assert_eq!(settings.rules.local_traffic, LocalTraffic::Unknown);
 }
@@ -206,9 +217,9 @@ fn empty_values_and_addresses_without_ports_are_accepted() {
 fn ignored_and_unknown_settings_are_reported() {
     let file =
         "clusterCidr: 10.0.0.0/8\nconntrack: {max: 0}\nfeatureGates: {A: false}\nipvs: {strictARP: false}";
-    let found = resolved("--profiling --profiling=false --vmodule=proxier*=4", file).unwrap();
-    assert_eq!(found.ignored, ["featureGates.A", "--profiling", "--vmodule"]);
-    assert_eq!(found.unknown, ["clusterCidr", "conntrack.max"]);
+    let resolved = resolve_settings("--profiling --profiling=false --vmodule=proxier*=4", file).unwrap();
+    assert_eq!(resolved.ignored, ["featureGates.A", "--profiling", "--vmodule"]);
+    assert_eq!(resolved.unknown, ["clusterCidr", "conntrack.max"]);
 }
 
 #[rstest]
@@ -229,7 +240,7 @@ fn an_invalid_value_is_rejected_with_a_specific_message(
     #[case] file: &str,
     #[case] part: &str,
 ) {
-    let error = resolved(flags, file).unwrap_err().to_string();
+    let error = resolve_settings(flags, file).unwrap_err().to_string();
     assert!(error.contains(part), "{error}");
 }
 

@@ -1,4 +1,4 @@
-//! Loads the objects for a report from files or from an API server, and records which kinds are unknown.
+//! Loads the objects that `ranges` needs, from files or from an API server. It also records which kinds of objects could not be read.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ pub enum ListError {
     /// A request failed.
     #[error(transparent)]
     Fetch(#[from] FetchError),
-    /// Access to a required kind was denied, with the server's message.
+    /// The user may not list a required kind. The string is the server's message.
     #[error("{0}")]
     Denied(String),
 }
@@ -31,7 +31,7 @@ pub(super) struct Input {
     pub(super) objects: Objects,
     pub(super) pools: PoolObjects,
     pub(super) namespaces: Vec<Namespace>,
-    /// False if the input has no information about Services, as opposed to showing that there are none.
+    /// Whether the input shows which Services exist. An empty list of Services counts.
     pub(super) knows_services: bool,
     pub(super) notes: Vec<String>,
 }
@@ -68,7 +68,7 @@ pub(super) async fn from_server(client: &Client) -> Result<Input, ListError> {
             Fetched::Refused(message) => return Err(ListError::Denied(message)),
         }
     }
-    // Most clusters have no load balancer pools, and most users may not list them, so neither case is reported.
+    // It is common that the CRD of a load balancer pool is missing or that the user may not list it, so neither case is reported.
     for [group, version, _, resource] in pools::KINDS {
         let query = Query::list(format!("/apis/{group}/{version}/{resource}"));
         if let Err(error) = fetch(client, &query, &mut |item: Item<'_>| input.add(item)).await {
@@ -101,8 +101,8 @@ impl Input {
                 }
             }
             (group, kind) => {
-                if let Some(why) = misspelled_custom_kind(group, kind) {
-                    let note = format!("the object at {}:{} is left out. {why}", item.file, item.line);
+                if let Some(reason) = misspelled_custom_kind(group, kind) {
+                    let note = format!("the object at {}:{} is left out. {reason}", item.file, item.line);
                     self.notes.push(printable(&note).into_owned());
                 }
             }
@@ -123,6 +123,7 @@ impl Input {
         keep_last(&mut objects.pools, &mut self.notes);
     }
 
+    /// Adds notes about missing information. `covers(group, kind)` returns whether the input shows the objects of that kind.
     fn finish(mut self, covers: impl Fn(&str, &str) -> bool) -> Self {
         if covers("networking.k8s.io", "IPAddress") {
             self.objects.addresses.get_or_insert_default();

@@ -1,4 +1,7 @@
-//! The allocators' report, extended with pool violations and the kinds that the input does not cover.
+//! The report that `ranges` prints. It starts from the usage report of `service_allocators`, and adds the Services that violate a pool's
+//! rules and the kinds of objects that are missing from the input.
+//!
+//! A value is an IP address or a node port. After a value is released, it cools down: its pool waits before reusing it.
 
 use jiff::Timestamp;
 use serde::Serialize;
@@ -14,16 +17,16 @@ pub(super) struct FullReport {
     pub(super) ranges: Report,
     #[serde(rename = "poolValues")]
     pub(super) pool_values: Vec<PoolValues>,
-    /// The ranges and ServicePools that have no free value of some kind.
+    /// The ranges and ServicePools that have run out of addresses or ports.
     pub(super) full: Vec<Usage>,
     pub(super) violations: TruncatedList<Violation>,
     #[serde(rename = "loadBalancerPools")]
     pub(super) load_balancer_pools: Vec<PoolReport>,
-    /// Kinds that the input does not cover. Counts that depend on them are lower bounds.
+    /// The kinds of objects that are missing from the input. Any count that depends on these kinds may be too low.
     unknown: Vec<&'static str>,
 }
 
-/// The unallocated addresses or ports of one kind in a ServicePool.
+/// Counts the unallocated values in a ServicePool, for one type of value such as node ports.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct PoolValues {
@@ -32,12 +35,12 @@ pub(super) struct PoolValues {
     pub(super) free: u64,
     pub(super) reserved: u64,
     pub(super) cooling_down: u64,
-    /// The allocated and unallocated values of each band, for the table.
+    /// The usage of the lower and the upper part of the pool's range. It is shown only in the text output.
     #[serde(skip)]
     pub(super) bands: [BandUsage; 2],
 }
 
-/// Subtracts the values that are reserved or cooling down from the pools' free values. Returns the resulting counts for each pool and kind
+/// Subtracts the values that are reserved or cooling down from the pools' free values. Returns the resulting counts for each pool and type
 /// of value.
 fn split_free_values(
     report: &mut Report,
@@ -66,14 +69,14 @@ fn split_free_values(
     rows
 }
 
-/// An address or port that a pool, a reservation or an excluded range does not allow.
+/// A Service's address or port that conflicts with a pool, a reservation or an excluded range.
 #[derive(Debug, Serialize)]
 pub(super) struct Violation {
     pub(super) service: String,
     pub(super) reason: &'static str,
     pub(super) message: String,
     pub(super) remedy: &'static str,
-    /// Whether the pool permits this value because it has `fallback: Allowed`.
+    /// Whether the value is tolerated because the pool sets `fallback: Allowed`.
     pub(super) fallback: bool,
 }
 
@@ -94,7 +97,7 @@ impl FullReport {
             remedy: violation.remedy(),
             fallback: violation.is_fallback(),
         });
-        let known = [
+        let coverage = [
             ("Service", knows_services),
             ("IPAddress", objects.addresses.is_some()),
             ("ServiceCIDR", !objects.cidrs.is_empty()),
@@ -110,7 +113,11 @@ impl FullReport {
                 &namespaces,
                 now.as_second(),
             ),
-            unknown: known.into_iter().filter(|(_, known)| !known).map(|(kind, _)| kind).collect(),
+            unknown: coverage
+                .into_iter()
+                .filter(|(_, is_covered)| !is_covered)
+                .map(|(kind, _)| kind)
+                .collect(),
         }
     }
 

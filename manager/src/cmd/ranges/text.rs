@@ -1,7 +1,9 @@
 //! Formats a report on ranges as tables and sentences.
+//!
+//! Each range has two bands. Automatic allocation uses the upper band first, which leaves the lower band for explicit requests.
 
 use service_allocators::ranges::{BandUsage, ListDisplay, RangePreview};
-use service_api::crds::Fill;
+use service_api::crds::Fill as PoolUsage;
 use service_client::source::printable;
 
 use super::report::FullReport;
@@ -28,37 +30,39 @@ fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]
     rows.iter().map(line).chain([String::new()]).collect()
 }
 
-fn usage(band: BandUsage, known: bool) -> String {
+fn usage(band: BandUsage, is_use_known: bool) -> String {
     let size = u128::from(band.used) + u128::from(band.free);
-    if known { format!("{}/{size}", band.used) } else { format!("?/{size}") }
+    if is_use_known { format!("{}/{size}", band.used) } else { format!("?/{size}") }
 }
 
 fn tables(report: &FullReport) -> Vec<String> {
-    let services = report.knows("Service");
-    let addresses = services || report.knows("IPAddress");
-    let cidrs = report.ranges.service_cidrs.iter().map(|r| {
-        let is_full =
-            report.full.iter().any(|usage| usage.name == r.name && usage.span.as_ref() == Some(&r.cidr));
+    let knows_services = report.knows("Service");
+    let knows_addresses = knows_services || report.knows("IPAddress");
+    let cidrs = report.ranges.service_cidrs.iter().map(|range| {
+        let is_full = report
+            .full
+            .iter()
+            .any(|usage| usage.name == range.name && usage.span.as_ref() == Some(&range.cidr));
         [
-            r.name.clone(),
-            r.cidr.clone(),
-            if is_full { "Full".to_owned() } else { r.state.clone() },
-            usage(r.lower, addresses),
-            usage(r.upper, addresses),
+            range.name.clone(),
+            range.cidr.clone(),
+            if is_full { "Full".to_owned() } else { range.state.clone() },
+            usage(range.lower, knows_addresses),
+            usage(range.upper, knows_addresses),
         ]
     });
-    let ports = report.ranges.node_port_ranges.iter().map(|r| {
+    let ports = report.ranges.node_port_ranges.iter().map(|range| {
         [
-            r.name.clone(),
-            r.ports.clone(),
-            r.role.to_string(),
-            usage(r.lower, services),
-            usage(r.upper, services),
+            range.name.clone(),
+            range.ports.clone(),
+            range.role.to_string(),
+            usage(range.lower, knows_services),
+            usage(range.upper, knows_services),
         ]
     });
     let pools = report.pool_values.iter().map(|values| {
-        let [lower, upper] = values.bands.map(|band| usage(band, services));
-        let free = if services { values.free.to_string() } else { "?".to_owned() };
+        let [lower, upper] = values.bands.map(|band| usage(band, knows_services));
+        let free = if knows_services { values.free.to_string() } else { "?".to_owned() };
         [
             values.pool.clone(),
             values.kind.to_owned(),
@@ -71,9 +75,11 @@ fn tables(report: &FullReport) -> Vec<String> {
     });
     let balancers = report.load_balancer_pools.iter().map(|pool| {
         let [v4, v6] = [&pool.v4, &pool.v6].map(|fill| {
-            let band =
-                |fill: &Fill| BandUsage { used: fill.used.unsigned_abs(), free: fill.free.unsigned_abs() };
-            fill.as_ref().map_or_else(|| "-".to_owned(), |fill| usage(band(fill), services))
+            let band = |fill: &PoolUsage| BandUsage {
+                used: fill.used.unsigned_abs(),
+                free: fill.free.unsigned_abs(),
+            };
+            fill.as_ref().map_or_else(|| "-".to_owned(), |fill| usage(band(fill), knows_services))
         });
         [
             pool.name.clone(),
@@ -97,12 +103,16 @@ fn tables(report: &FullReport) -> Vec<String> {
     .concat()
 }
 
-fn sentences(full: &FullReport) -> Vec<String> {
-    let (report, mut lines) = (&full.ranges, shortages(full));
-    let cidrs =
-        report.service_cidrs.iter().map(|r| ("ServiceCIDR", &r.name, &r.cidr, &r.clashes, &r.blockers));
-    let ports =
-        report.node_port_ranges.iter().map(|r| ("NodePortRange", &r.name, &r.ports, &r.clashes, &r.blockers));
+fn sentences(full_report: &FullReport) -> Vec<String> {
+    let (report, mut lines) = (&full_report.ranges, shortages(full_report));
+    let cidrs = report
+        .service_cidrs
+        .iter()
+        .map(|range| ("ServiceCIDR", &range.name, &range.cidr, &range.clashes, &range.blockers));
+    let ports = report
+        .node_port_ranges
+        .iter()
+        .map(|range| ("NodePortRange", &range.name, &range.ports, &range.clashes, &range.blockers));
     for (kind, name, range, clashes, blockers) in cidrs.chain(ports) {
         lines.extend(clashes.iter().map(|clash| format!("{kind} {name} ({range}) {clash}.")));
         // The API server's own ranges are always in use, and are not meant to be removed.
@@ -118,24 +128,24 @@ fn sentences(full: &FullReport) -> Vec<String> {
             pool.faults.iter().map(|fault| punctuated(format!("ServicePool {}: {fault}", pool.name))),
         );
     }
-    for pool in &full.load_balancer_pools {
+    for pool in &full_report.load_balancer_pools {
         lines.extend(
             pool.faults.iter().map(|fault| punctuated(format!("{} {}: {fault}", pool.kind, pool.name))),
         );
     }
-    for found in &full.violations.first {
+    for found in &full_report.violations.first {
         let label = if found.fallback { "Fallback" } else { "Violation" };
         lines.push(format!("{label}: Service {}: {}; {}.", found.service, found.message, found.remedy));
     }
-    if let hidden @ 1.. = full.violations.count - full.violations.first.len() {
+    if let hidden @ 1.. = full_report.violations.count - full_report.violations.first.len() {
         lines.push(format!("Violations and fallbacks not shown: {hidden}; raise --show to list them."));
     }
     if report.outside.count > 0 {
         lines.push(format!("Outside every range: {}.", ListDisplay(&report.outside)));
     }
-    for outlook in &report.outlook {
-        lines.extend(effects(outlook, full.knows("Service")));
-        lines.extend(outlook.clashes.iter().map(|clash| format!("{} {clash}.", outlook.range)));
+    for preview in &report.outlook {
+        lines.extend(effects(preview, full_report.knows("Service")));
+        lines.extend(preview.clashes.iter().map(|clash| format!("{} {clash}.", preview.range)));
     }
     lines.extend(report.notes.iter().map(|note| punctuated(format!("Note: {note}"))));
     lines
@@ -146,7 +156,7 @@ fn shortages(report: &FullReport) -> Vec<String> {
     let mut lines: Vec<String> = report.full.iter().map(|usage| usage.message.clone()).collect();
     for pool in &report.load_balancer_pools {
         for (family, fill) in [("IPv4", &pool.v4), ("IPv6", &pool.v6)] {
-            if let Some(Fill { used: used @ 1.., free: 0, .. }) = fill {
+            if let Some(PoolUsage { used: used @ 1.., free: 0, .. }) = fill {
                 lines.push(format!(
                     "{} {} is full: {used} of {used} {family} addresses are assigned.",
                     pool.kind, pool.name
@@ -162,20 +172,21 @@ fn punctuated(text: String) -> String {
     if text.ends_with('?') { text } else { text + "." }
 }
 
-fn effects(outlook: &RangePreview, knows_services: bool) -> Vec<String> {
-    let range = &outlook.range;
-    if let Some(fault) = &outlook.fault {
+/// Describes what would happen with the range in `--if-cidr` or `--if-node-port-range`.
+fn effects(preview: &RangePreview, knows_services: bool) -> Vec<String> {
+    let range = &preview.range;
+    if let Some(fault) = &preview.fault {
         return vec![punctuated(format!("{range} is not a valid range: {fault}"))];
     }
     if !knows_services {
         return vec![format!("With {range}: the effect on Services is unknown.")];
     }
-    let (lower, upper) = (usage(outlook.lower, true), usage(outlook.upper, true));
+    let (lower, upper) = (usage(preview.lower, true), usage(preview.upper, true));
     vec![
         format!("With {range}: {lower} of the lower band and {upper} of the upper band are used."),
-        match outlook.moves.count {
+        match preview.moves.count {
             0 => format!("With {range}: no Service has to change."),
-            count => format!("With {range}: {count} would be out of range: {}.", ListDisplay(&outlook.moves)),
+            count => format!("With {range}: {count} would be out of range: {}.", ListDisplay(&preview.moves)),
         },
     ]
 }

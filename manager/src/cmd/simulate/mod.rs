@@ -35,7 +35,7 @@ pub enum SimulateError {
     /// A request failed.
     #[error(transparent)]
     Fetch(#[from] FetchError),
-    /// A finding has the severity given by `--fail-on`.
+    /// A finding has at least the severity given by `--fail-on`.
     #[error("the simulation has findings at or above the --fail-on severity")]
     Findings,
 }
@@ -68,16 +68,17 @@ pub(super) async fn run(args: SimulateArgs, flags: SimulateFlags) -> Result<(), 
     simulator.input().set_node_port_range(flags.service_node_port_range);
     let filter = ServiceFilter { namespace: args.namespace, selector: args.selector };
     let progress = Progress::new("Services planned");
-    let (simulation, checked) =
+    let (simulation, check_report) =
         simulator.run_and_check(&filter, jiff::Timestamp::now().as_second(), &|| progress.add(1));
     drop(progress);
     let paint = Paint::of(args.color);
     let text = || {
-        check::text::findings(&checked.findings, paint) + &text::render(&simulation, paint, args.show.get())
+        check::text::findings(&check_report.findings, paint)
+            + &text::render(&simulation, paint, args.show.get())
     };
-    let report = Report { simulation: &simulation, findings: &checked.findings };
+    let report = Report { simulation: &simulation, findings: &check_report.findings };
     to_stdout(&format_output(args.output, &report, text)).map_err(CommandError::Output)?;
-    if flags.fail_on.is_met(&checked) { Err(SimulateError::Findings.into()) } else { Ok(()) }
+    if flags.fail_on.is_met(&check_report) { Err(SimulateError::Findings.into()) } else { Ok(()) }
 }
 
 async fn load_simulator(

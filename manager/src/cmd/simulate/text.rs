@@ -9,7 +9,7 @@ use service_controllers::words::counted;
 
 use crate::paint::{Paint, Style};
 
-/// Formats every step, followed by the gaps in the input.
+/// Formats every step of the simulation. A last section lists the information that was missing from the input.
 pub(super) fn render(simulation: &Simulation, paint: Paint, max_rows: usize) -> String {
     let mut out = String::new();
     for (number, step) in simulation.steps.iter().enumerate() {
@@ -92,7 +92,7 @@ fn totals(totals: &Totals) -> String {
 fn size(bytes: usize) -> String {
     const STEPS: [(usize, &str); 3] = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     match STEPS.into_iter().find(|(step, _)| bytes >= *step) {
-        #[allow(clippy::cast_precision_loss)] // to one digit
+        #[allow(clippy::cast_precision_loss)] // Only one decimal place is printed.
         Some((step, unit)) => format!("{:.1} {unit}", bytes as f64 / step as f64),
         None => format!("{bytes} bytes"),
     }

@@ -28,8 +28,8 @@ pub(super) const NODE_PORT_RANGES: &str = "/apis/service-control-plane.io/v1alph
 /// The pause between two checks starts at `SHORTEST_PAUSE`, and doubles until it reaches `LONGEST_PAUSE`.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(25);
 pub(super) const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-/// How long a request that exceeds a quota is retried. A ResourceQuota's recorded usage lags behind the creation of the quota, and behind
-/// the deletions of the previous step.
+/// If a request exceeds a quota, it is retried for this long. The usage in a ResourceQuota can be briefly out of date, because the quota is
+/// new or because the previous step has just deleted objects.
 pub(super) const QUOTA_LAG: Duration = Duration::from_secs(3);
 
 /// An error response of the API server.
@@ -103,7 +103,7 @@ impl Api {
     /// retried briefly.
     pub(super) async fn send(&self, method: Method, path: &str, body: &Json) -> Outcome<Response> {
         let description = format!("{method} {path}");
-        let abort = |why: String| Stop::Abort(format!("cannot {description}: {why}"));
+        let abort = |reason: String| Stop::Abort(format!("cannot {description}: {reason}"));
         let content_type = if method == Method::PATCH {
             "application/strategic-merge-patch+json"
         } else {
@@ -151,24 +151,25 @@ impl Api {
         null_if_missing(self.send(Method::DELETE, path, &Json::Null).await?).map(drop)
     }
 
-    /// Lists objects page by page. A kind that the server does not have gives an empty list.
+    /// Lists objects page by page. If the server does not have the kind, the list is empty.
     pub(super) async fn list<T: DeserializeOwned>(&self, query: Query) -> Outcome<Vec<T>> {
         self.check_interrupted()?;
         let mut found = Vec::new();
         let mut keep = |item: Item<'_>| stored::from_slice(item.json).map(|object| found.push(object));
         match fetch(&self.client, &query, &mut keep).await {
             Ok(Fetched::Whole | Fetched::NotFound) => Ok(found),
-            Ok(Fetched::Refused(why)) => Err(Stop::Abort(why)),
+            Ok(Fetched::Refused(reason)) => Err(Stop::Abort(reason)),
             Err(error) => Err(Stop::Abort(error.to_string())),
         }
     }
 
-    /// Repeats a check while it fails, and returns its last failure at the timeout.
+    /// Repeats a check as long as it fails. At the timeout, returns the last failure.
     pub(super) async fn eventually<T>(&self, check: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
         self.repeat_while(|stop| matches!(stop, Stop::Fail { .. }), check).await
     }
 
-    /// Repeats an action until the timeout, even while the API server is unreachable or still loads its roles after a restart.
+    /// Repeats an action until it succeeds or the timeout expires. Every error is retried, because the API server may be unreachable for a
+    /// while, or may still be loading its RBAC roles after a restart.
     pub(super) async fn retry_on_any_error(&self, action: impl AsyncFn() -> Outcome<()>) -> Outcome<()> {
         self.repeat_while(|_| true, action).await
     }

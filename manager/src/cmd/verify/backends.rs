@@ -1,4 +1,5 @@
-//! The pods behind the run's Services. They are built like the pods of `probe`, but they only sleep, and the run controls their readiness.
+//! The pods behind the Services that a `verify` run creates. They are built like the pods of `probe`, but they only sleep, and the run
+//! controls their readiness.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -51,14 +52,14 @@ impl<'a> Backends<'a> {
         }
         nodes.retain(is_usable);
         if nodes.is_empty() {
-            let why = "no node can run a pod: every Linux node is unready, cordoned or tainted; see `kubectl describe nodes`, \
+            let reason = "no node can run a pod: every Linux node is unready, cordoned or tainted; see `kubectl describe nodes`, \
                        or use --skip slice-labels,conditions,named-ports,zone-hints";
-            return Err(Stop::Blocked(why.to_owned()));
+            return Err(Stop::Blocked(reason.to_owned()));
         }
         Ok(nodes)
     }
 
-    /// Starts an unready pod for each container port, and returns the pods once they run.
+    /// Starts one pod for each entry of `ports`, and returns the pods once they run. The pods stay unready until `set_ready` is called.
     pub(super) async fn start(&self, step: &str, ports: &[u16], zone: Option<&str>) -> Outcome<Vec<Json>> {
         if let Some(start_failure) = self.start_failure.get() {
             return Err(Stop::Blocked(start_failure.clone()));
@@ -98,7 +99,8 @@ impl<'a> Backends<'a> {
 
     /// Waits until pods can be created. kube-apiserver rejects pods until a controller has created the new namespace's ServiceAccount.
     ///
-    /// The lab does not require that account and may never create it, so this tries a dry run of a pod instead of looking for the account.
+    /// The lab (this project's embedded API server) does not require that account and may never create it. So instead of looking for the
+    /// account, this tries to create a pod as a dry run.
     /// A rejection for any other reason is reported later, when the real pod is created.
     async fn wait_for_service_account(&self) -> Outcome<()> {
         let path = format!("{NAMESPACES}/{}/pods?dryRun=All", self.template.namespace);
@@ -174,13 +176,13 @@ fn is_usable(node: &Json) -> bool {
 }
 
 impl From<PodError> for Stop {
-    /// Converts the error without its advice about flags that only `probe` has.
+    /// Converts a pod's error. Any advice about flags that only `probe` has is left out.
     fn from(error: PodError) -> Self {
         Self::Blocked(match error {
             PodError::Request { action, source, .. } => {
-                let why = describe(&source);
-                let remedy = policy::remedy(&why).unwrap_or("use --skip for the steps that need a pod");
-                format!("cannot {action}: {why}; {remedy}")
+                let reason = describe(&source);
+                let remedy = policy::remedy(&reason).unwrap_or("use --skip for the steps that need a pod");
+                format!("cannot {action}: {reason}; {remedy}")
             }
             PodError::Unschedulable { pod, why } => format!("no node can run {pod}: {why}"),
             PodError::Timeout { pod, why } => format!("{pod} did not start in time: {why}; raise --timeout"),

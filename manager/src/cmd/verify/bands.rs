@@ -1,4 +1,7 @@
-//! Computes the ranges that apply to the scratch namespace, and which of their addresses and ports a step may use. It does no I/O.
+//! Computes which addresses and ports a step of `verify` may use in its scratch namespace. This module does no I/O.
+//!
+//! A value is a cluster IP or a node port. Each range has two bands: automatic allocation uses the upper band first, which leaves the lower
+//! band for Services that request a specific value. A ServicePool may have a cool-down, during which a released value is not reused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::{fmt, ops};
@@ -9,15 +12,15 @@ use service_allocators::pools::{Kind, Pools, Value};
 use service_allocators::{Family, NodePortRange, ServicePrefix, prefix};
 use service_api::crds::{self, Role, ServicePool};
 
-/// The maximum number of values that are searched in each part of a band. Before Kubernetes 1.33, only the first 65,536 addresses of an
+/// A search through consecutive values covers at most this many of them. Before Kubernetes 1.33, only the first 65,536 addresses of an
 /// IPv6 range are usable.
 const MAX_SEARCHED: u128 = 65_000;
 /// The maximum number of addresses or ports of one kind that a step holds at the same time.
 pub(super) const MAX_HELD: usize = 5;
 /// The number of free values that a run needs. A step must leave at least as many values to other clients as it holds itself.
 const HEADROOM: usize = 2 * MAX_HELD;
-/// The number of free values that a run needs in a pool with a cool-down. Released values stay unavailable there, so the needs of all steps
-/// add up.
+/// The number of free values that a run needs in a pool with a cool-down. It is higher, because a step cannot reuse the values that
+/// earlier steps released.
 pub(super) const HEADROOM_WITH_COOL_DOWN: usize = 64;
 
 #[derive(Debug, Clone, Copy)]
@@ -26,7 +29,7 @@ pub(super) enum Band {
     Upper,
 }
 
-/// A range of cluster IPs or node ports, with its bands as numbers.
+/// A range of cluster IPs or node ports. Its two bands are stored as ranges of integers.
 #[derive(Debug, Clone)]
 pub(super) struct Range {
     pub(super) kind: Kind,
@@ -76,7 +79,7 @@ impl Range {
             .collect()
     }
 
-    /// Drops the values at either end that the API server cannot allocate, such as the network address of a ServiceCIDR.
+    /// Trims both ends of the range to what the API server can allocate. This removes the network address of a ServiceCIDR, for example.
     fn clamped_to(self, server_ranges: &[Self]) -> Self {
         let overlapping = server_ranges.iter().filter(|other| {
             other.kind == self.kind
@@ -132,7 +135,7 @@ fn value(kind: Kind, number: u128) -> Option<Value> {
     }
 }
 
-/// The values with these numbers, starting at an offset that `seed` chooses and wrapping around at the end.
+/// Converts `numbers` to addresses or ports. The iteration starts at an offset that depends on `seed`, and wraps around at the end.
 fn rotated(kind: Kind, numbers: ops::Range<u128>, seed: u32) -> impl Iterator<Item = Value> {
     let length = MAX_SEARCHED.min(numbers.end - numbers.start);
     (0..length).filter_map(move |index| value(kind, numbers.start + (index + u128::from(seed)) % length))
@@ -183,8 +186,9 @@ impl Bands {
             let pool = pools.iter().find(|pool| pool.metadata.name.as_deref() == name);
             self.selected_pools.extend(pool.map(|pool| (kind, pool.clone())));
         }
-        let cooling = pools.iter().flat_map(|pool| &pool.status).flat_map(|status| &status.cooling_down);
-        self.taken.extend(cooling.filter_map(|cooling| Value::parse(&cooling.value)));
+        let cooling_values =
+            pools.iter().flat_map(|pool| &pool.status).flat_map(|status| &status.cooling_down);
+        self.taken.extend(cooling_values.filter_map(|cooling| Value::parse(&cooling.value)));
     }
 
     pub(super) fn selected_pool(&self, kind: Kind) -> Option<&ServicePool> {
@@ -214,8 +218,8 @@ impl Bands {
         ranges
     }
 
-    /// Whether a value is in a range of the API server, and belongs to the same pool as the run's Services. If those Services have no pool,
-    /// the value must not belong to any pool.
+    /// Whether a value is in a range of the API server, and in the same pool as the run's Services. If the Services have no pool, the
+    /// value must be outside all pools.
     fn is_usable(&self, value: Value) -> bool {
         self.server_ranges.iter().any(|range| range.contains(value))
             && self.pools.pool_of(value) == self.selected_pool_name(value.kind())
@@ -236,7 +240,7 @@ impl Bands {
             .flat_map(move |part| rotated(kind, part, seed))
     }
 
-    /// The name of the pool of the run's Services, if that pool has no usable value of this kind.
+    /// If a pool selects the run's Services but has no usable value of this kind, returns the pool's name.
     pub(super) fn unusable_pool(&self, kind: Kind) -> Option<&str> {
         // The API server's node port range may be unknown, because a policy can deny the request that reveals it.
         let is_server_known = self.server_ranges.iter().any(|range| range.kind == kind);
@@ -246,7 +250,7 @@ impl Bands {
         self.selected_pool_name(kind).filter(|_| is_server_known && !self.ranges(kind).iter().any(has_values))
     }
 
-    /// Whether a value is unused, and no rule sets it aside for other Services.
+    /// Whether the run may request a value. The value must be usable, and must not be taken, reserved or excluded.
     fn is_free(&self, value: Value) -> bool {
         !self.taken.contains(&value)
             && self.is_usable(value)
@@ -254,7 +258,7 @@ impl Bands {
             && !self.is_excluded_by_port_range(value)
     }
 
-    /// Whether a NodePortRange keeps the value from automatic allocation.
+    /// Whether a NodePortRange excludes the value from automatic allocation.
     fn is_excluded_by_port_range(&self, value: Value) -> bool {
         let Value::Port(port) = value else { return false };
         let mut specs = self.port_ranges.iter().map(|range| &range.spec);
@@ -263,7 +267,7 @@ impl Bands {
         })
     }
 
-    /// The free values of a band. Concurrent runs have different seeds, so they start at different values.
+    /// The free values of a band. `seed` chooses the first value, so that concurrent runs start at different values.
     pub(super) fn free(&self, kind: Kind, band: Band, seed: u32) -> impl Iterator<Item = Value> {
         let all = self.ranges(kind).into_iter().flat_map(move |range| self.usable(&range, band, seed));
         all.filter(|value| self.is_free(*value))
@@ -287,7 +291,7 @@ impl Bands {
         self.taken.insert(value);
     }
 
-    /// Whether no value of this kind seems to be left for the run's Services.
+    /// Whether the run's Services have no free value of this kind left, as far as the run knows.
     pub(super) fn is_full(&self, kind: Kind) -> bool {
         self.free(kind, Band::Upper, 0).chain(self.free(kind, Band::Lower, 0)).next().is_none()
     }

@@ -1,7 +1,8 @@
-//! Notices when the webhook cannot write its claims, which are the Lease entries by which a replica reserves an address or port.
+//! Detects that the admission webhook cannot write its claims. A claim is an entry in a Lease. It reserves an address or port for one
+//! replica of the webhook.
 //!
-//! Two replicas may then choose the same value, but too rarely for a step to observe it. The webhook also sends a warning to the client, so
-//! this module looks for that warning.
+//! Without claims, two replicas may choose the same address or port, but too rarely for a step of `verify` to observe it. However, the
+//! webhook sends a warning to the client whenever a claim cannot be written. This module looks for that warning.
 
 use std::sync::Arc;
 
@@ -46,7 +47,7 @@ impl ClaimWarning {
         match self.0.lock().take() {
             None => Ok(()),
             Some(warning) => Err(Stop::fail(
-                "the webhook to claim each value in its Lease, as its Role and RoleBinding allow",
+                "the webhook to reserve each address and port in its Lease, which requires its Role and RoleBinding",
                 format!("this warning: {warning}"),
             )),
         }

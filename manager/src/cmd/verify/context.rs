@@ -1,4 +1,4 @@
-//! The state that the steps of one run share.
+//! The state that the steps of one `verify` run share.
 
 use serde_json::Value as Json;
 use service_controllers::probe::Template;
@@ -15,8 +15,8 @@ use super::survey::Survey;
 use crate::args::VerifyArgs;
 use crate::cmd::probe::objects::assigns_user_ids;
 
-/// The cluster removes the pods of a killed run after this multiple of `--timeout`, which is longer than the steps that use the pods can
-/// take.
+/// The pods' lifetime, as a multiple of `--timeout`. It outlasts the steps that use the pods. If the run is killed, the cluster removes the
+/// pods after this time.
 const POD_LIFETIME_IN_TIMEOUTS: u32 = 30;
 
 pub(super) struct Context<'a> {
@@ -27,9 +27,10 @@ pub(super) struct Context<'a> {
     pub(super) namespace: &'a Json,
     pub(super) services: Services<'a>,
     pub(super) backends: Backends<'a>,
-    /// Chooses the values that the steps request.
+    /// A random number that determines which addresses and ports the steps request.
     pub(super) seed: u32,
-    /// The first reason why the run could not test something that applies to the cluster. The run then cannot pass.
+    /// Why the first blocked step could not run. A step is blocked if it applies to the cluster but cannot run, fully or in part. If this
+    /// field is set, the run cannot pass.
     pub(super) first_blocked_reason: std::cell::OnceCell<String>,
     survey: OnceCell<Outcome<Survey>>,
 }
@@ -62,14 +63,14 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Returns the survey of how the cluster allocates. The survey is made when a step first needs it, so a cluster that rejects Services
-    /// fails individual steps instead of the whole run.
+    /// Returns the survey, which describes how the cluster allocates addresses and ports. The survey is made when a step first needs it.
+    /// If the cluster rejects Services, only those steps fail, and the run continues.
     pub(super) async fn survey(&self) -> Outcome<&Survey> {
         let discover = || Survey::discover(self.api, &self.services, self.installed, self.namespace);
         self.survey.get_or_init(discover).await.as_ref().map_err(Stop::clone)
     }
 
-    /// The survey for a step that allocates. Blocks the step if it could take the last addresses of a range or pool.
+    /// Like `survey`, but for a step that allocates addresses. Returns `Stop::Blocked` if the step could use up a range or pool.
     pub(super) async fn survey_with_headroom(&self) -> Outcome<&Survey> {
         let survey = self.survey().await?;
         match survey.families.iter().find_map(|kind| survey.bands.shortage(*kind)) {
@@ -82,8 +83,8 @@ impl<'a> Context<'a> {
         self.first_blocked_reason.get_or_init(|| reason.to_owned());
     }
 
-    /// Appends a note to a step's description if node ports were not tested. The run can then pass only if the reason is a policy that
-    /// forbids node ports, and not a shortage.
+    /// Appends a note to a step's description if node ports were not tested. If a policy forbids node ports, the run can still pass. If
+    /// too few node ports are free, the run cannot pass.
     pub(super) fn note_untested_node_ports(&self, survey: &Survey, detail: String) -> String {
         let Some(restriction) = &survey.node_port_restriction else { return detail };
         if let Stop::Blocked(shortage) = restriction {

@@ -1,4 +1,4 @@
-//! Finds the components of this project that a cluster has, whether or not they work.
+//! Finds out which of this project's components are installed in a cluster. It does not check whether they work.
 
 use serde_json::Value as Json;
 use service_allocators::NodePortRange;
@@ -31,8 +31,9 @@ const WORKLOADS: &[(&str, &str)] = &[
 pub(super) struct Installed {
     pub(super) version: String,
     pub(super) is_lab: bool,
-    /// Whether the API server should call the webhook. The lab's API server never calls webhooks.
+    /// Whether the API server should call the webhook. This is false in the lab, whose embedded API server never calls webhooks.
     pub(super) has_webhook: bool,
+    /// Whether the cluster has the ledger, the component that audits the allocation of addresses and node ports.
     pub(super) has_ledger: bool,
     pub(super) workloads: Vec<Json>,
     /// The optional controllers that have a workload or a ClusterRoleBinding.
@@ -72,7 +73,7 @@ impl Installed {
         })
     }
 
-    /// Whether the load balancer is installed. Announcers count as evidence too, because they are of no use without the controller.
+    /// Whether the load balancer is installed. The announcer DaemonSet counts as evidence, because it needs the load balancer's controller.
     pub(super) fn has_load_balancer(&self) -> bool {
         self.optional.contains(&LOAD_BALANCER)
             || self.workloads.iter().any(|workload| name_of(workload) == ANNOUNCER)

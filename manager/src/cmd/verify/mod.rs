@@ -1,6 +1,6 @@
 //! `verify`: tests a cluster's allocation and EndpointSlices in a scratch namespace.
 //!
-//! This module runs the table in [`steps`], and cleans up however the run ends.
+//! This module runs the steps that are listed in [`steps`]. It cleans up afterwards, even if the run fails or is interrupted.
 
 mod api;
 mod backends;
@@ -43,9 +43,9 @@ use crate::paint::Paint;
 use crate::shutdown;
 use crate::trace::{self, TraceError};
 
-/// kube-apiserver gives up on a write after 34 s. A request that times out later than that can no longer create an object.
+/// kube-apiserver gives up on a write after 34 s. This timeout is longer, so a request that has timed out cannot still create an object.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
-/// A lab removes a namespace in less time than this, unless its namespace controller is disabled.
+/// The lab (this project's embedded API server) removes a namespace within this time, unless its namespace controller is disabled.
 const NAMESPACE_REMOVAL_IN_A_LAB: Duration = Duration::from_secs(3);
 
 /// Why the run could not start or finish.
@@ -125,7 +125,7 @@ fn select(args: &VerifyArgs) -> Result<Vec<&'static Step>, VerifyError> {
         .collect())
 }
 
-/// Why the command line leaves out a selected step, if it does.
+/// Returns the reason to skip a step: either `--skip` names it, or it needs a flag that was not given.
 fn skip_reason(args: &VerifyArgs, step: &Step) -> Option<&'static str> {
     if args.skip.iter().any(|name| name == step.name) {
         Some("excluded by --skip")
@@ -201,7 +201,8 @@ async fn run_steps(context: &Context<'_>, steps: &[&Step], report: &mut Report) 
             Some(reason) => Err(Stop::skip(reason)),
             None => (step.run)(context).await,
         };
-        // The webhook's warning about an unwritten claim replaces even a failure, because it explains why the step failed.
+        // The webhook warns if it cannot reserve an address or port in its Lease. That warning replaces the step's outcome, even a failure,
+        // because it explains why the step failed.
         let outcome = match outcome {
             Err(abort @ Stop::Abort(_)) => Err(abort),
             outcome => api.claim_warning.check().and(outcome),
@@ -225,9 +226,9 @@ async fn run_steps(context: &Context<'_>, steps: &[&Step], report: &mut Report) 
         context.backends.end_step().await?;
         scratch::release_values(api, name_of(namespace)).await?;
     }
-    // After a failed step, the cluster is known to be broken, whatever the blocked steps would have shown.
+    // If a step could not run, the result is inconclusive. A failed step takes precedence, because it proves that the cluster is broken.
     match context.first_blocked_reason.get() {
-        Some(why) if report.failed == 0 => Err(Stop::Blocked(why.clone())),
+        Some(reason) if report.failed == 0 => Err(Stop::Blocked(reason.clone())),
         _ => Ok(()),
     }
 }

@@ -11,10 +11,10 @@ pub(crate) enum Stop {
     /// The cluster did something wrong.
     #[error("expected {expected}, but saw {seen}")]
     Fail { expected: String, seen: String },
-    /// The step applies but cannot run, for example because its pod does not start or too few values are free. The other steps still run.
+    /// The step applies but cannot run, for example because its pod does not start or too few addresses are free. Other steps still run.
     #[error("{0}")]
     Blocked(String),
-    /// The run cannot continue, which says nothing about the cluster's Services.
+    /// The run cannot continue. This does not mean that the cluster's Services are broken.
     #[error("{0}")]
     Abort(String),
 }

@@ -1,4 +1,4 @@
-//! The permissions of a run, which are checked before it creates anything.
+//! Checks that the user has the permissions that `verify` needs, before the command creates anything.
 
 use std::collections::BTreeSet;
 
@@ -27,8 +27,11 @@ const COMMON: &[Permission] = &[
 
 /// Aborts the run with a list of all missing permissions, if there are any. The scratch namespace is new, so only cluster-wide permissions
 /// apply to it.
-pub(super) async fn check(api: &Api, of_steps: impl Iterator<Item = &'static Permission>) -> Outcome<()> {
-    let needed: BTreeSet<(&str, &str)> = of_steps
+pub(super) async fn check(
+    api: &Api,
+    step_permissions: impl Iterator<Item = &'static Permission>,
+) -> Outcome<()> {
+    let needed: BTreeSet<(&str, &str)> = step_permissions
         .chain(COMMON)
         .flat_map(|(verbs, resource)| verbs.iter().map(move |verb| (*resource, *verb)))
         .collect();

@@ -93,7 +93,7 @@ impl Report {
         self.steps.push(step);
     }
 
-    /// The last lines of the text output, which has already shown each step.
+    /// The last lines of the text output. The steps are not included, because each step was printed when it finished.
     pub(super) fn summary(&self) -> String {
         let Self { passed, failed, skipped, seconds, .. } = self;
         let counts = format!("\n{passed} passed, {failed} failed, {skipped} skipped in {seconds:.1} s.\n");

@@ -1,4 +1,4 @@
-//! The scratch namespace of a run, and the removal of what runs leave behind.
+//! Manages the scratch namespace in which a run of `verify` creates its objects, and removes the objects that earlier runs left behind.
 //!
 //! A run keeps extending the lifetime of its namespace, so an expired namespace belongs to a run that was killed. The lifetime
 //! counts from `creationTimestamp`, which makes it independent of the clients' clocks.
@@ -16,9 +16,9 @@ use super::api::{Api, NAMESPACES, SERVICE_CIDRS, SERVICE_POOLS, items, name_of, 
 use super::outcome::{Outcome, Stop};
 use crate::cmd::probe::progress;
 
-/// Marks the objects of a run. Its value is the namespace's name.
+/// The label that marks the objects of a run. The label's value is the name of the scratch namespace.
 pub(super) const RUN_LABEL: &str = "service-control-plane.io/verify-run";
-const LIFETIME: &str = "service-control-plane.io/lifetime-seconds";
+const LIFETIME_ANNOTATION: &str = "service-control-plane.io/lifetime-seconds";
 const RENEW_EVERY: Duration = Duration::from_secs(3);
 const EXPIRE_AFTER: Duration = Duration::from_secs(30);
 
@@ -40,7 +40,7 @@ pub(super) fn manifest(name: &str, extra_labels: &[(String, String)]) -> Json {
         "metadata": {
             "name": name,
             "labels": labels,
-            "annotations": {LIFETIME: EXPIRE_AFTER.as_secs().to_string()},
+            "annotations": {LIFETIME_ANNOTATION: EXPIRE_AFTER.as_secs().to_string()},
         },
     })
 }
@@ -53,13 +53,13 @@ pub(super) fn owned_by(namespace: &Json, extra_labels: &[(String, String)]) -> J
     json!({"name": name, "labels": labels(name, extra_labels), "ownerReferences": [owner]})
 }
 
-/// Extends the lifetime of a namespace that was just created, for as long as the future is polled.
+/// Keeps extending the lifetime of a namespace until the future is dropped. Call this at the time when the namespace is created.
 pub(super) async fn keep_alive(api: &Api, name: &str) -> Infallible {
     let created = Instant::now();
     loop {
         sleep(RENEW_EVERY).await;
         let lifetime = (created.elapsed() + EXPIRE_AFTER).as_secs().to_string();
-        let patch = json!({"metadata": {"annotations": {LIFETIME: lifetime}}});
+        let patch = json!({"metadata": {"annotations": {LIFETIME_ANNOTATION: lifetime}}});
         if let Err(error) = api.patch(&format!("{NAMESPACES}/{name}"), &patch).await {
             tracing::debug!(%error, "cannot extend the lifetime of the namespace");
         }
@@ -75,7 +75,7 @@ pub(super) async fn check_active(api: &Api, name: &str) -> Outcome<()> {
     Ok(())
 }
 
-/// Deletes the objects of a run that hold addresses and ports.
+/// Deletes a run's Services, ServicePools and ServiceCIDRs, which frees their addresses and ports.
 pub(super) async fn release_values(api: &Api, name: &str) -> Outcome<()> {
     let query_for_run = |path: &str| {
         (path.to_owned(), Query::list(path).selected("labelSelector", &format!("{RUN_LABEL}={name}")))
@@ -117,9 +117,11 @@ pub(super) async fn remove_expired_runs(api: &Api, now: i64) -> Outcome<Vec<(Str
     Ok(remaining)
 }
 
-/// Removes all killed runs, which means waiting until every run has either extended its lifetime or expired.
+/// Removes the objects of all killed runs. To tell killed runs from active ones, this waits until every run has either extended its
+/// lifetime or expired.
 pub(super) async fn remove_killed_runs(api: &Api, extra_labels: &[(String, String)]) -> Outcome<()> {
     let sweep = async || {
+        // The `creationTimestamp` of a dry run gives the API server's current time.
         let sample =
             api.create(&format!("{NAMESPACES}?dryRun=All"), &manifest(&new_name(), extra_labels)).await?;
         let now =
@@ -144,12 +146,12 @@ pub(super) fn created_at(object: &Json) -> Option<i64> {
     text(&object["metadata"]["creationTimestamp"]).parse().ok().map(Timestamp::as_second)
 }
 
-/// The time at which a run's namespace expires. Returns `None` if the namespace is already terminating, or if its label was copied from
-/// another namespace.
+/// The time at which a run's namespace expires. Returns `None` if the namespace is already terminating. Also returns `None` if
+/// [`RUN_LABEL`] does not match the namespace's name, which means that the label was copied from another namespace.
 fn expiry(namespace: &Json) -> Option<i64> {
     let metadata = &namespace["metadata"];
     if metadata["labels"][RUN_LABEL] != metadata["name"] || !metadata["deletionTimestamp"].is_null() {
         return None;
     }
-    created_at(namespace)?.checked_add(text(&metadata["annotations"][LIFETIME]).parse().ok()?)
+    created_at(namespace)?.checked_add(text(&metadata["annotations"][LIFETIME_ANNOTATION]).parse().ok()?)
 }

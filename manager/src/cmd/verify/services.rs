@@ -1,4 +1,6 @@
 //! The Services of the scratch namespace. Their pods listen on no port, so these Services serve no traffic.
+//!
+//! The values of a Service are its cluster IPs and node ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +17,7 @@ use super::outcome::{Outcome, Stop, ensure};
 use super::scratch::RUN_LABEL;
 use crate::args::Controller;
 
-/// The label that selects the pods of one step. The label `app` is not used, because a policy may require it to have another value.
+/// The label that selects the pods of one step. The usual label `app` is not used, because a policy may dictate the value of `app`.
 pub(super) const STEP_LABEL: &str = "service-control-plane.io/verify-step";
 
 pub(super) struct Services<'a> {
@@ -23,7 +25,7 @@ pub(super) struct Services<'a> {
     controllers: &'a Controllers<'a>,
     path: String,
     pub(super) labels: BTreeMap<String, String>,
-    /// The addresses and ports that the run's Services have held. They may be cooling down, so later steps do not request them.
+    /// The addresses and ports that the run's Services have held. A pool may delay their reuse, so later steps do not request them.
     used: Mutex<BTreeSet<Value>>,
 }
 
@@ -43,7 +45,7 @@ impl<'a> Services<'a> {
         }
     }
 
-    /// A Service that has port 80, unless the spec has other ports.
+    /// Builds the manifest of a Service. If `spec` has no ports, the Service gets port 80.
     pub(super) fn manifest(&self, name: &str, mut spec: Json) -> Json {
         if spec["ports"].is_null() {
             spec["ports"] = json!([{"port": 80}]);
@@ -53,7 +55,7 @@ impl<'a> Services<'a> {
 
     /// Sends a write for a Service, and handles a denial by a policy.
     ///
-    /// Shared clusters often forbid Service types other than ClusterIP, so such a denial only skips the step. A policy that denies a
+    /// Shared clusters often allow only ClusterIP Services, so the denial of another type only skips the step. A policy that denies a
     /// ClusterIP Service would stop nearly every step, so that denial ends the run.
     async fn write(&self, method: Method, suffix: &str, service: &Json) -> Outcome<Response> {
         let response = self.api.send(method, &format!("{}{suffix}", self.path), service).await?;
@@ -88,12 +90,12 @@ impl<'a> Services<'a> {
         self.write(Method::POST, "", &self.manifest(name, spec)).await
     }
 
-    /// Returns the Service once it has its values.
+    /// Creates a Service, and returns it once it has its cluster IPs and node ports.
     pub(super) async fn create(&self, name: &str, spec: Json) -> Outcome<Json> {
         self.allocated(&self.try_create(name, spec).await??).await
     }
 
-    /// Returns the Service once it has its values.
+    /// Patches a Service's spec, and returns the Service once it has its cluster IPs and node ports.
     pub(super) async fn patch(&self, name: &str, spec: Json) -> Outcome<Json> {
         let patched = self.write(Method::PATCH, &format!("/{name}"), &json!({"spec": spec})).await??;
         self.allocated(&patched).await
@@ -146,7 +148,7 @@ pub(super) fn check_allocated(service: &Json) -> Outcome<()> {
     ensure(!needs_health_check || spec["healthCheckNodePort"].is_u64(), "a health check node port", "none")
 }
 
-/// The cluster IPs and then the node ports of a Service. This includes duplicates, and values that a Service of its type should not have.
+/// A Service's cluster IPs, followed by its node ports. Duplicates are kept, and so are values that the Service's type does not allow.
 pub(super) fn values(service: &Json) -> Vec<Value> {
     let spec = &service["spec"];
     let addresses = items(&spec["clusterIPs"]).filter_map(|address| Value::parse(text(address)));
@@ -158,7 +160,8 @@ pub(super) fn values_of_kind(service: &Json, kind: Kind) -> Vec<Value> {
     values(service).into_iter().filter(|value| value.kind() == kind).collect()
 }
 
-/// The spec of a Service that gets any value of this kind. It asks for one IP family, because admission may default to two.
+/// The spec of a Service that needs a value of this kind and lets the cluster choose it. The spec explicitly asks for one IP family,
+/// because an admission policy may default to two.
 pub(super) fn spec_needing(kind: Kind) -> Json {
     let mut spec = match kind {
         Kind::V4 => json!({"ipFamilies": ["IPv4"]}),
@@ -179,7 +182,7 @@ pub(super) fn spec_requesting(value: Value) -> Json {
     spec
 }
 
-/// The spec of a Service that selects the pods of a step in all of the cluster's IP families, and needs no value.
+/// The spec of a headless Service that selects the pods of a step. The Service uses all of the cluster's IP families.
 pub(super) fn headless_spec(step: &str) -> Json {
     json!({"clusterIP": "None", "ipFamilyPolicy": "PreferDualStack", "selector": {STEP_LABEL: step}})
 }

@@ -1,4 +1,7 @@
-//! Finds out how a cluster allocates. kube-apiserver does not publish its flags, but its rejections name the ranges.
+//! Finds out how a cluster allocates cluster IPs and node ports. kube-apiserver does not publish its flags, but when it rejects an invalid
+//! request, the error message names the valid ranges.
+//!
+//! A value is a cluster IP or a node port. A ServicePool may have a cool-down, during which a released value is not reused.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +20,10 @@ use super::services::{Services, headless_spec, spec_requesting, values};
 
 /// The beta API of ServiceCIDRs, which some providers enabled before Kubernetes 1.33.
 const BETA_SERVICE_CIDRS: &str = "/apis/networking.k8s.io/v1beta1/servicecidrs";
-/// A node port that no range contains and no pool's rule applies to. The API server allocates before it validates, so its rejection of this
-/// port names the node port range.
+/// A node port outside every possible range and pool. The API server tries to allocate a port before it validates the Service, so this
+/// port causes an allocation error. That error names the node port range.
 const IMPOSSIBLE_PORT: u32 = 70_000;
-/// Limits the dry runs that look for values in their cool-down.
+/// The maximum number of dry runs in the search for values that are cooling down.
 const MAX_DRY_RUNS: usize = 1024;
 
 pub(super) struct Survey {
@@ -91,7 +94,7 @@ impl Survey {
                     pool.spec.addresses.clear();
                 }
             }
-            // Admission may add the labels by which a pool selects Services.
+            // The labels come from the dry run's result, because admission may add labels that a pool's selector matches.
             bands.set_pools(&pools, &labels_of(&sample), &labels_of(namespace));
             bands.port_ranges = port_ranges;
             for kind in Kind::ALL {
@@ -138,7 +141,7 @@ fn labels_of(object: &Json) -> BTreeMap<String, String> {
     serde_json::from_value(object["metadata"]["labels"].clone()).unwrap_or_default()
 }
 
-/// Returns the denial, if a policy or a quota allows fewer node ports than a step may hold.
+/// Tests whether policies and quotas allow the `MAX_HELD` node ports that a step may need. If not, returns the message of the denial.
 async fn node_port_denial(services: &Services<'_>) -> Outcome<Option<String>> {
     let ports: Vec<Json> =
         (80..80 + MAX_HELD).map(|port| json!({"name": format!("tcp-{port}"), "port": port})).collect();
@@ -153,7 +156,7 @@ async fn node_port_denial(services: &Services<'_>) -> Outcome<Option<String>> {
 
 /// Uses dry runs to find the values that are cooling down, and marks them as taken.
 ///
-/// A pool's status lists these values only while the ledger runs. Without this check, repeated runs could use up the pool.
+/// A pool's status lists these values only while the pool's controller runs. Without this check, repeated runs could use up the pool.
 async fn find_cooling_values(services: &Services<'_>, bands: &mut Bands, kind: Kind) -> Outcome<()> {
     if !bands.has_cool_down(kind) {
         return Ok(());
@@ -166,7 +169,7 @@ async fn find_cooling_values(services: &Services<'_>, bands: &mut Bands, kind: K
             Ok(Ok(_)) => admitted += 1,
             Ok(Err(rejection)) if rejection.code < 500 => bands.mark_taken(value),
             Ok(Err(rejection)) => return Err(rejection.into()),
-            // The run cannot get such values at all.
+            // A policy forbids the Services that would have values of this kind.
             Err(Stop::Skip(_)) => break,
             Err(stop) => return Err(stop),
         }

@@ -7,10 +7,11 @@ use serde_json::Value as Json;
 use super::api::{is_ready, items, name_of, text};
 use super::outcome::comma_separated;
 
-/// Limits the message for a DaemonSet that fails on every node of a large cluster.
+/// A message names at most this many pods. This keeps it short if a DaemonSet fails on every node of a large cluster.
 const MAX_NAMED_PODS: usize = 5;
 
-/// Describes a workload, as an error if it is unhealthy. A pod on a node that is not ready is not the workload's fault.
+/// Returns a summary of a workload: `Ok` if the workload is healthy, and `Err` otherwise. An unready pod is ignored if its node is not
+/// ready, because that is not the workload's fault.
 pub(super) fn assess(workload: &Json, pods: &[Json], ready_nodes: &BTreeSet<&str>) -> Result<String, String> {
     let count = |field: &str| workload["status"][field].as_u64().unwrap_or(0);
     let replicas = workload["spec"]["replicas"].as_u64();
@@ -29,18 +30,18 @@ pub(super) fn assess(workload: &Json, pods: &[Json], ready_nodes: &BTreeSet<&str
         .map(describe)
         .collect();
     let nodes_without_pod = count("desiredNumberScheduled").saturating_sub(count("currentNumberScheduled"));
-    let old = count("replicas").saturating_sub(count("updatedReplicas"));
-    let rolls_out = workload["spec"]["updateStrategy"]["type"] != "OnDelete";
+    let outdated_pods = count("replicas").saturating_sub(count("updatedReplicas"));
+    let updates_automatically = workload["spec"]["updateStrategy"]["type"] != "OnDelete";
     if !unready.is_empty() {
-        Err(format!("{summary}, and unready: {}", comma_separated(unready)))
+        Err(format!("{summary}, and these pods are unready: {}", comma_separated(unready)))
     } else if ready == 0 {
         Err(summary)
     } else if nodes_without_pod > 0 {
         Err(format!("{summary}, and {nodes_without_pod} not created"))
-    } else if rolls_out && ready <= old {
+    } else if updates_automatically && ready <= outdated_pods {
         // If the new pods of a rollout cannot be created or scheduled, the old ones stay ready and would pass every step.
-        Err(format!("{summary}, and {old} of an older revision"))
-    } else if rolls_out && is_daemon_set && count("updatedNumberScheduled") == 0 {
+        Err(format!("{summary}, and {outdated_pods} of an older revision"))
+    } else if updates_automatically && is_daemon_set && count("updatedNumberScheduled") == 0 {
         // For a DaemonSet, one updated pod is enough, because a node that is switched off keeps its old pod.
         Err(format!("{summary}, and none of the latest revision"))
     } else {
@@ -50,14 +51,14 @@ pub(super) fn assess(workload: &Json, pods: &[Json], ready_nodes: &BTreeSet<&str
 
 /// Whether a pod is expected to be running.
 ///
-/// A Deployment's evicted pod can stay long after its replacement has started, so it is ignored. A DaemonSet's failed pod counts, because
-/// it stays only while the controller backs off from a node on which the pods keep failing.
+/// A Deployment's evicted pod can stay long after its replacement has started, so it is ignored. A DaemonSet's failed pod does count. The
+/// DaemonSet controller replaces such a pod at once, unless pods keep failing on that node.
 fn should_run(pod: &Json, is_daemon_set: bool) -> bool {
     let has_ended = matches!(text(&pod["status"]["phase"]), "Failed" | "Succeeded");
     pod["metadata"]["deletionTimestamp"].is_null() && (is_daemon_set || !has_ended)
 }
 
-/// Until a DaemonSet's pod is scheduled, only its affinity names its node.
+/// Returns the name of a pod's node. If a DaemonSet's pod is not scheduled yet, the name comes from the pod's node affinity.
 fn node_of(pod: &Json) -> &str {
     let required = &pod["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
     let target = text(&required["nodeSelectorTerms"][0]["matchFields"][0]["values"][0]);

@@ -1,5 +1,5 @@
-//! Decides when the event loop drains the IPVS virtual servers that kube-proxy left behind, and when it maintains the firewall rules that
-//! kube-proxy used to maintain.
+//! Handles the state that kube-proxy left behind. The event loop drains kube-proxy's IPVS virtual servers, which means that it removes each
+//! server once the server is idle. It also maintains kube-proxy's firewall chain `KUBE-FORWARD`.
 
 use std::time::{Duration, Instant};
 
@@ -19,10 +19,11 @@ const DRAIN_PERIOD: Duration = Duration::from_secs(5);
 /// The maximum delay between a sync and the next step of the drain. Each step reads all virtual servers, so the delay batches changes.
 pub(super) const DRAIN_DELAY: Duration = Duration::from_secs(1);
 
-/// Whether release 0.4.0 of this proxy, or this proxy in mode `nftables`, has served the node.
+/// Whether all NAT chains in the proxy's table have the standard priority. That is the case if the node was served by release 0.4.0 of
+/// this proxy, or by this proxy in mode `nftables`.
 ///
-/// Both can run without `KUBE-FORWARD`. A new jump to that chain at the top of `FORWARD` would bypass the firewall bans and network
-/// policies that are in force.
+/// Such a node may have been running without the chain `KUBE-FORWARD`. A new jump to `KUBE-FORWARD` must then go below the existing rules
+/// of `FORWARD`. At the top, the jump would bypass the firewall bans and network policies that are in force.
 pub(super) fn has_standard_nat_chains(family: Family) -> bool {
     let has = |chain| migrate::has_chain(family, TABLE, chain);
     has("nat-prerouting") && !has("early/nat-prerouting")
@@ -44,14 +45,14 @@ impl Agent {
     /// Takes one step of the IPVS drain. Call this before the first sync too, because that sync can already remove kube-proxy's protection
     /// of the Service addresses.
     pub(super) fn step_drain(&mut self) {
-        // The previous process's rules already cover the node ports, which this process does not know until its caches are synced.
+        // This process does not know the node ports until its caches are synced. Until then, the previous process's rules protect them.
         if !self.synced.complete() {
             self.drain_due = Instant::now() + DRAIN_PERIOD;
             return;
         }
         let Some(drain) = &mut self.drain else { return };
         let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-        let is_replaced = self.handover.role() == Role::Serving
+        let has_replaced_kube_proxy = self.handover.role() == Role::Serving
             && self.takeover != Takeover::Partial
             && self.first_synced_at.is_some()
             && !self.families_to_migrate.iter().any(|family| self.cluster.has_services(*family));
@@ -59,7 +60,7 @@ impl Agent {
         // A drain ends immediately if its protective rules are missing. So the drain does not advance after a kernel error, which may only
         // be an interrupted read.
         let must_retry = matches!(protected, Err(DrainError::Kernel(_)));
-        let ended = if is_replaced && !must_retry { drain.advance(known) } else { Ok(false) };
+        let ended = if has_replaced_kube_proxy && !must_retry { drain.advance(known) } else { Ok(false) };
         if matches!(ended, Ok(true)) {
             self.drain = None;
         }
@@ -92,21 +93,21 @@ impl Agent {
     }
 
     /// Maintains the `KUBE-FORWARD` chain for the nftables back end. The iptables back end writes this chain together with its other rules.
-    pub(super) async fn allow_forwarding(&mut self, is_start: bool) {
+    pub(super) async fn allow_forwarding(&mut self, is_startup: bool) {
         let is_main_proxy = self.settings.proxy_name.is_none();
         if !(is_main_proxy && self.options.forward_chain && self.options.backend == Backend::Nftables) {
             return;
         }
-        let (mark, append) = (self.settings.rules.mark, is_start && self.appends_jump);
+        let (mark, append) = (self.settings.rules.mark, is_startup && self.appends_jump);
         // A family that could not be synced keeps the previous proxy's rules unchanged.
         for &family in self.settings.families.iter().filter(|family| !self.lagging_families.contains(family))
         {
-            if let Err(error) = migrate::allow_forwarding(family, mark, is_start, append).await
+            if let Err(error) = migrate::allow_forwarding(family, mark, is_startup, append).await
                 && self.cluster.has_services(family)
             {
                 self.reporter.warn_once(format!(
                     "cannot maintain KUBE-FORWARD for {family}: {error}; if the FORWARD chain drops packets, make the node's \
-                     firewall accept those with the conntrack state DNAT"
+                     firewall accept packets with the conntrack state DNAT"
                 ));
             }
         }

@@ -67,7 +67,7 @@ pub(super) struct Agent {
     node: NodeView,
     dataplane: Dataplane,
     health: Health,
-    ports: HealthPorts,
+    health_ports: HealthPorts,
     series: Series,
     reporter: Reporter,
     cleaner: Cleaner,
@@ -75,15 +75,17 @@ pub(super) struct Agent {
     synced: Synced,
     /// Services that changed since the last successful sync.
     changed_services: BTreeSet<ServiceKey>,
-    /// Whether the pending sync affects every Service, because it is the first sync, a repair, or follows a change of the node.
+    /// Whether the pending sync affects every Service. This is true for the first sync, for a repair, and after a change of the node.
     is_full_sync: bool,
     /// When the pending endpoint changes happened.
     trigger_times: Vec<(Family, Timestamp)>,
-    unserved: HashMap<ServiceKey, Vec<(Family, &'static str)>>,
+    /// The Service ports that have a `Local` traffic policy but only remote endpoints. Each port is stored as its IP family and policy
+    /// name.
+    ports_without_local_endpoints: HashMap<ServiceKey, Vec<(Family, &'static str)>>,
     last_sync: Option<Instant>,
     /// When a sync first succeeded for any IP family after the proxy took over.
     first_synced_at: Option<Timestamp>,
-    /// The families that the last sync left out of date.
+    /// The families whose rules are still outdated after the last sync.
     lagging_families: Vec<Family>,
     /// The families in which rules of a previous proxy may be left.
     families_to_migrate: Vec<Family>,
@@ -91,7 +93,7 @@ pub(super) struct Agent {
     /// When the drain takes its next step.
     drain_due: Instant,
     sysctls_applied: bool,
-    /// Whether a jump to `KUBE-FORWARD` that is missing at start-up is added below the existing rules, instead of above them.
+    /// Where the jump to `KUBE-FORWARD` is added if it is missing at startup: below the existing rules if true, and otherwise above them.
     appends_jump: bool,
 }
 
@@ -123,15 +125,15 @@ impl Agent {
             takeover: Takeover::Unchecked,
             listeners,
             port_handback: PortHandback::default(),
-            ports: HealthPorts::new(health.clone()).on(runtime.clone()),
+            health_ports: HealthPorts::new(health.clone()).with_runtime(runtime.clone()),
             reporter: Reporter::new(client.clone(), settings.node_name.clone(), series.metrics.clone()),
-            cleaner: Cleaner::observed(&settings.families, observe).map_err(AgentError::Thread)?,
+            cleaner: Cleaner::with_observer(&settings.families, observe).map_err(AgentError::Thread)?,
             udp: UdpServices::in_mode(options.mode),
             synced: Synced::default(),
             changed_services: BTreeSet::new(),
             is_full_sync: true,
             trigger_times: Vec::new(),
-            unserved: HashMap::new(),
+            ports_without_local_endpoints: HashMap::new(),
             last_sync: None,
             first_synced_at: None,
             lagging_families: Vec::new(),
@@ -159,11 +161,11 @@ impl Agent {
         });
         self.update_node_view();
         loop {
-            let writes = self.role.writes_rules();
-            if writes && !self.dataplane.is_settled() {
+            let writes_rules = self.role.writes_rules();
+            if writes_rules && !self.dataplane.is_settled() {
                 self.health.queued(Instant::now());
             }
-            let retries = self.ports.failures() > 0 || self.port_handback.is_pending();
+            let has_ports_to_retry = self.health_ports.failures() > 0 || self.port_handback.is_pending();
             let due = self.next_wakeup();
             tokio::select! {
                 () = shutdown.cancelled() => break,
@@ -171,33 +173,33 @@ impl Agent {
                     Some(input) => self.handle_input(input),
                     None => break,
                 },
-                () = sleep_until(due.into()), if writes && self.synced.complete() => {
-                    let report = self.dataplane.overdue();
+                () = sleep_until(due.into()), if writes_rules && self.synced.complete() => {
+                    let report = self.dataplane.run_overdue_work();
                     self.handover.check(report.transactions);
                     self.report(&report);
                 }
                 () = self.dataplane.notified(), if self.role != Role::Waiting => {}
-                finding = self.handover.wake() => if let Some(finding) = finding {
-                    self.handover.decide(finding).await;
+                search_result = self.handover.next_search_result() => if let Some(search_result) = search_result {
+                    self.handover.decide(search_result).await;
                 },
                 () = sleep_until(self.drain_due.into()), if self.drain.is_some() => {
                     // Check first whether kube-proxy has returned, because a drain step would delete the virtual servers that it has just
                     // created.
                     self.handover.check(0);
                     if self.first_synced_at.is_some() {
-                        self.handover.check_thoroughly().await;
+                        self.handover.check_legacy_iptables().await;
                     }
                     self.step_drain();
                 }
                 _ = resync.tick() => self.resync().await,
-                _ = rebind.tick(), if retries => self.retry_health_ports().await,
+                _ = rebind.tick(), if has_ports_to_retry => self.retry_health_ports().await,
             }
             for _ in 0..MAX_EVENTS_PER_BATCH {
                 let Some(Some(input)) = inputs.next().now_or_never() else { break };
                 self.handle_input(input);
             }
             if self.synced.complete() {
-                self.handover.set_used(|family| self.cluster.has_services(family));
+                self.handover.set_used_families(|family| self.cluster.has_services(family));
             }
             self.handover.check(0);
             self.apply_role_change().await?;
@@ -229,21 +231,21 @@ impl Agent {
         if self.dataplane.has_work() {
             return self.next_sync();
         }
-        self.dataplane.due().unwrap_or_else(|| Instant::now() + self.settings.sync_period)
+        self.dataplane.next_deadline().unwrap_or_else(|| Instant::now() + self.settings.sync_period)
     }
 
     fn handle_input(&mut self, input: Input) {
         self.synced.record(&input);
         let touched = match input {
             Input::Service(seen) => {
-                let touched = self.cluster.on_service(self.options.admit(seen));
+                let touched = self.cluster.on_service(self.options.drop_ignored_fields(seen));
                 self.series.services.add(touched.services.len());
                 touched
             }
             Input::Slice(seen) => {
                 let family =
                     if let Seen::Object(slice) = &seen { Family::parse(&slice.address_type) } else { None };
-                let trigger = watches::trigger(&seen);
+                let trigger = watches::trigger_time(&seen);
                 let touched = self.cluster.on_slice(seen);
                 // A relist repeats old trigger times, so times before `first_synced_at` are ignored. The comparison uses whole seconds,
                 // which is the resolution of trigger times.
@@ -273,7 +275,7 @@ impl Agent {
             return;
         }
         if !self.role.holds_health_ports() && !touched.services.is_empty() {
-            self.port_handback.close(&mut self.ports, self.settings.min_sync_period);
+            self.port_handback.close(&mut self.health_ports, self.settings.min_sync_period);
         }
         if self.role == Role::Waiting {
             self.changed_services.extend(touched.services);
@@ -283,7 +285,7 @@ impl Agent {
         let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
         self.dataplane.touch(&touched, known);
         self.changed_services.extend(touched.services);
-        self.series.queued();
+        self.series.record_queued();
     }
 
     /// Updates the planner's view of the node, and returns whether a change of its interfaces affects the rules.
@@ -309,11 +311,11 @@ impl Agent {
             }
         };
         if self.synced.node {
-            self.reporter.node(&self.cluster, self.node_problem());
+            self.reporter.log_node_problem(&self.cluster, self.node_problem());
         }
         // If the Node object is missing, the machine stays eligible for load balancer traffic for as long as its node ports work.
-        let is_closed = self.synced.node && primary_only && self.node.info.addresses.is_empty();
-        self.health.set_eligible(!self.node.info.leaving && !is_closed);
+        let are_node_ports_closed = self.synced.node && primary_only && self.node.info.addresses.is_empty();
+        self.health.set_eligible(!self.node.info.leaving && !are_node_ports_closed);
         self.health.set_node_obstacle(self.node_readiness_problem());
         changed
     }
@@ -335,7 +337,7 @@ impl Agent {
             self.log_node_warnings().await;
             self.step_drain();
         }
-        let mut report = self.dataplane.overdue();
+        let mut report = self.dataplane.run_overdue_work();
         self.handover.check(report.transactions);
         let mut stepped = false;
         while self.dataplane.has_work() && self.handover.role().writes_rules() && !shutdown.is_cancelled() {
@@ -352,13 +354,14 @@ impl Agent {
             }
         }
         self.last_sync = Some(Instant::now());
+        // `put_right` counts the repairs of rules that another program had changed.
         self.is_full_sync |= report.put_right > 0;
         self.report(&report);
         if !stepped || !self.handover.role().writes_rules() {
             return;
         }
         let became_complete = self.assess_takeover();
-        let lagging = self.dataplane.lagging();
+        let lagging = self.dataplane.lagging_families();
         let caught_up = self.lagging_families.iter().any(|family| !lagging.contains(family));
         self.lagging_families = lagging;
         if self.lagging_families.len() == self.settings.families.len() {
@@ -391,11 +394,11 @@ impl Agent {
         self.drain_due = self.drain_due.min(Instant::now() + leftovers::DRAIN_DELAY);
         self.after_sync().await;
         if self.lagging_families.is_empty() {
-            self.reporter.settled();
-            self.series.synced(took, full);
-            let first = !self.health.is_ready();
+            self.reporter.log_recovery();
+            self.series.record_sync(took, full);
+            let is_first_sync = !self.health.is_ready();
             self.health.updated();
-            if first {
+            if is_first_sync {
                 self.health.set_started();
                 let services = self.cluster.services().count();
                 tracing::info!(services, transactions = report.transactions, "the rules are in the kernel");
@@ -404,7 +407,7 @@ impl Agent {
     }
 
     fn report(&mut self, report: &Report) {
-        self.reporter.synced(
+        self.reporter.report_sync(
             report,
             &self.dataplane.rejected(),
             &self.cluster,
@@ -415,8 +418,8 @@ impl Agent {
         }
     }
 
-    /// Removes the previous proxy's rules from each IP family in which this proxy's rules are in place. Removes nothing if the rules may
-    /// belong to a newly started kube-proxy.
+    /// Removes the previous proxy's rules from each IP family in which this proxy's rules are in place. Removes nothing if the other
+    /// rules may belong to a newly started kube-proxy.
     async fn migrate(&mut self) {
         let families: Vec<Family> = self
             .families_to_migrate
@@ -457,39 +460,43 @@ impl Agent {
         for key in std::mem::take(&mut self.changed_services) {
             let (service, slices) = (self.cluster.service(&key), self.cluster.slices(&key));
             self.udp.update(&key, service, slices);
-            let unserved =
-                service.map(|service| local::unserved(service, slices, &self.node.info)).unwrap_or_default();
-            self.series.unserved(&self.unserved.remove(&key).unwrap_or_default(), -1);
-            self.series.unserved(&unserved, 1);
-            if !unserved.is_empty() {
-                self.unserved.insert(key.clone(), unserved);
+            let ports_without_local_endpoints = service
+                .map(|service| local::ports_without_local_endpoints(service, slices, &self.node.info))
+                .unwrap_or_default();
+            self.series.count_unserved_ports(
+                &self.ports_without_local_endpoints.remove(&key).unwrap_or_default(),
+                -1,
+            );
+            self.series.count_unserved_ports(&ports_without_local_endpoints, 1);
+            if !ports_without_local_endpoints.is_empty() {
+                self.ports_without_local_endpoints.insert(key.clone(), ports_without_local_endpoints);
             }
             let mut wanted = service.and_then(|service| local::health_port(service, slices));
             for (family, count) in wanted.iter_mut().flat_map(|wanted| &mut wanted.endpoints) {
                 if self.lagging_families.contains(family) {
-                    *count = self.ports.reported(&key, *family);
+                    *count = self.health_ports.reported_count(&key, *family);
                 }
             }
             let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-            self.reporter.pod_ranges(known, &key, &self.settings.families);
-            self.reporter.scheduler(&self.cluster, &key, self.options.backend);
+            self.reporter.check_pod_ranges(known, &key, &self.settings.families);
+            self.reporter.check_scheduler(&self.cluster, &key, self.options.backend);
             self.set_health_port(&key, wanted).await;
         }
-        self.udp.suspect(self.dataplane.take_removed_fronts());
+        self.udp.mark_possibly_stale(self.dataplane.take_removed_fronts());
         if full {
-            // Flows that began while their rule was missing have conntrack entries without NAT.
-            self.udp.suspect_all();
+            // Check every UDP Service, because flows that began while their rule was missing have conntrack entries without NAT.
+            self.udp.mark_all_possibly_stale();
         }
         let mut stale = self.udp.take_stale();
-        // Flows of a family that is not synced yet are deleted later. A flow that is deleted before its rule changes returns to the old
-        // endpoint.
+        // Postpone the flows of an IP family that is not synced yet. If a conntrack entry were deleted before the rule changes, the old
+        // rule would send the flow to the old endpoint again.
         let postponed = stale.extract_if(.., |front, _| {
             self.lagging_families.contains(&match front {
                 Front::Address(ip, _) => Family::of(*ip),
                 Front::NodePort(family, _) => *family,
             })
         });
-        self.udp.suspect(postponed.map(|(front, _)| front));
+        self.udp.mark_possibly_stale(postponed.map(|(front, _)| front));
         if !stale.is_empty() {
             let interfaces = addresses::of_interfaces().unwrap_or_default();
             self.cleaner.clean(stale, interfaces.iter().chain(&self.node.info.addresses).copied().collect());
@@ -501,14 +508,14 @@ impl Agent {
             return;
         }
         let (node, rules) = (&self.node, &self.settings.rules);
-        let reported = self.ports.has_failed(key);
-        let result = self.ports.set(key, wanted, |family| node.node_port_ips(rules, family)).await;
+        let had_failed = self.health_ports.has_failed(key);
+        let result = self.health_ports.set(key, wanted, |family| node.node_port_ips(rules, family)).await;
         if let Err((address, error)) = result
-            && !reported
+            && !had_failed
         {
             self.reporter.health_port_failed(&self.cluster, key, address, &error);
         }
-        self.series.metrics.health_ports_failed.set(i64::try_from(self.ports.failures()).unwrap_or(0));
+        self.series.metrics.health_ports_failed.set(i64::try_from(self.health_ports.failures()).unwrap_or(0));
     }
 
     /// The periodic check for changes that no watch reports.
@@ -521,7 +528,7 @@ impl Agent {
         if self.first_synced_at.is_none() || !self.role.writes_rules() {
             return;
         }
-        self.handover.check_thoroughly().await;
+        self.handover.check_legacy_iptables().await;
         self.migrate().await;
         self.allow_forwarding(false).await;
         self.dataplane.resync();

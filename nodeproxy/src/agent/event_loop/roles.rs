@@ -18,14 +18,14 @@ impl Agent {
         }
         if before.holds_health_ports() && !role.holds_health_ports() {
             match role {
-                Role::Releasing => self.port_handback.close_briefly(&mut self.ports),
+                Role::ReleasingAllPorts => self.port_handback.close_briefly(&mut self.health_ports),
                 // kube-proxy has already tried to bind the ports, and tries again only after the next change.
-                Role::Waiting => self.ports.forget_failures(),
-                _ => self.port_handback.close(&mut self.ports, self.settings.min_sync_period),
+                Role::Waiting => self.health_ports.forget_failures(),
+                _ => self.port_handback.close(&mut self.health_ports, self.settings.min_sync_period),
             }
             self.series.metrics.health_ports_failed.set(0);
         }
-        self.listeners.follow(role)?;
+        self.listeners.apply_role(role)?;
         if role == Role::Waiting || before == Role::Waiting {
             self.health.set_standby(role == Role::Waiting);
             self.series.waiting.set((role == Role::Waiting).into());
@@ -66,8 +66,10 @@ impl Agent {
         self.udp = UdpServices::in_mode(self.options.mode);
         self.lagging_families.clear();
         self.trigger_times.clear();
-        // Marking these Services as changed makes the next sync close the health check node ports of any that have been deleted by then.
-        self.changed_services.extend(self.ports.services().chain(self.unserved.keys()).cloned());
+        // Some of these Services may be deleted before the next sync. Marking them as changed makes that sync close their health check
+        // node ports.
+        self.changed_services
+            .extend(self.health_ports.services().chain(self.ports_without_local_endpoints.keys()).cloned());
         self.series.metrics.refused.set(0);
         self.update_node_view();
         Ok(())
@@ -81,39 +83,43 @@ impl Agent {
         }
         let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
         for key in std::mem::take(&mut self.changed_services) {
-            self.reporter.pod_ranges(known, &key, &self.settings.families);
-            self.series.unserved(&self.unserved.remove(&key).unwrap_or_default(), -1);
+            self.reporter.check_pod_ranges(known, &key, &self.settings.families);
+            self.series.count_unserved_ports(
+                &self.ports_without_local_endpoints.remove(&key).unwrap_or_default(),
+                -1,
+            );
         }
-        if self.handover.other_has_its_ports() {
-            self.listeners.start_spare();
+        if self.handover.other_proxy_has_bound_ports() {
+            self.listeners.start_on_non_default_ports();
         }
     }
 
     pub(super) async fn retry_health_ports(&mut self) {
         if self.role.holds_health_ports() {
-            for (key, wanted) in self.ports.again() {
+            let failed_ports = self.health_ports.again();
+            for (key, wanted) in failed_ports {
                 self.set_health_port(&key, Some(wanted)).await;
             }
         } else {
             let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-            self.port_handback.reopen(&mut self.ports, known).await;
+            self.port_handback.reopen(&mut self.health_ports, known).await;
         }
     }
 
     /// Prepares the exit. The proxy either leaves its rules in place for a successor, or hands the node back to kube-proxy.
     pub(super) async fn prepare_exit(&mut self) {
-        if self.role == Role::Waiting && !self.ports.is_empty() {
+        if self.role == Role::Waiting && !self.health_ports.is_empty() {
             tracing::warn!(
                 "kube-proxy has not bound all health check node ports, and does so only when a Service or its endpoints \
                  change; restart kube-proxy to open them now"
             );
         }
         self.handover.check(0);
-        self.handover.check_thoroughly().await;
+        self.handover.check_legacy_iptables().await;
         if self.handover.role() != Role::Serving {
             // Stopping servers cannot fail.
-            let _ = self.listeners.follow(Role::Waiting);
-            self.ports.close_all();
+            let _ = self.listeners.apply_role(Role::Waiting);
+            self.health_ports.close_all();
         }
         self.handover.finish().await;
         if self.handover.role() == Role::Waiting {

@@ -29,16 +29,17 @@ impl Agent {
         let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
         let obstacle = self.dataplane.check_support(known).await.err().map(|error| error.to_string());
         if let Some(obstacle) = &obstacle {
-            self.reporter
-                .warn_once(format!("this proxy cannot take over, so do not stop the other: {obstacle}"));
+            self.reporter.warn_once(format!(
+                "this proxy cannot take over, so do not stop the other proxy: {obstacle}"
+            ));
             self.takeover = Takeover::Impossible;
         } else if self.node_readiness_problem().is_some() {
             self.takeover = Takeover::Impossible;
         } else {
             if self.options.sysctls.are_read_only() {
                 tracing::info!(
-                    "this container cannot set sysctls; unless an init container runs --init-only, set kube-proxy's values in \
-                     /etc/sysctl.d, or a reboot resets them"
+                    "this container cannot set sysctls; a reboot resets the values that kube-proxy has set, so add them to \
+                     /etc/sysctl.d or run --init-only in an init container"
                 );
             }
             self.health.set_started();
@@ -51,18 +52,18 @@ impl Agent {
     /// Updates the state after a sync. Returns whether the previous proxy's rules have just become unnecessary.
     pub(super) fn assess_takeover(&mut self) -> bool {
         let before = self.takeover;
-        let mut obstacle = self.dataplane.obstacle().map(|error| error.to_string());
+        let mut obstacle = self.dataplane.missing_support().map(|error| error.to_string());
         if before != Takeover::Complete {
             self.log_kernel_warnings();
             let rejected = self.dataplane.rejected();
             if let Some(service) = rejected.first().filter(|_| self.handover.has_previous_rules()) {
                 let cause = format!(
-                    "the kernel rejects the Service {service}, so kube-proxy's last rules stay; see its Events"
+                    "the kernel rejects the Service {service}, so kube-proxy's last rules stay; see the Service's Events"
                 );
                 self.reporter.warn_once(cause.clone());
                 obstacle.get_or_insert(cause);
                 self.takeover = Takeover::Partial;
-            } else if self.dataplane.lagging().is_empty() {
+            } else if self.dataplane.lagging_families().is_empty() {
                 self.takeover = Takeover::Complete;
             } else {
                 self.takeover = Takeover::Possible;
@@ -79,7 +80,7 @@ impl Agent {
             self.reporter.warn_once(warning);
         }
         if let Some(addresses) = closed_addresses(known, &self.settings, &self.options).await {
-            self.reporter.closed_addresses(&addresses);
+            self.reporter.warn_of_closed_addresses(&addresses);
         }
     }
 
@@ -99,7 +100,7 @@ impl Agent {
     pub(super) async fn log_firewall_warnings(&mut self) {
         let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
         let Some(replacement) = replacement(known, &self.settings, &self.options) else { return };
-        for warning in replacement.about_firewalls().await {
+        for warning in replacement.firewall_warnings().await {
             self.reporter.warn_once(warning);
         }
     }

@@ -1,5 +1,7 @@
-//! The guard: an nftables table that closes the node's own ports on Service addresses while IPVS is drained, because those addresses are
-//! still local. The table also records when the drain began.
+//! The guard: an nftables table that protects the node while the connections of kube-proxy's mode `ipvs` are drained.
+//!
+//! During the drain, the Service addresses are still local addresses of the node, so the node's own ports would be reachable on them. The
+//! guard blocks that traffic. It also records when the drain began.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,27 +27,31 @@ use crate::{
 
 const TABLE: &str = "ipvs-drain";
 const INPUT: &str = "input";
-/// An empty chain. Going to it accepts the packet.
+/// An empty chain. A `goto` to this chain accepts the packet.
 const ALLOW: &str = "allow";
-/// The prefix of an empty chain whose name ends with a Unix time.
+/// The start of the drain is stored in the name of an empty chain: this prefix, followed by a Unix time.
 const START_TIME_PREFIX: &str = "since-";
-/// IPVS intercepts its packets at priority 99. At an earlier priority, a UDP flow without replies would be rejected as new.
+/// IPVS intercepts its packets at priority 99. If the guard ran before IPVS, it would reject a UDP flow without replies as new.
 const AFTER_IPVS: i32 = 200;
 
 /// The contents of the table.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Guard {
     service_ips: BTreeSet<IpAddr>,
-    /// Node ports are closed. Health check node ports are open, because some load balancers send health checks to the load balancer's own
-    /// address.
+    /// The verdict for traffic to a node port on a Service address. Node ports are closed. Health check node ports are open, because some
+    /// load balancers send health checks to the load balancer's own address.
     node_ports: BTreeMap<(Protocol, u16), Verdict>,
-    /// The ports of Services that have the same number as a node port, and must stay open.
+    /// The Service ports whose number equals a node port's number. They must stay open.
     exceptions: BTreeSet<(IpAddr, Protocol, u16)>,
-    since: Option<Timestamp>,
+    started_at: Option<Timestamp>,
 }
 
 impl Guard {
-    pub(super) fn new(service_ips: BTreeSet<IpAddr>, cluster: &Cluster, since: Option<Timestamp>) -> Self {
+    pub(super) fn new(
+        service_ips: BTreeSet<IpAddr>,
+        cluster: &Cluster,
+        started_at: Option<Timestamp>,
+    ) -> Self {
         let mut node_ports = BTreeMap::new();
         for (_, service) in cluster.services() {
             for port in &service.ports {
@@ -62,7 +68,7 @@ impl Guard {
                 exceptions.extend(ips.map(|ip| (*ip, port.protocol, port.port)));
             }
         }
-        Self { service_ips, node_ports, exceptions, since }
+        Self { service_ips, node_ports, exceptions, started_at }
     }
 
     /// The families that need a table. The IPv4 table always exists, because it stores the start time.
@@ -85,8 +91,9 @@ impl Guard {
         ops.extend(
             [Container::ClusterIps, Container::ServiceIps, Container::ServiceNodePorts].map(Op::AddContainer),
         );
-        let start_time_chain =
-            self.since.map(|since| Chain::new(format!("{START_TIME_PREFIX}{}", since.as_second()), []));
+        let start_time_chain = self
+            .started_at
+            .map(|started_at| Chain::new(format!("{START_TIME_PREFIX}{}", started_at.as_second()), []));
         for chain in chains().into_iter().chain(start_time_chain) {
             ops.push(Op::AddChain(chain.clone()));
             ops.extend(chain.rules.into_iter().map(|rule| Op::AddRule { chain: chain.name.clone(), rule }));

@@ -1,4 +1,5 @@
-//! `kube-ipvs0`, which makes every Service address a local address, and the node's sockets that depend on it.
+//! Reads and removes the interface `kube-ipvs0`, with which kube-proxy's mode `ipvs` makes every Service address a local address. Also
+//! finds the node's sockets that depend on these addresses.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -41,13 +42,16 @@ impl Interface {
         Ok(found)
     }
 
-    /// With ranges in `nodePortAddresses`, kube-proxy creates node port servers on Service addresses too.
+    /// Returns the addresses on which kube-proxy may have virtual servers for node ports. The Service addresses are included, because
+    /// kube-proxy uses them too if `nodePortAddresses` lists ranges.
     pub(super) fn local_ips(&self) -> BTreeSet<IpAddr> {
         &self.node_ips | &self.service_ips
     }
 
-    /// Removes the addresses that neither IPVS nor a socket of the node uses, and returns the number of sockets that still need an address.
-    /// An address in `withdrawn` is removed even if a socket uses it.
+    /// Removes the unused addresses from the interface, and returns the number of sockets that still need an address.
+    ///
+    /// An address stays while IPVS or a socket of the node uses it. `withdrawn` holds the external addresses that no Service has any more.
+    /// These addresses are removed even if a socket uses them.
     pub(super) fn release(
         &self,
         used_by_ipvs: &BTreeSet<IpAddr>,
@@ -94,7 +98,7 @@ fn abort_clients_of(removed: &BTreeSet<IpAddr>) {
             tracing::warn!(
                 %error,
                 address = %client.remote,
-                "cannot abort a connection of the node that lost its source address with {NAME}; restart the client if it hangs"
+                "cannot abort a connection of the node whose source address was removed from {NAME}; restart the client if it hangs"
             );
         }
     }

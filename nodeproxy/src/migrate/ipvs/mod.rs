@@ -1,4 +1,4 @@
-//! Drains what kube-proxy's mode `ipvs` left: its virtual servers, their addresses and its ipsets.
+//! Drains the state that kube-proxy's mode `ipvs` left behind: gradually removes its virtual servers, their addresses and its ipsets.
 //!
 //! The proxy's rules translate new connections before IPVS sees them. Only IPVS can translate the connections that it already tracks, so
 //! each virtual server stays until it is idle. `docs/decisions/0048-draining-ipvs.md` has the reasons.
@@ -73,13 +73,16 @@ pub(crate) enum DrainError {
 #[derive(Debug)]
 pub(crate) struct Drain {
     settings: DrainSettings,
-    /// The frontends whose virtual servers are kube-proxy's.
+    /// The Service addresses and node ports for which kube-proxy created virtual servers.
     frontends: HashSet<Frontend>,
-    /// The external addresses among those frontends, which may later be reassigned to a host outside the cluster.
+    /// The external addresses in `frontends`. They may later be reassigned to a host outside the cluster.
     external_ips: BTreeSet<IpAddr>,
-    since: Option<Timestamp>,
-    written: Option<Guard>,
-    logged: Option<Instant>,
+    /// When the drain began.
+    started_at: Option<Timestamp>,
+    /// The guard table that was last written. It closes the node's own ports on the Service addresses.
+    written_guard: Option<Guard>,
+    /// When the progress was last logged.
+    last_logged_at: Option<Instant>,
 }
 
 impl Drain {
@@ -100,39 +103,40 @@ impl Drain {
         frontends.extend(interrupted.into_iter().flat_map(|drain| &drain.frontends));
         let kube_proxy_has_run =
             [Family::V4, Family::V6].into_iter().any(|family| has_chain(family, "nat", IPVS_CANARY));
-        let since = interrupted
-            .map_or_else(guard::recorded_start, |drain| drain.since)
+        let started_at = interrupted
+            .map_or_else(guard::recorded_start, |drain| drain.started_at)
             .filter(|_| !kube_proxy_has_run);
         Ok(Some(Self {
             settings: settings.clone(),
             frontends,
             external_ips,
-            since,
-            written: None,
-            logged: None,
+            started_at,
+            written_guard: None,
+            last_logged_at: None,
         }))
     }
 
-    /// Writes or repairs the rules that the addresses of `kube-ipvs0` need.
+    /// Writes or repairs the guard table, which closes the node's own ports on the addresses of `kube-ipvs0`.
     pub(crate) fn protect(&mut self, known: Known<'_>) -> Result<(), DrainError> {
-        let guard = Guard::new(Interface::read()?.service_ips, known.cluster, self.since);
-        let is_current = self.written.as_ref() == Some(&guard) && guard.is_in_kernel();
+        let guard = Guard::new(Interface::read()?.service_ips, known.cluster, self.started_at);
+        let is_current = self.written_guard.as_ref() == Some(&guard) && guard.is_in_kernel();
         if !is_current && has_nftables() {
             guard.write()?;
-            self.written = Some(guard);
+            self.written_guard = Some(guard);
         }
         Ok(())
     }
 
-    /// Removes everything that no connection needs, and returns whether the drain has finished. The proxy's rules must be complete.
+    /// Removes everything that no connection needs, and returns whether the drain has finished. Call this only after the proxy has written
+    /// all its rules.
     pub(crate) fn advance(&mut self, known: Known<'_>) -> Result<bool, DrainError> {
         let services = Services::new(known);
-        if self.since.is_none() {
+        if self.started_at.is_none() {
             // kube-proxy may have stopped between creating a virtual server and adding it to an ipset.
             self.frontends.extend(services.frontends());
         }
         let now = Timestamp::now();
-        let elapsed = now.duration_since(*self.since.get_or_insert(now)).try_into().unwrap_or_default();
+        let elapsed = now.duration_since(*self.started_at.get_or_insert(now)).try_into().unwrap_or_default();
         let time_left = self.settings.timeout.saturating_sub(elapsed);
         let interface = Interface::read()?;
         // An external address that no Service has any more may now belong to another host. While the address is local, neither the node nor
@@ -140,8 +144,8 @@ impl Drain {
         let withdrawn = services.unclaimed(&self.external_ips - &interface.node_ips);
         let (connections, used) = self.drain_servers(&services, &interface, &withdrawn)?;
         let connections = connections + interface.release(&used, &withdrawn)?;
-        // Without the guard, the node's ports would be open on the Service addresses.
-        if connections == 0 || time_left.is_zero() || self.written.is_none() {
+        // The drain also ends if the guard table was not written, because the node's ports would then be open on the Service addresses.
+        if connections == 0 || time_left.is_zero() || self.written_guard.is_none() {
             if connections > 0 {
                 tracing::warn!(
                     connections,
@@ -152,8 +156,8 @@ impl Drain {
             return Ok(true);
         }
         self.protect(known)?;
-        if self.logged.is_none_or(|logged| logged.elapsed() >= LOG_PERIOD) {
-            self.logged = Some(Instant::now());
+        if self.last_logged_at.is_none_or(|last_logged_at| last_logged_at.elapsed() >= LOG_PERIOD) {
+            self.last_logged_at = Some(Instant::now());
             tracing::info!(
                 connections,
                 seconds_left = time_left.as_secs(),
@@ -212,7 +216,7 @@ impl Drain {
         Ok(())
     }
 
-    /// Leaves IPVS to a kube-proxy that has returned, which recreates whatever was removed.
+    /// Stops the drain because kube-proxy has returned. kube-proxy recreates whatever the drain has removed.
     pub(crate) fn cancel() -> Result<(), DrainError> {
         Ok(guard::remove()?)
     }
@@ -244,8 +248,7 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// The lowest address of a virtual server that belongs to kube-proxy, but that a drain would leave in place because `settings` excludes
-    /// it.
+    /// Returns the lowest address among kube-proxy's virtual servers that `settings` excludes. A drain would leave those servers in place.
     pub(super) fn first_excluded(&self, settings: &DrainSettings) -> Option<IpAddr> {
         let excluded = self.kube_proxy_servers.iter().filter(|server| settings.excludes(**server));
         excluded.map(|server| server.address.ip).min()

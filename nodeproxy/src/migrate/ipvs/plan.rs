@@ -15,6 +15,7 @@ use crate::{
     track::PortInfo,
 };
 
+/// A destination to which clients send: a protocol with either an address and port, or a node port.
 pub(super) type Frontend = (Protocol, Front);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +55,7 @@ pub(super) enum Change {
     DeleteVirtualServer,
     DeleteRealServer(Place),
     /// Sets the weight to zero, so that the real server keeps its connections and gets no new ones.
-    Quiesce(Place),
+    SetWeightToZero(Place),
 }
 
 /// The Service ports by their frontends.
@@ -110,7 +111,7 @@ impl<'a> Services<'a> {
 
 /// Returns the changes to make to one virtual server, and the number of connections that the server has afterwards.
 ///
-/// A current endpoint keeps its weight, because kube-proxy restores weights only in its first sync.
+/// A real server that is still an endpoint keeps its weight, because a returning kube-proxy restores weights only in its first sync.
 pub(super) fn drain(
     protocol: Protocol,
     real_servers: &[RealServer],
@@ -125,7 +126,7 @@ pub(super) fn drain(
             continue;
         }
         if is_removed && real.weight > 0 {
-            changes.push(Change::Quiesce(real.address));
+            changes.push(Change::SetWeightToZero(real.address));
         }
         connections += real.connections;
     }
@@ -147,7 +148,7 @@ mod tests {
     #[rstest::rstest]
     #[case::idle(Protocol::Tcp, [0, 0], Change::DeleteVirtualServer, 0)]
     #[case::idle_endpoint(Protocol::Tcp, [2, 0], Change::DeleteRealServer(REMOVED), 2)]
-    #[case::tcp_continues(Protocol::Tcp, [2, 3], Change::Quiesce(REMOVED), 5)]
+    #[case::tcp_continues(Protocol::Tcp, [2, 3], Change::SetWeightToZero(REMOVED), 5)]
     #[case::udp_moves(Protocol::Udp, [2, 3], Change::DeleteRealServer(REMOVED), 2)]
     #[case::last_udp_flow(Protocol::Udp, [0, 3], Change::DeleteVirtualServer, 0)]
     fn drain_keeps_a_server_only_while_it_has_connections(

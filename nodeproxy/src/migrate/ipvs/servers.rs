@@ -66,7 +66,7 @@ impl Ipvs {
         Ok(Self { socket: control.socket, id: u16::from_ne_bytes(*id) })
     }
 
-    /// Omits the servers that match a firewall mark, which kube-proxy never creates.
+    /// Lists the virtual servers. Servers that match on a firewall mark are omitted, because kube-proxy never creates such servers.
     pub(super) fn virtual_servers(&mut self) -> Result<Vec<VirtualServer>, SocketError> {
         self.request(CMD_GET_SERVICE, DUMP, &[], |attrs| {
             let attrs = find_attr(attrs, CMD_ATTR_SERVICE)?;
@@ -101,14 +101,14 @@ impl Ipvs {
         let (command, real) = match change {
             Change::DeleteVirtualServer => (CMD_DEL_SERVICE, None),
             Change::DeleteRealServer(real) => (CMD_DEL_DEST, Some(real)),
-            Change::Quiesce(real) => (CMD_SET_DEST, Some(real)),
+            Change::SetWeightToZero(real) => (CMD_SET_DEST, Some(real)),
         };
         let mut attrs = server_attributes(server);
         if let Some(real) = real {
             nest(&mut attrs, CMD_ATTR_DEST, |attrs| {
                 push(attrs, DEST_ATTR_ADDR, &padded(real.ip));
                 push(attrs, DEST_ATTR_PORT, &real.port.to_be_bytes());
-                // An update must have every setting. kube-proxy leaves all but the weight at zero.
+                // An update must include every setting. The new weight is zero, and kube-proxy always leaves the other settings at zero.
                 for setting in
                     [DEST_ATTR_WEIGHT, DEST_ATTR_FWD_METHOD, DEST_ATTR_U_THRESH, DEST_ATTR_L_THRESH]
                 {

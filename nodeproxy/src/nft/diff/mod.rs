@@ -1,8 +1,12 @@
-//! The desired table, by Service, and the steps from one state to the next. No I/O.
+//! Holds the desired table, divided into one part per Service, and computes the steps from one state of the table to the next. No I/O.
 //!
-//! Two Services may claim the same address and port. One Service owns that address and port in every set and map: the Service that has the
-//! address as its cluster IP, or else the older Service. A [`Change`] takes effect in the [`Table`] immediately and can be reverted if the
-//! kernel rejects it.
+//! The table has one of two layouts. In kube-proxy's layout, each Service has its own chains. In the shared layout, Services share chains,
+//! and each frontend (an address and port, or a node port) has a route that lists its endpoints.
+//!
+//! A Service claims a key, such as an address and port, if its part has an element or a route for that key. If two Services claim the same
+//! key, one Service owns the key in every set and map: the Service that has the address as its cluster IP, or else the older Service.
+//!
+//! A [`Change`] takes effect in the [`Table`] immediately and can be reverted if the kernel rejects it.
 
 mod part;
 
@@ -30,10 +34,10 @@ pub struct Table {
     base: Fragment,
     services: HashMap<ServiceKey, Box<Part>>,
     claims: HashMap<Key, SmallVec<[ServiceKey; 1]>>,
-    /// The capacity of the shared chains. It is `None` unless the table has the shared layout.
+    /// The capacity of the chains that all Services use in the shared layout. It is `None` in kube-proxy's layout.
     pub(crate) capacity: Option<Capacity>,
-    /// The affinity ID that was assigned last.
-    pub(crate) last_id: u32,
+    /// The last ID that the shared layout assigned for session affinity.
+    pub(crate) last_affinity_id: u32,
     /// Whether `route_localnet` is on, in which case a rule must protect loopback addresses from other hosts, regardless of the settings.
     pub(crate) routes_loopback: bool,
     pub(crate) nat_order: NatOrder,
@@ -58,7 +62,7 @@ pub struct Change {
     /// The previous contents of the keys that may have changed.
     elements: BTreeMap<Key, KeyContents>,
     /// The number of endpoints in changed routes.
-    slots: usize,
+    route_endpoints: usize,
     flushes: Vec<Op>,
     set_deletes: Vec<Op>,
     set_adds: Vec<Op>,
@@ -73,7 +77,7 @@ impl Change {
         self.before.iter().map(|(key, _)| key)
     }
 
-    /// The approximate number of steps. Only the steps for elements are estimated.
+    /// The approximate number of steps. The steps for elements are estimated, and the other steps are counted.
     pub fn len(&self) -> usize {
         self.flushes.len()
             + self.set_deletes.len()
@@ -81,7 +85,7 @@ impl Change {
             + self.chain_adds.len()
             + self.rules.len()
             + self.elements.len()
-            + self.slots
+            + self.route_endpoints
     }
 
     /// Whether there is nothing to do.
@@ -91,8 +95,7 @@ impl Change {
 
     /// The chains that nothing refers to any more. The change empties them, and they can be deleted a little later.
     ///
-    /// The delay is needed because kernels before 6.2 keep a reference to a chain for a moment after the last element that referred to the
-    /// chain is deleted.
+    /// The delay is needed on kernels before 6.2. When an element is deleted, these kernels keep its reference to a chain for a moment.
     pub fn stale(&self) -> &[Name] {
         &self.stale
     }
@@ -204,7 +207,7 @@ impl Table {
         self.base.elements.iter().chain(self.claims.keys().flat_map(|key| self.owner_elements(*key)))
     }
 
-    /// The element in a slot, if the Service that owns the key has one there.
+    /// Returns the element with this container and key. If several Services claim the key, only the owner's elements count.
     pub fn element(&self, (container, key): Slot) -> Option<&Element> {
         self.elements_of(key).find(|element| element.container == container)
     }
@@ -231,7 +234,7 @@ impl Table {
 
     fn owner(&self, key: Key) -> Option<&Part> {
         match (key, &self.claims.get(&key)?[..]) {
-            // All claims to an element of a plain set are equal.
+            // An element of a plain set has no verdict, so it is the same for every Service, and any of the Services can be the owner.
             (_, [only]) | (Key::Address(_) | Key::Connection(..), [only, ..]) => self.part(only),
             (_, claims) => {
                 let parts = claims.iter().filter_map(|service| Some((self.part(service)?, service)));
@@ -277,12 +280,12 @@ impl Table {
         );
     }
 
-    /// [`Self::set`] for either layout.
+    /// Like [`Self::set`], for either rule layout.
     pub(crate) fn update(&mut self, service: &ServiceKey, mut part: Option<Part>, change: &mut Change) {
         let empty = Part::default();
         let old = self.services.get(service).map_or(&empty, |part| &**part);
         if let Some(part) = &mut part {
-            part.shared.inherit(&old.shared, &mut self.last_id);
+            part.shared.inherit(&old.shared, &mut self.last_affinity_id);
         }
         if self.part(service) == part.as_ref() {
             return;
@@ -295,7 +298,7 @@ impl Table {
                 [old, new].map(|part| (part.elements(key), part.shared.route(key), part.rank(key)));
             if before != after {
                 change.elements.entry(key).or_insert_with(|| {
-                    change.slots += after.1.or(before.1).map_or(0, |route| route.endpoints.len());
+                    change.route_endpoints += after.1.or(before.1).map_or(0, |route| route.endpoints.len());
                     self.contents_of(key)
                 });
             }
@@ -340,7 +343,7 @@ impl Table {
         self.steps(change).iter().filter_map(Step::op).cloned().collect()
     }
 
-    /// [`Self::ops`] for either layout.
+    /// Like [`Self::ops`], for either rule layout.
     pub(crate) fn steps(&self, change: &Change) -> Vec<Step> {
         let (mut steps, mut final_steps) = (Vec::new(), Vec::new());
         for (key, before) in &change.elements {

@@ -21,6 +21,7 @@ pub struct ServiceRules {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Part {
     pub rules: ServiceRules,
+    /// The Service's routes and affinity chains, if the table has the layout in which Services share chains.
     pub shared: SharedPart,
     /// The scheduler that replaces the random choices in `rules`.
     pub scheduler: Scheduler,
@@ -39,7 +40,7 @@ impl Part {
         Self { rules, shared, scheduler }
     }
 
-    /// The keys that the Service claims. A key may occur more than once.
+    /// The keys that the Service claims, meaning the keys of its elements and routes. A key may occur more than once.
     pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
         let routes = self.shared.routes.iter().map(|route| route.frontend);
         self.rules.fragment.elements.iter().map(|element| element.key).chain(routes)

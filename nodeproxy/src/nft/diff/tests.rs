@@ -4,6 +4,7 @@ use crate::{
     nft::model::{AffinitySet, Rule, Statement, Verdict},
 };
 
+/// The rules of a Service that sends node port 30000 to a chain with one statement. `created` is the Service's creation time.
 fn rules(created: i64, chain: &str, statement: Statement) -> ServiceRules {
     let key = Key::Port(Protocol::Tcp, 30_000);
     let verdict = Some(Verdict::Goto(chain.into()));

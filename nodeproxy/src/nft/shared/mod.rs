@@ -10,7 +10,7 @@ mod sets;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use rules::{Capacity, ENTRY_CHAIN, NODE_IPS_CHAIN, OWN_NODE_PORTS_CHAIN, SharedChain, Term};
-pub(crate) use sets::{AFFINITY_CLIENTS, Field, FrontendKind, List, Policy, SharedSet};
+pub(crate) use sets::{AFFINITY_CLIENTS, EndpointList, Field, FrontendKind, Policy, SharedSet};
 
 use super::model::{Key, Statement};
 use crate::{
@@ -33,20 +33,12 @@ pub(crate) struct Route {
 /// An element of a shared set, without the frontend that starts its key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Entry {
-    Slot {
-        local: bool,
-        slot: u32,
-        endpoint: Place,
-    },
-    Size {
-        local: bool,
-        slots: u32,
-    },
-    /// The Service is stored as the element's comment.
-    Frontend {
-        policy: Policy,
-        service: ServiceKey,
-    },
+    /// The endpoint in one slot. `local` selects the list of local endpoints.
+    Slot { local: bool, slot: u32, endpoint: Place },
+    /// The size class of one list of endpoints.
+    Size { local: bool, slots: u32 },
+    /// The policy of the frontend. The Service is stored as the element's comment.
+    Frontend { policy: Policy, service: ServiceKey },
 }
 
 impl Entry {
@@ -54,8 +46,8 @@ impl Entry {
     pub(crate) const fn set(&self, frontend: Key) -> SharedSet {
         let kind = FrontendKind::of(frontend);
         match *self {
-            Self::Slot { local, .. } => SharedSet::Endpoints(List { kind, local }),
-            Self::Size { local, .. } => SharedSet::Sizes(List { kind, local }),
+            Self::Slot { local, .. } => SharedSet::Endpoints(EndpointList { kind, local }),
+            Self::Size { local, .. } => SharedSet::Sizes(EndpointList { kind, local }),
             Self::Frontend { policy, .. } => SharedSet::Frontends(kind, policy),
         }
     }
@@ -81,10 +73,10 @@ impl Route {
     }
 
     /// The size class of each list that has endpoints.
-    pub(crate) fn sizes(&self) -> impl Iterator<Item = (List, u32)> {
+    pub(crate) fn sizes(&self) -> impl Iterator<Item = (EndpointList, u32)> {
         [false, true].into_iter().filter(|local| !self.list(*local).is_empty()).map(|local| {
             let slots = u32::try_from(self.list(local).len().next_power_of_two()).unwrap_or(1 << 31);
-            (List { kind: FrontendKind::of(self.frontend), local }, slots)
+            (EndpointList { kind: FrontendKind::of(self.frontend), local }, slots)
         })
     }
 
@@ -129,10 +121,13 @@ impl AffinityChain {
             ]
         };
         let count = u32::try_from(self.endpoints.len()).unwrap_or(u32::MAX);
-        let known = self.endpoints.iter().map(|endpoint| rule(Term::IsClient(endpoint.1), endpoint));
-        let new =
-            (1..=count).rev().zip(&self.endpoints).map(|(left, endpoint)| rule(Term::OneIn(left), endpoint));
-        known.chain(new).collect()
+        let known_client_rules =
+            self.endpoints.iter().map(|endpoint| rule(Term::IsClient(endpoint.1), endpoint));
+        let new_client_rules = (1..=count)
+            .rev()
+            .zip(&self.endpoints)
+            .map(|(remaining, endpoint)| rule(Term::OneIn(remaining), endpoint));
+        known_client_rules.chain(new_client_rules).collect()
     }
 }
 
@@ -155,9 +150,9 @@ impl SharedPart {
 
     /// Gives endpoints the slots and affinity IDs that they have in `previous`.
     ///
-    /// Other endpoints get new IDs after `last_id`, so that an endpoint that was removed and returns does not get back the clients that
-    /// have moved to other endpoints.
-    pub(crate) fn inherit(&mut self, previous: &Self, last_id: &mut u32) {
+    /// An endpoint that is not in `previous` gets the next ID after `last_affinity_id`. This also applies to an endpoint that returns after
+    /// a removal, because its former clients have moved to other endpoints and must stay there.
+    pub(crate) fn inherit(&mut self, previous: &Self, last_affinity_id: &mut u32) {
         for route in &mut self.routes {
             if let Some(previous) = previous.route(route.frontend) {
                 keep_slots(&mut route.endpoints, &previous.endpoints);
@@ -176,8 +171,8 @@ impl SharedPart {
         for chain in &mut self.affinity {
             for (endpoint, id) in &mut chain.endpoints {
                 *id = *ids.entry((chain.port.clone(), chain.timeout, *endpoint)).or_insert_with(|| {
-                    *last_id = last_id.wrapping_add(1);
-                    *last_id
+                    *last_affinity_id = last_affinity_id.wrapping_add(1);
+                    *last_affinity_id
                 });
             }
         }

@@ -1,11 +1,15 @@
 //! The chains of the shared layout that depend on neither Services nor settings.
+//!
+//! In this layout, the endpoints of a frontend (an address and port, or a node port) fill numbered slots of a shared map. The frontend's
+//! size class is its number of endpoints, rounded up to a power of two. Each size class has a chain that chooses a slot at random.
 
-use super::sets::{FrontendKind, List, SharedSet};
+use super::sets::{EndpointList, FrontendKind, SharedSet};
 use crate::{names::Name, nft::model::Statement};
 
 /// The chain through which packets enter the shared layout.
 pub(crate) const ENTRY_CHAIN: &str = "shared/services";
-/// The chain for packets that match no address and port. If a packet is addressed to the node, it goes on to the node port lookup.
+/// The chain for packets whose destination address and port belong to no Service. If such a packet is addressed to the node, it goes on to
+/// the node port lookup.
 pub(crate) const NODE_IPS_CHAIN: &str = "shared/node-ips";
 /// Looks up the node ports of Services that have chains of their own.
 pub(crate) const OWN_NODE_PORTS_CHAIN: &str = "shared/own-nodeports";
@@ -20,9 +24,9 @@ pub(crate) enum Term {
     /// The packet's frontend is in this set.
     FrontendIn(SharedSet),
     /// The frontend's endpoint list has this size class.
-    SizeIs(List, u32),
+    SizeIs(EndpointList, u32),
     /// Chooses a random slot below this number, and rewrites the destination if the slot is filled.
-    SlotChoice(List, u32),
+    SlotChoice(EndpointList, u32),
     /// The source is a client of the endpoint with this ID.
     IsClient(u32),
     /// Records the source as a client for `timeout` seconds.
@@ -54,23 +58,23 @@ impl Default for Capacity {
 }
 
 impl Capacity {
-    pub(crate) fn grow(&mut self, list: List, slots: u32) {
+    pub(crate) fn grow(&mut self, list: EndpointList, slots: u32) {
         self.0[list.index()] = self.0[list.index()].max(slots);
     }
 
     /// Grows to include the chains that already exist.
-    pub(crate) fn adopt(&mut self, exists: impl Fn(&str) -> bool) {
-        for list in List::all() {
+    pub(crate) fn include_existing(&mut self, exists: impl Fn(&str) -> bool) {
+        for list in EndpointList::all() {
             for slots in size_classes(u32::MAX).take_while(|slots| exists(&slot_chain_name(list, *slots))) {
                 self.grow(list, slots);
             }
         }
     }
 
-    /// Returns all chains. If one of these chains refers to another, the chain that is referred to comes first.
+    /// Returns all chains. If one returned chain refers to another, the target comes first.
     pub(crate) fn chains(self) -> Vec<SharedChain> {
         let mut chains = Vec::new();
-        for list in List::all() {
+        for list in EndpointList::all() {
             let mut rules = Vec::new();
             for slots in size_classes(self.0[list.index()]) {
                 let name = slot_chain_name(list, slots);
@@ -110,6 +114,6 @@ fn size_classes(largest: u32) -> impl Iterator<Item = u32> {
     (0..=largest.ilog2()).map(|power| 1 << power)
 }
 
-fn slot_chain_name(list: List, slots: u32) -> Name {
+fn slot_chain_name(list: EndpointList, slots: u32) -> Name {
     format!("{}/pick-{slots}", list.chain()).into()
 }

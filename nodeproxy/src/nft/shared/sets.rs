@@ -1,8 +1,11 @@
 //! The sets and maps of the shared layout: their names and types.
+//!
+//! In this layout, the endpoints of a frontend (an address and port, or a node port) fill numbered slots of a shared map. The frontend's
+//! size class is its number of endpoints, rounded up to a power of two.
 
 use crate::{names::Name, nft::model::Key};
 
-/// How many pairs of client and endpoint [`SharedSet::Affinity`] holds.
+/// The maximum number of elements in [`SharedSet::Affinity`]. Each element pairs a client with an endpoint.
 pub(crate) const AFFINITY_CLIENTS: u32 = 1 << 20;
 
 /// How a frontend is recognised.
@@ -46,14 +49,14 @@ pub(crate) enum Policy {
     ExternalLocal,
 }
 
-/// One of the four endpoint maps.
+/// One of the four endpoint maps. Each kind of frontend has one map for all endpoints and one map for the endpoints on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct List {
+pub(crate) struct EndpointList {
     pub kind: FrontendKind,
     pub local: bool,
 }
 
-impl List {
+impl EndpointList {
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         FrontendKind::ALL.into_iter().flat_map(|kind| [false, true].map(|local| Self { kind, local }))
     }
@@ -82,12 +85,12 @@ pub(crate) enum Field {
 /// A set or map of the shared layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SharedSet {
-    /// The frontends that have a policy.
+    /// The frontends of this kind that have this policy.
     Frontends(FrontendKind, Policy),
     /// The pairs of a frontend and its size class.
-    Sizes(List),
+    Sizes(EndpointList),
     /// The map from a frontend and a slot to an endpoint.
-    Endpoints(List),
+    Endpoints(EndpointList),
     /// The pairs of a client address and an endpoint ID. The rules add the elements as packets arrive.
     Affinity,
 }
@@ -96,7 +99,7 @@ impl SharedSet {
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         (FrontendKind::ALL.into_iter())
             .flat_map(|kind| kind.policies().iter().map(move |policy| Self::Frontends(kind, *policy)))
-            .chain(List::all().flat_map(|list| [Self::Sizes(list), Self::Endpoints(list)]))
+            .chain(EndpointList::all().flat_map(|list| [Self::Sizes(list), Self::Endpoints(list)]))
             .chain([Self::Affinity])
     }
 
@@ -122,7 +125,7 @@ impl SharedSet {
         }
     }
 
-    /// The chain that serves this set. The slash in the name makes kube-proxy remove the chain when it takes the table over.
+    /// The chain that serves this set. Because the name has a slash, kube-proxy removes the chain when it takes over the table.
     pub(crate) fn chain(self) -> Name {
         format!("shared/{}", self.name()).into()
     }

@@ -86,7 +86,7 @@ pub(crate) struct AnonymousSetNames {
 }
 
 impl AnonymousSetNames {
-    /// Returns a generator whose names differ from all the existing set names in `existing`.
+    /// Returns a generator whose names differ from all set names in `existing`.
     pub(crate) fn avoiding<'a>(existing: &(impl Iterator<Item = &'a str> + Clone)) -> Self {
         let mut suffix = String::new();
         loop {
@@ -137,10 +137,10 @@ pub(crate) struct Batch<'a> {
     pub table: &'a [u8],
     family: u8,
     sequence: u32,
-    /// The caller's step for each message, indexed by sequence number. The first message opens the batch.
+    /// Maps the sequence number of each message to the index of the transaction step that produced it. The first message opens the batch.
     steps: Vec<u32>,
     step: u32,
-    sets: u32,
+    set_count: u32,
     names: &'a mut AnonymousSetNames,
 }
 
@@ -154,7 +154,7 @@ impl<'a> Batch<'a> {
             sequence: 0,
             steps: Vec::new(),
             step: 0,
-            sets: 0,
+            set_count: 0,
             names,
         };
         batch.add_batch_marker(BATCH_BEGIN);
@@ -178,8 +178,8 @@ impl<'a> Batch<'a> {
 
     /// Allocates an ID for a new set.
     pub(crate) fn set_id(&mut self) -> u32 {
-        self.sets += 1;
-        self.sets
+        self.set_count += 1;
+        self.set_count
     }
 
     /// Allocates an ID and a name for a new anonymous set.

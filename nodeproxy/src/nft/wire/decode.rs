@@ -12,8 +12,8 @@ use netlink_bindings::{
 use service_api::address::Family;
 
 use super::{
-    elements::{Bytes, Raw, RawVerdict, key_of},
-    encode::{datatype, note as user_data_kind},
+    elements::{Bytes, RawElement, RawVerdict, key_of},
+    encode::{datatype, user_data_kind},
     expr::{AnonymousKey, AnonymousSet, Expr, Header, LoweredRule, SetRef, VERDICT},
     instructions::{
         BYTEORDER_ATTRIBUTES, DROP, DYNSET_TIMEOUT, GOTO, HASH_ATTRIBUTES, HASH_OFFSET, HOST_TO_NETWORK,
@@ -29,17 +29,17 @@ use crate::{
 
 /// The flag of a table whose chains are not attached to their hooks.
 const DORMANT: u32 = 1;
-const NLM_HEADER: usize = 4;
+const NFGENMSG_LENGTH: usize = 4;
 const NFTA_SET_COUNT: u16 = 20;
 
 type Decoded<T> = Result<T, ErrorContext>;
 
-fn text(of: &CStr) -> String {
-    of.to_string_lossy().into_owned()
+fn text(raw: &CStr) -> String {
+    raw.to_string_lossy().into_owned()
 }
 
-fn name(of: &CStr) -> Name {
-    of.to_string_lossy().into()
+fn name(raw: &CStr) -> Name {
+    raw.to_string_lossy().into()
 }
 
 /// Returns the text of the user data entry of this kind, if there is one.
@@ -50,9 +50,9 @@ fn user_data_text(user_data: &[u8], kind: u8) -> Option<String> {
 
 fn user_data_bytes(user_data: &[u8], kind: u8) -> Option<&[u8]> {
     let mut rest = user_data;
-    while let [of, length, tail @ ..] = rest {
+    while let [entry_kind, length, tail @ ..] = rest {
         let (value, next) = tail.split_at_checked(usize::from(*length))?;
-        if *of == kind {
+        if *entry_kind == kind {
             return Some(value);
         }
         rest = next;
@@ -62,13 +62,13 @@ fn user_data_bytes(user_data: &[u8], kind: u8) -> Option<&[u8]> {
 
 /// Calls `read` if the message has a complete `nfgenmsg` header, which precedes its attributes.
 fn decode_if_complete<T>(body: &[u8], read: impl FnOnce(&[u8]) -> Option<T>) -> Option<T> {
-    (body.len() >= NLM_HEADER && Nfgenmsg::new_from_slice(&body[..NLM_HEADER]).is_some())
+    (body.len() >= NFGENMSG_LENGTH && Nfgenmsg::new_from_slice(&body[..NFGENMSG_LENGTH]).is_some())
         .then(|| read(body))
         .flatten()
 }
 
 fn first_attribute(body: &[u8]) -> Option<&[u8]> {
-    find_attr(body.get(NLM_HEADER..)?, 1)
+    find_attr(body.get(NFGENMSG_LENGTH..)?, 1)
 }
 
 /// Whether a message is about this table or an object in it.
@@ -119,7 +119,7 @@ impl Snapshot {
                 key_type: datatype::canonical(attrs.get_key_type().unwrap_or(0)),
                 data_type: attrs.get_data_type().unwrap_or(0),
                 timeout: u32::try_from(milliseconds / 1000).unwrap_or(u32::MAX),
-                count: find_attr(&body[NLM_HEADER..], NFTA_SET_COUNT)
+                count: find_attr(&body[NFGENMSG_LENGTH..], NFTA_SET_COUNT)
                     .and_then(|bytes| Some(u32::from_be_bytes(bytes.try_into().ok()?))),
                 elements: Vec::new(),
             };
@@ -139,7 +139,7 @@ impl Snapshot {
                 let Ok(key) = elem.get_key().and_then(|key| value(&key)) else { continue };
                 let flags = elem.get_flags().ok().and_then(|bytes| bytes.try_into().ok());
                 let data = elem.get_data().ok();
-                let raw = Raw {
+                let raw = RawElement {
                     key,
                     is_range_end: flags.is_some_and(|flags: [u8; 4]| u32::from_be_bytes(flags) & 1 != 0),
                     map_verdict: data
@@ -168,8 +168,8 @@ impl Snapshot {
     /// The sets whose elements must be read: the sets with fixed names, and the anonymous sets of rules without a digest. The sets of
     /// affinity clients are left out, because their elements are not compared with the plan.
     ///
-    /// Each endpoint map comes after the sets that describe it.
-    pub(crate) fn to_read(&self) -> Vec<Name> {
+    /// Each endpoint map comes after the sets that hold its frontends and their size classes.
+    pub(crate) fn sets_to_read(&self) -> Vec<Name> {
         let shared = SharedSet::all().filter(|set| *set != SharedSet::Affinity).map(SharedSet::name);
         let fixed =
             shared.chain(Container::ALL.map(Container::name)).filter(|name| self.sets.contains_key(*name));
@@ -195,9 +195,9 @@ impl Snapshot {
                 LoweredRule { exprs: Vec::new(), sets: Vec::new(), comment: user_data_text(user_data, 0) };
             let mut rule = KernelRule { rule, anonymous_sets: Vec::new(), digest };
             for elem in attrs.get_expressions().ok()?.get_elem() {
-                let known = self.expr(&elem, &mut rule);
+                let decoded = self.expr(&elem, &mut rule);
                 let unknown = || Expr::Unknown(elem.get_name().map(text).unwrap_or_default());
-                rule.rule.exprs.push(known.unwrap_or_else(|_| unknown()));
+                rule.rule.exprs.push(decoded.unwrap_or_else(|_| unknown()));
             }
             self.chains.entry(name(attrs.get_chain().ok()?)).or_default().rules.push(rule);
             Some(())
@@ -276,9 +276,10 @@ impl Snapshot {
     /// the specifications.
     fn decode_manually(&self, kind: &[u8], elem: &[u8], rule: &mut KernelRule) -> Option<Expr> {
         let attrs = find_attr(elem, 2)?;
-        let number =
-            |of: u16| find_attr(attrs, of).and_then(|bytes| Some(u32::from_be_bytes(bytes.try_into().ok()?)));
-        let string = |of: u16| CStr::from_bytes_until_nul(find_attr(attrs, of)?).ok();
+        let number = |attribute: u16| {
+            find_attr(attrs, attribute).and_then(|bytes| Some(u32::from_be_bytes(bytes.try_into().ok()?)))
+        };
+        let string = |attribute: u16| CStr::from_bytes_until_nul(find_attr(attrs, attribute)?).ok();
         match kind {
             b"masq" if number(1) == Some(0x10) => Some(Expr::Masquerade),
             b"redir" if attrs.is_empty() => Some(Expr::Redirect),
@@ -311,8 +312,8 @@ impl Snapshot {
     }
 
     /// Resolves a set name to either a named set of the table or an anonymous set of the rule.
-    fn set_ref(&self, of: &CStr, rule: &mut KernelRule) -> SetRef {
-        let named = name(of);
+    fn set_ref(&self, raw: &CStr, rule: &mut KernelRule) -> SetRef {
+        let named = name(raw);
         let Some(set) = self.sets.get(&named).filter(|set| set.is_anonymous()) else {
             return SetRef::Named(named);
         };

@@ -1,13 +1,12 @@
 //! A digest of the contents of a rule's anonymous sets, which is stored in the rule's user data.
 //!
-//! An anonymous set cannot change while its rule exists, so a rule that is read back with the expected digest still has the elements that
-//! were written. The rule's sets then need not be read. Reading them is slow, because the kernel searches all sets by name for each set
-//! that is requested.
+//! Reading anonymous sets is slow, because the kernel searches all sets by name for each requested set. The digest avoids these reads.
+//! An anonymous set cannot change while its rule exists, so a rule with the expected digest still has the elements that were written.
 
 use ring::digest::{Context, SHA256};
 
 use super::{
-    elements::{Raw, RawVerdict},
+    elements::{RawElement, RawVerdict},
     expr::{AnonymousKey, LoweredRule},
 };
 
@@ -35,7 +34,7 @@ pub(super) fn digest(rule: &LoweredRule) -> Option<[u8; LENGTH]> {
     context.finish().as_ref().get(..LENGTH)?.try_into().ok()
 }
 
-fn hash_element(context: &mut Context, element: &Raw) {
+fn hash_element(context: &mut Context, element: &RawElement) {
     hash_with_length(context, &element.key);
     hash_with_length(context, &[u8::from(element.is_range_end)]);
     hash_with_length(context, element.data.as_deref().unwrap_or_default());

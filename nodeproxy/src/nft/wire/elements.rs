@@ -32,7 +32,7 @@ pub(crate) enum RawVerdict {
 
 /// An element in the kernel's representation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Raw {
+pub(crate) struct RawElement {
     /// The element's key.
     pub key: Bytes,
     /// Whether the element marks the exclusive end of a range.
@@ -132,12 +132,12 @@ pub(crate) fn key_of(container: Container, bytes: &[u8], family: Family) -> Opti
 }
 
 /// Converts an element of a container to the kernel's representation.
-pub(crate) fn raw_element(element: &Element) -> Raw {
+pub(crate) fn raw_element(element: &Element) -> RawElement {
     let map_verdict = element.verdict.as_ref().map(|verdict| match verdict {
         Verdict::Drop => RawVerdict::Drop,
         Verdict::Goto(chain) => RawVerdict::Goto(chain.clone()),
     });
-    Raw {
+    RawElement {
         key: raw_key(element.key),
         is_range_end: false,
         data: None,
@@ -149,7 +149,8 @@ pub(crate) fn raw_element(element: &Element) -> Raw {
 /// Encodes networks as ranges, with one element at the start of each range and one just after its end.
 ///
 /// Ranges that overlap or touch are merged. As in the `nft` tool, the list begins with an end marker at zero unless a range starts there.
-pub(crate) fn intervals(nets: &[IpNet]) -> Vec<Raw> {
+pub(crate) fn intervals(nets: &[IpNet]) -> Vec<RawElement> {
+    // Each tuple has the first address, the address after the last (`None` at the end of the address space), and whether it is IPv4.
     let mut ranges: Vec<(u128, Option<u128>, bool)> = nets
         .iter()
         .map(|net| {
@@ -173,10 +174,10 @@ pub(crate) fn intervals(nets: &[IpNet]) -> Vec<Raw> {
         }
     }
     let mut elements = Vec::with_capacity(merged.len() * 2 + 1);
-    let range_bound = |at: u128, v4: bool, is_range_end: bool| Raw {
+    let range_bound = |at: u128, v4: bool, is_range_end: bool| RawElement {
         key: bound_bytes(at, v4),
         is_range_end,
-        ..Raw::default()
+        ..RawElement::default()
     };
     if let Some((first, _, v4)) = merged.first()
         && *first != 0
@@ -207,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_are_merged_and_end_where_the_next_begins() {
+    fn intervals_merges_adjacent_ranges_and_uses_exclusive_ends() {
         let nets: Vec<IpNet> =
             ["10.1.0.0/16", "10.0.0.0/16", "192.168.1.1/32", "10.0.1.0/24", "255.255.255.255/32"]
                 .iter()

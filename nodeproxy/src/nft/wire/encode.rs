@@ -15,17 +15,17 @@ use super::super::{
 };
 use super::batch::{APPEND, AnonymousSetNames, AnonymousSetRef, Batch, CREATE, EXCLUSIVE, Kind};
 use super::digest::digest;
-use super::elements::{Raw, raw_element};
+use super::elements::{RawElement, raw_element};
 use super::expr::{AnonymousKey, AnonymousSet, LoweredRule, family_number, lower, lower_terms};
 use super::instructions::{push_expr, push_verdict};
 use super::shared::{raw_entry, typeof_user_data};
 use crate::{names::TABLE_COMMENT, scheduler::Scheduler};
 
-/// An element list ends once it has this many bytes. An attribute's length has 16 bits, and an element takes less than 1 KiB.
+/// An element list ends once it has this many bytes. The list is one attribute, so it must stay below 64 KiB. That leaves room for the last
+/// element, which takes less than 1 KiB.
 const LIST_BYTES: usize = 60 << 10;
 
-/// The numbers that the `nft` tool uses for data types (its `enum datatypes`), and the number of bits that each type takes in a
-/// concatenated type.
+/// The numbers that the `nft` tool uses for data types (its `enum datatypes`). Each type takes `BITS` bits in a concatenated type.
 pub(super) mod datatype {
     pub(super) const INTEGER: u32 = 4;
     pub(super) const IPV4: u32 = 7;
@@ -54,7 +54,7 @@ mod set_flag {
 }
 
 /// The kinds of user data that the `nft` tool stores with objects, so that it can list them as they were written.
-pub(super) mod note {
+pub(super) mod user_data_kind {
     pub(super) const COMMENT: u8 = 0;
     /// The proxy's own kind, for the digest of a rule. The `nft` tool skips kinds that it does not know.
     pub(crate) const DIGEST: u8 = 0x6b;
@@ -93,15 +93,15 @@ fn batch_of<'a>(
     names: &'a mut AnonymousSetNames,
 ) -> Batch<'a> {
     let mut batch = Batch::begin(family_number(family), table, names);
-    let mut done = 0;
+    let mut encoded_steps = 0;
     for run in
         steps.chunk_by(|a, b| element_target(a).is_some_and(|target| Some(target) == element_target(b)))
     {
-        batch.step(done);
-        done += run.len();
+        batch.step(encoded_steps);
+        encoded_steps += run.len();
         match (&run[0], element_target(&run[0])) {
             (_, Some((kind, set))) => {
-                element_lists(&mut batch, kind, TargetSet::Named(set), run.iter().filter_map(element_of));
+                add_element_lists(&mut batch, kind, TargetSet::Named(set), run.iter().filter_map(element_of));
             }
             (Step::Op(op), _) => add_op(&mut batch, op, family),
             (Step::AddSet(set), _) => add_shared_set(&mut batch, *set, family),
@@ -128,8 +128,8 @@ fn element_target(step: &Step) -> Option<(Kind, &'static str)> {
     })
 }
 
-fn element_of(step: &Step) -> Option<Raw> {
-    let key_only = |raw: Raw| Raw { key: raw.key, ..Raw::default() };
+fn element_of(step: &Step) -> Option<RawElement> {
+    let key_only = |raw: RawElement| RawElement { key: raw.key, ..RawElement::default() };
     Some(match step {
         Step::Op(Op::AddElement(element)) => raw_element(element),
         Step::Op(Op::DeleteElement(element)) => key_only(raw_element(element)),
@@ -146,7 +146,7 @@ fn add_op(batch: &mut Batch<'_>, op: &Op, family: Family) {
             PushTableAttrs::new(buffer)
                 .push_name_bytes(table)
                 .push_flags(0)
-                .push_userdata(&text_user_data(note::COMMENT, TABLE_COMMENT));
+                .push_userdata(&text_user_data(user_data_kind::COMMENT, TABLE_COMMENT));
         }),
         Op::DeleteTable => batch.add(Kind::DeleteTable, 0, |buffer| {
             PushTableAttrs::new(buffer).push_name_bytes(table);
@@ -228,11 +228,11 @@ fn add_shared_set(batch: &mut Batch<'_>, set: SharedSet, family: Family) {
             .push_key_type(kind)
             .push_key_len(length)
             .push_id(id.to_be());
-        let mut user_data = typeof_user_data(note::KEY_TYPEOF, set.key(), family);
+        let mut user_data = typeof_user_data(user_data_kind::KEY_TYPEOF, set.key(), family);
         if let Some(value) = set.value() {
             let (kind, length) = fields_type(value, family);
             attrs = attrs.push_flags(set_flag::MAP).push_data_type(kind).push_data_len(length);
-            user_data.extend(typeof_user_data(note::DATA_TYPEOF, value, family));
+            user_data.extend(typeof_user_data(user_data_kind::DATA_TYPEOF, value, family));
         } else if set == SharedSet::Affinity {
             attrs = attrs.push_flags(set_flag::TIMEOUT | set_flag::EVAL);
             attrs = attrs.nested_desc().push_size(AFFINITY_CLIENTS).end_nested();
@@ -254,8 +254,8 @@ fn add_container(batch: &mut Batch<'_>, container: Container, family: Family) {
         if container.is_map() {
             set = set.push_data_type(datatype::VERDICT).push_data_len(0);
         }
-        let mut user_data = byte_order_user_data(note::KEY_BYTE_ORDER, note::NETWORK);
-        user_data.extend(text_user_data(note::SET_COMMENT, container.comment()));
+        let mut user_data = byte_order_user_data(user_data_kind::KEY_BYTE_ORDER, user_data_kind::NETWORK);
+        user_data.extend(text_user_data(user_data_kind::SET_COMMENT, container.comment()));
         set.push_id(id.to_be()).push_userdata(&user_data);
     });
 }
@@ -272,7 +272,7 @@ fn add_affinity(batch: &mut Batch<'_>, set: &AffinitySet, family: Family) {
             .push_key_len(length)
             .push_id(id.to_be())
             .push_timeout((u64::from(set.timeout) * 1000).to_be())
-            .push_userdata(&byte_order_user_data(note::KEY_BYTE_ORDER, note::NETWORK));
+            .push_userdata(&byte_order_user_data(user_data_kind::KEY_BYTE_ORDER, user_data_kind::NETWORK));
     });
 }
 
@@ -290,7 +290,7 @@ fn add_chain(batch: &mut Batch<'_>, chain: &Chain) {
             attrs = attrs.push_policy(ACCEPT).push_type_bytes(kind.as_bytes());
         }
         if let Some(comment) = chain.comment {
-            attrs.push_userdata(&text_user_data(note::COMMENT, comment));
+            attrs.push_userdata(&text_user_data(user_data_kind::COMMENT, comment));
         }
     });
 }
@@ -318,9 +318,9 @@ fn rule_body(
     }
     let attrs = exprs.end_nested();
     let mut user_data =
-        rule.comment.as_deref().map(|text| text_user_data(note::COMMENT, text)).unwrap_or_default();
+        rule.comment.as_deref().map(|text| text_user_data(user_data_kind::COMMENT, text)).unwrap_or_default();
     if let Some(digest) = digest(rule) {
-        user_data.extend([note::DIGEST, u8::try_from(digest.len()).unwrap_or(0)]);
+        user_data.extend([user_data_kind::DIGEST, u8::try_from(digest.len()).unwrap_or(0)]);
         user_data.extend_from_slice(&digest);
     }
     if !user_data.is_empty() {
@@ -343,19 +343,19 @@ fn add_anonymous_set(batch: &mut Batch<'_>, set: &AnonymousSet, family: Family) 
         let (attrs, order) = match set.key {
             AnonymousKey::Addresses => {
                 let attrs = attrs.push_flags(base_flags | set_flag::INTERVAL);
-                (attrs.push_key_type(address).push_key_len(length), note::NETWORK)
+                (attrs.push_key_type(address).push_key_len(length), user_data_kind::NETWORK)
             }
             AnonymousKey::Chains => {
-                (index(attrs).push_data_type(datatype::VERDICT).push_data_len(0), note::HOST)
+                (index(attrs).push_data_type(datatype::VERDICT).push_data_len(0), user_data_kind::HOST)
             }
             AnonymousKey::Destinations => {
                 let kind = address << datatype::BITS | datatype::SERVICE;
-                (index(attrs).push_data_type(kind).push_data_len(length + 4), note::HOST)
+                (index(attrs).push_data_type(kind).push_data_len(length + 4), user_data_kind::HOST)
             }
         };
-        let mut user_data = byte_order_user_data(note::KEY_BYTE_ORDER, order);
+        let mut user_data = byte_order_user_data(user_data_kind::KEY_BYTE_ORDER, order);
         if set.key != AnonymousKey::Addresses {
-            user_data.extend(byte_order_user_data(note::DATA_BYTE_ORDER, 0));
+            user_data.extend(byte_order_user_data(user_data_kind::DATA_BYTE_ORDER, 0));
         }
         let size = u32::try_from(set.elements.len()).unwrap_or(u32::MAX);
         attrs
@@ -365,7 +365,7 @@ fn add_anonymous_set(batch: &mut Batch<'_>, set: &AnonymousSet, family: Family) 
             .end_nested()
             .push_userdata(&user_data);
     });
-    element_lists(batch, Kind::NewElement, TargetSet::Created(created.id), set.elements.iter().cloned());
+    add_element_lists(batch, Kind::NewElement, TargetSet::Created(created.id), set.elements.iter().cloned());
     created
 }
 
@@ -379,36 +379,41 @@ enum TargetSet<'a> {
 }
 
 /// Adds as many messages as the elements need.
-fn element_lists(batch: &mut Batch<'_>, kind: Kind, set: TargetSet<'_>, elements: impl Iterator<Item = Raw>) {
+fn add_element_lists(
+    batch: &mut Batch<'_>,
+    kind: Kind,
+    set: TargetSet<'_>,
+    elements: impl Iterator<Item = RawElement>,
+) {
     let flags = if kind == Kind::NewElement { CREATE } else { 0 };
     let (mut elements, table) = (elements.peekable(), batch.table);
     while elements.peek().is_some() {
-        batch.add(kind, flags, |buffer| element_list(buffer, table, set, &mut elements));
+        batch.add(kind, flags, |buffer| push_element_list(buffer, table, set, &mut elements));
     }
 }
 
 /// Encodes elements from the iterator until the list is full.
-fn element_list(
+fn push_element_list(
     buffer: &mut Vec<u8>,
     table: &[u8],
     set: TargetSet<'_>,
-    elements: &mut impl Iterator<Item = Raw>,
+    elements: &mut impl Iterator<Item = RawElement>,
 ) {
-    let full = buffer.len() + LIST_BYTES;
+    let end_of_list = buffer.len() + LIST_BYTES;
     let attrs = PushSetelemListAttrs::new(buffer).push_table_bytes(table);
     let attrs = match set {
         TargetSet::Named(name) => attrs.push_set_bytes(name.as_bytes()),
         TargetSet::Created(id) => attrs.push_set_id(id.to_be()),
     };
     let mut list = attrs.nested_elements();
-    while list.as_vec_mut().len() < full
+    while list.as_vec_mut().len() < end_of_list
         && let Some(raw) = elements.next()
     {
         list = push_element(list.nested_elem(), &raw).end_nested();
     }
 }
 
-fn push_element<P: Pusher>(mut attrs: PushSetelemAttrs<P>, raw: &Raw) -> PushSetelemAttrs<P> {
+fn push_element<P: Pusher>(mut attrs: PushSetelemAttrs<P>, raw: &RawElement) -> PushSetelemAttrs<P> {
     if raw.is_range_end {
         attrs = attrs.push_flags(&INTERVAL_END.to_be_bytes());
     }
@@ -420,7 +425,7 @@ fn push_element<P: Pusher>(mut attrs: PushSetelemAttrs<P>, raw: &Raw) -> PushSet
         attrs = push_verdict(attrs.nested_data(), map_verdict).end_nested();
     }
     if let Some(comment) = &raw.comment {
-        attrs = attrs.push_userdata(&text_user_data(note::COMMENT, comment));
+        attrs = attrs.push_userdata(&text_user_data(user_data_kind::COMMENT, comment));
     }
     attrs
 }

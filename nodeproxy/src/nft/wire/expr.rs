@@ -1,5 +1,5 @@
-//! Translates a rule to the kernel's instructions. The instructions have the same order and registers as the instructions that the `nft`
-//! tool generates, so the tool lists the rules in their familiar form.
+//! Translates a rule to the kernel's instructions. The order and the registers are the same as with the `nft`
+//! tool, so the tool lists the rules in their familiar form.
 
 use ipnet::IpNet;
 use service_api::address::Family;
@@ -10,7 +10,7 @@ use super::super::{
     shared::{Field, SharedSet, Term},
     step::Step,
 };
-use super::elements::{Bytes, Raw, RawVerdict, address_bytes, index_key, intervals, place_bytes};
+use super::elements::{Bytes, RawElement, RawVerdict, address_bytes, index_key, intervals, place_bytes};
 use crate::{
     endpoint::Place,
     names::Name,
@@ -21,8 +21,10 @@ use crate::{
 pub(crate) const VERDICT: u32 = 0;
 /// The first register for data.
 pub(crate) const REG1: u32 = 1;
+/// The first of the 32-bit registers.
 const REG32: u32 = 8;
-const WORDS: usize = 4;
+const WORD_SIZE: usize = 4;
+const WORDS_PER_REGISTER: usize = 4;
 
 /// Which header a packet's bytes are read from (`enum nft_payload_bases`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,7 +117,7 @@ pub(crate) struct AnonymousSet {
     /// The kind of set.
     pub key: AnonymousKey,
     /// The elements, sorted by key.
-    pub elements: Vec<Raw>,
+    pub elements: Vec<RawElement>,
 }
 
 /// The kind of a rule's anonymous set.
@@ -146,7 +148,7 @@ pub(crate) fn lower(rule: &Rule, family: Family, scheduler: Scheduler) -> Lowere
     let mut lowering =
         Lowering { family, scheduler, rule: LoweredRule { exprs: Vec::new(), sets: Vec::new(), comment } };
     for statement in &rule.statements {
-        lowering.statement(statement);
+        lowering.lower_statement(statement);
     }
     lowering.rule
 }
@@ -165,7 +167,7 @@ pub(crate) fn lower_step(step: &Step, family: Family) -> Option<LoweredRule> {
 pub(super) fn lower_terms(terms: &[Term], family: Family) -> LoweredRule {
     let mut lowering = Lowering { family, scheduler: Scheduler::Random, rule: LoweredRule::default() };
     for term in terms {
-        lowering.term(term);
+        lowering.lower_term(term);
     }
     lowering.rule
 }
@@ -173,7 +175,7 @@ pub(super) fn lower_terms(terms: &[Term], family: Family) -> LoweredRule {
 /// Returns the register that holds the word at this index of a concatenation, counted from [`REG1`].
 fn register(word: usize) -> u32 {
     let word_u32 = u32::try_from(word).unwrap_or(0);
-    if word.is_multiple_of(WORDS) { REG1 + word_u32 / 4 } else { REG32 + word_u32 }
+    if word.is_multiple_of(WORDS_PER_REGISTER) { REG1 + word_u32 / 4 } else { REG32 + word_u32 }
 }
 
 /// Returns the offset and the length of an address in the IP header.
@@ -205,23 +207,23 @@ impl Lowering {
         self.rule.exprs.push(expr);
     }
 
-    fn add_anonymous_set(&mut self, key: AnonymousKey, elements: Vec<Raw>) -> SetRef {
+    fn add_anonymous_set(&mut self, key: AnonymousKey, elements: Vec<RawElement>) -> SetRef {
         self.rule.sets.push(AnonymousSet { key, elements });
         SetRef::Anonymous(self.rule.sets.len() - 1)
     }
 
-    fn term(&mut self, term: &Term) {
+    fn lower_term(&mut self, term: &Term) {
         match *term {
-            Term::Plain(ref statement) => self.statement(statement),
+            Term::Plain(ref statement) => self.lower_statement(statement),
             Term::FrontendIn(set) => self.in_shared_set(set, 0),
             Term::SizeIs(list, slots) => self.in_shared_set(SharedSet::Sizes(list), slots),
             Term::IsClient(id) => self.in_shared_set(SharedSet::Affinity, id),
             Term::SlotChoice(list, slots) => {
-                let map = self.shared_key(SharedSet::Endpoints(list), slots, 0);
+                let map = self.load_shared_key(SharedSet::Endpoints(list), slots, 0);
                 self.nat_by_map(SetRef::Named(map));
             }
             Term::RecordClient { id, timeout } => {
-                let set = self.shared_key(SharedSet::Affinity, 1, id);
+                let set = self.load_shared_key(SharedSet::Affinity, 1, id);
                 self.push(Expr::Update { set, from: REG1, timeout_ms: u64::from(timeout) * 1000 });
             }
             Term::OneIn(modulus) => {
@@ -240,20 +242,22 @@ impl Lowering {
         }
     }
 
+    /// Adds a lookup in `set`. If the set's key has a number field, `number` fills that field.
+    ///
     /// `nft` has no syntax for a constant in a concatenation, so `number` is written as `numgen random mod 1 offset N`.
     fn in_shared_set(&mut self, set: SharedSet, number: u32) {
-        let set = self.shared_key(set, 1, number);
+        let set = self.load_shared_key(set, 1, number);
         self.lookup(SetRef::Named(set), None);
     }
 
     /// Loads a key of `set`, and returns the set's name.
-    fn shared_key(&mut self, set: SharedSet, modulus: u32, offset: u32) -> Name {
+    fn load_shared_key(&mut self, set: SharedSet, modulus: u32, offset: u32) -> Name {
         let mut word = 0;
         for field in set.key() {
             let to = register(word);
             match field {
-                Field::Source => word += self.address(Side::Source, word) - 1,
-                Field::Destination => word += self.address(Side::Destination, word) - 1,
+                Field::Source => word += self.load_address(Side::Source, word) - 1,
+                Field::Destination => word += self.load_address(Side::Destination, word) - 1,
                 Field::Protocol => self.push(Expr::Meta { key: meta::L4PROTO, to }),
                 Field::Port => self.push(Expr::Payload { header: Header::Transport, offset: 2, len: 2, to }),
                 Field::Number => self.push(Expr::Numgen { modulus, offset, to }),
@@ -263,17 +267,17 @@ impl Lowering {
         set.name().into()
     }
 
-    fn statement(&mut self, statement: &Statement) {
+    fn lower_statement(&mut self, statement: &Statement) {
         match statement {
-            Statement::ConnectionIsNew => self.connection(ct::STATE, ct::NEW),
-            Statement::ConnectionIsRewritten => self.connection(ct::STATUS, ct::DNAT),
+            Statement::ConnectionIsNew => self.match_connection(ct::STATE, ct::NEW),
+            Statement::ConnectionIsRewritten => self.match_connection(ct::STATUS, ct::DNAT),
             Statement::ProtocolIs(protocol) => {
                 self.push(Expr::Meta { key: meta::L4PROTO, to: REG1 });
                 self.push(Expr::Cmp { from: REG1, differs: false, with: smallvec![protocol.number()] });
             }
-            Statement::AddressIn { side, negated, nets } => self.address_in(*side, *negated, nets),
+            Statement::AddressIn { side, negated, nets } => self.match_address_in(*side, *negated, nets),
             Statement::AddressInSet { side, set } => {
-                self.address(*side, 0);
+                self.load_address(*side, 0);
                 self.lookup(SetRef::Named(set.clone()), None);
             }
             Statement::AddressIsLocal(side) => {
@@ -292,40 +296,40 @@ impl Lowering {
             }
             Statement::Marked(bits) => {
                 self.push(Expr::Meta { key: meta::MARK, to: REG1 });
-                self.bits(*bits);
+                self.match_bits(*bits);
             }
             Statement::ConnectionInSet(set) => {
-                let words = self.address(Side::Source, 0);
-                let words = words + self.address(Side::Destination, words);
-                self.protocol_and_port(words);
+                let words = self.load_address(Side::Source, 0);
+                let words = words + self.load_address(Side::Destination, words);
+                self.load_protocol_and_port(words);
                 self.lookup(SetRef::Named(set.clone()), None);
             }
-            Statement::Mark(bits) => self.mark(!bits, *bits),
-            Statement::FlipMark(bits) => self.mark(u32::MAX, *bits),
+            Statement::Mark(bits) => self.update_mark(!bits, *bits),
+            Statement::FlipMark(bits) => self.update_mark(u32::MAX, *bits),
             Statement::Remember(set) => {
-                self.address(Side::Source, 0);
+                self.load_address(Side::Source, 0);
                 self.push(Expr::Update { set: set.clone(), from: REG1, timeout_ms: 0 });
             }
-            decision => self.decision(decision),
+            decision => self.lower_decision(decision),
         }
     }
 
-    fn decision(&mut self, statement: &Statement) {
+    fn lower_decision(&mut self, statement: &Statement) {
         match statement {
             Statement::ByAddress(map) => {
-                let words = self.address(Side::Destination, 0);
-                self.protocol_and_port(words);
+                let words = self.load_address(Side::Destination, 0);
+                self.load_protocol_and_port(words);
                 self.lookup(SetRef::Named(map.clone()), Some(VERDICT));
             }
             Statement::ByPort(map) => {
-                self.protocol_and_port(0);
+                self.load_protocol_and_port(0);
                 self.lookup(SetRef::Named(map.clone()), Some(VERDICT));
             }
             Statement::SendToOneOf(places) => self.send_to_one_of(places),
             Statement::GotoOneOf(chains) => {
-                let elements = self.choose_slot(&self.scheduler.chain_slots(chains), |chain| Raw {
+                let elements = self.choose_slot(&self.scheduler.chain_slots(chains), |chain| RawElement {
                     map_verdict: Some(RawVerdict::Goto(chain.clone())),
-                    ..Raw::default()
+                    ..RawElement::default()
                 });
                 let set = self.add_anonymous_set(AnonymousKey::Chains, elements);
                 self.lookup(set, Some(VERDICT));
@@ -352,8 +356,9 @@ impl Lowering {
         self.push(Expr::Nat { family: family_number(self.family).into(), address: REG1, port });
     }
 
-    /// Adds the instructions that choose a slot number with the scheduler, and returns the elements of the map from that number to `value`.
-    fn choose_slot<T>(&mut self, slots: &Slots<'_, T>, value: impl Fn(&T) -> Raw) -> Vec<Raw> {
+    /// Adds the instructions that choose a slot number with the scheduler. Returns the elements of the map in which that number is then
+    /// looked up. `value` converts the target of each slot to an element.
+    fn choose_slot<T>(&mut self, slots: &Slots<'_, T>, value: impl Fn(&T) -> RawElement) -> Vec<RawElement> {
         let modulus = slots.modulus();
         match self.scheduler {
             Scheduler::Random => self.push(Expr::Numgen { modulus, offset: 0, to: REG1 }),
@@ -368,7 +373,7 @@ impl Lowering {
             slots
                 .0
                 .iter()
-                .map(|(range, target)| Raw { key: key(*range.start()), ..value(target) })
+                .map(|(range, target)| RawElement { key: key(*range.start()), ..value(target) })
                 .collect::<Vec<_>>()
         };
         if !slots.has_ranges() {
@@ -378,14 +383,14 @@ impl Lowering {
         self.push(Expr::ToNetworkOrder { reg: REG1 });
         let bound = |number: u32| Bytes::from(&number.to_be_bytes()[..]);
         let mut ranges = elements(bound);
-        ranges.push(Raw { key: bound(modulus), is_range_end: true, ..Raw::default() });
+        ranges.push(RawElement { key: bound(modulus), is_range_end: true, ..RawElement::default() });
         ranges
     }
 
     fn send_to_one_of(&mut self, places: &[Place]) {
-        let elements = self.choose_slot(&self.scheduler.endpoint_slots(places), |place| Raw {
+        let elements = self.choose_slot(&self.scheduler.endpoint_slots(places), |place| RawElement {
             data: Some(place_bytes(*place)),
-            ..Raw::default()
+            ..RawElement::default()
         });
         let set = self.add_anonymous_set(AnonymousKey::Destinations, elements);
         self.nat_by_map(set);
@@ -394,17 +399,17 @@ impl Lowering {
     fn nat_by_map(&mut self, map: SetRef) {
         self.lookup(map, Some(REG1));
         let (_, len) = address_at(self.family, Side::Source);
-        self.nat(register(len as usize / WORDS));
+        self.nat(register(len as usize / WORD_SIZE));
     }
 
     /// Loads an address into a concatenation at the index `word`, and returns the number of words that it occupies.
-    fn address(&mut self, side: Side, word: usize) -> usize {
+    fn load_address(&mut self, side: Side, word: usize) -> usize {
         let (offset, len) = address_at(self.family, side);
         self.push(Expr::Payload { header: Header::Network, offset, len, to: register(word) });
-        len as usize / WORDS
+        len as usize / WORD_SIZE
     }
 
-    fn protocol_and_port(&mut self, word: usize) {
+    fn load_protocol_and_port(&mut self, word: usize) {
         self.push(Expr::Meta { key: meta::L4PROTO, to: register(word) });
         self.push(Expr::Payload { header: Header::Transport, offset: 2, len: 2, to: register(word + 1) });
     }
@@ -413,28 +418,28 @@ impl Lowering {
         self.push(Expr::Lookup { from: REG1, set, to, absent: false });
     }
 
-    fn connection(&mut self, key: u32, bits: u32) {
+    fn match_connection(&mut self, key: u32, bits: u32) {
         self.push(Expr::Ct { key, to: REG1 });
-        self.bits(bits);
+        self.match_bits(bits);
     }
 
     /// Adds a match for a register that has at least one of these bits set.
-    fn bits(&mut self, bits: u32) {
+    fn match_bits(&mut self, bits: u32) {
         let zero: Bytes = smallvec![0; 4];
         self.push(Expr::Bitwise { reg: REG1, mask: bits.to_ne_bytes()[..].into(), xor: zero.clone() });
         self.push(Expr::Cmp { from: REG1, differs: true, with: zero });
     }
 
-    fn mark(&mut self, mask: u32, xor: u32) {
+    fn update_mark(&mut self, mask: u32, xor: u32) {
         self.push(Expr::Meta { key: meta::MARK, to: REG1 });
         let (mask, xor) = (mask.to_ne_bytes()[..].into(), xor.to_ne_bytes()[..].into());
         self.push(Expr::Bitwise { reg: REG1, mask, xor });
         self.push(Expr::MetaSet { key: meta::MARK, from: REG1 });
     }
 
-    fn address_in(&mut self, side: Side, negated: bool, nets: &[IpNet]) {
+    fn match_address_in(&mut self, side: Side, negated: bool, nets: &[IpNet]) {
         let [net] = nets else {
-            self.address(side, 0);
+            self.load_address(side, 0);
             let set = self.add_anonymous_set(AnonymousKey::Addresses, intervals(nets));
             self.push(Expr::Lookup { from: REG1, set, to: None, absent: negated });
             return;

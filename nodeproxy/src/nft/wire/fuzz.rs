@@ -87,7 +87,7 @@ fn decoding_inverts_encoding() {
         let rules = &snapshot.chains["c"].rules;
         assert_eq!(rules.len(), wanted.len());
         for (rule, wanted) in rules.iter().zip(&wanted) {
-            assert!(rule.is(wanted, &snapshot), "{rule:?} is not {wanted:?}");
+            assert!(rule.equals_planned(wanted, &snapshot), "{rule:?} is not {wanted:?}");
         }
         assert_eq!((snapshot.elements.len(), snapshot.entries.values().flatten().count()), (1, 5));
     }
@@ -114,7 +114,7 @@ fn corrupt_messages_neither_panic_nor_hang() {
             let rules = snapshot.chains.values().flat_map(|chain| &chain.rules);
             let found: usize =
                 rules.map(|rule| rule.endpoints(&snapshot).count() + rule.targets(&snapshot).count()).sum();
-            assert!(found + snapshot.to_read().len() <= bytes.len());
+            assert!(found + snapshot.sets_to_read().len() <= bytes.len());
         }
     }
 }

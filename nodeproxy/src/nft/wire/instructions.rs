@@ -25,7 +25,7 @@ const DYNSET_OPERATION: u16 = 3;
 const DYNSET_KEY: u16 = 4;
 pub(super) const DYNSET_TIMEOUT: u16 = 6;
 const UPDATE: u32 = 1;
-const DESTINATION: u32 = 1;
+const DESTINATION_NAT: u32 = 1;
 /// The types of `numgen` (`enum nft_ng_types`).
 pub(super) const INCREMENTAL: u32 = 0;
 const RANDOM: u32 = 1;
@@ -35,11 +35,11 @@ pub(super) const HASH_OFFSET: u16 = 6;
 /// The source register, destination register, operation, length and word size of `byteorder` (`enum nft_byteorder_attributes`).
 pub(super) const BYTEORDER_ATTRIBUTES: [u16; 5] = [1, 2, 3, 4, 5];
 pub(super) const HOST_TO_NETWORK: u32 = 1;
-const DIFFERS: u32 = 1;
+const CMP_NOT_EQUAL: u32 = 1;
 pub(super) const DROP: i32 = 0;
 pub(super) const JUMP: i32 = -3;
 pub(super) const GOTO: i32 = -4;
-const ABSENT: u32 = 1;
+const LOOKUP_INVERTED: u32 = 1;
 
 pub(super) fn push_verdict<P: Pusher>(data: PushDataAttrs<P>, raw_verdict: &RawVerdict) -> PushDataAttrs<P> {
     let (code, chain) = match raw_verdict {
@@ -70,7 +70,7 @@ pub(super) fn push_expr<P: Pusher>(
         Expr::MetaSet { key, from } => elem.nested_data_meta().push_key(*key).push_sreg(*from).end_nested(),
         Expr::Cmp { from, differs, with } => {
             let attrs = elem.nested_data_cmp().push_sreg(*from);
-            let attrs = attrs.push_op(if *differs { DIFFERS } else { 0 });
+            let attrs = attrs.push_op(if *differs { CMP_NOT_EQUAL } else { 0 });
             attrs.nested_data().push_value(with).end_nested().end_nested()
         }
         Expr::Bitwise { reg, mask, xor } => {
@@ -102,7 +102,7 @@ pub(super) fn push_expr<P: Pusher>(
             push_verdict(attrs.nested_data(), raw_verdict).end_nested().end_nested()
         }
         Expr::Nat { family, address, port } => {
-            let attrs = elem.nested_data_nat().push_type(DESTINATION).push_family(*family);
+            let attrs = elem.nested_data_nat().push_type(DESTINATION_NAT).push_family(*family);
             attrs.push_reg_addr_min(*address).push_reg_proto_min(*port).end_nested()
         }
         Expr::Reject { code } => elem.nested_data_reject().push_type(0).push_icmp_code(*code).end_nested(),
@@ -141,7 +141,7 @@ fn encode_manually<P: Pusher>(
             if let Some(to) = to {
                 push_number(buffer, LOOKUP_TO, *to);
             }
-            push_number(buffer, LOOKUP_FLAGS, if *absent { ABSENT } else { 0 });
+            push_number(buffer, LOOKUP_FLAGS, if *absent { LOOKUP_INVERTED } else { 0 });
         }),
         Expr::Hash { from, len, seed, modulus, to } => push_raw_expr(elem, b"hash", |buffer| {
             for (kind, value) in HASH_ATTRIBUTES.into_iter().zip([from, to, len, modulus, seed]) {

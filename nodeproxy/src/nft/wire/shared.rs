@@ -1,8 +1,8 @@
-//! The types and elements of the shared layout's sets, as bytes.
+//! Encodes and decodes the types and elements of the sets that all Services use in the shared rule layout.
 
 use service_api::address::Family;
 
-use super::elements::{Raw, key_of, place_bytes, place_of, raw_key};
+use super::elements::{RawElement, key_of, place_bytes, place_of, raw_key};
 use crate::{
     endpoint::ServiceKey,
     nft::{
@@ -11,8 +11,8 @@ use crate::{
     },
 };
 
-pub(super) fn raw_entry(frontend: Key, entry: &Entry) -> Raw {
-    let mut raw = Raw { key: raw_key(frontend), ..Raw::default() };
+pub(super) fn raw_entry(frontend: Key, entry: &Entry) -> RawElement {
+    let mut raw = RawElement { key: raw_key(frontend), ..RawElement::default() };
     match entry {
         Entry::Slot { slot, endpoint, .. } => {
             raw.key.extend_from_slice(&slot.to_ne_bytes());
@@ -25,7 +25,7 @@ pub(super) fn raw_entry(frontend: Key, entry: &Entry) -> Raw {
 }
 
 /// The inverse of [`raw_entry`].
-pub(super) fn entry_of(set: SharedSet, raw: &Raw, family: Family) -> Option<(Key, Entry)> {
+pub(super) fn entry_of(set: SharedSet, raw: &RawElement, family: Family) -> Option<(Key, Entry)> {
     let numbered = || raw.key.split_last_chunk().map(|(key, number)| (key, u32::from_ne_bytes(*number)));
     let (key, entry) = match set {
         SharedSet::Frontends(_, policy) => {

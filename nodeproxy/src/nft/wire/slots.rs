@@ -1,10 +1,11 @@
 //! Reads a large endpoint map of the shared layout by key.
 //!
-//! The kernel walks a set from its start for each 32 KiB page of a dump, so the cost of a dump is quadratic. The size classes show which
-//! keys a rule can choose, and the cost of looking up those keys is linear.
+//! The kernel walks a set from its start for each 32 KiB page of a dump, so the cost of a dump is quadratic. Looking up each key has a
+//! linear cost. A key consists of a frontend (an address and port, or a node port) and a slot number. The keys can be enumerated because
+//! another set holds each frontend's size class, which is the number of slots that a rule can choose from.
 //!
-//! Older kernels do not report the number of elements in a set. There, the lookups can miss an element that another program added and that
-//! no rule chooses.
+//! If another program adds an element outside these slots, only the set's element count reveals it. Older kernels do not report that
+//! count, so the element goes unnoticed there. This is harmless, because no rule chooses such an element.
 
 use netlink_bindings::{
     nftables::{Nfgenmsg, PushSetelemListAttrs},
@@ -23,11 +24,11 @@ use crate::{
     endpoint::Place,
     nft::{
         model::Key,
-        shared::{Entry, FrontendKind, List, SharedSet},
+        shared::{EndpointList, Entry, FrontendKind, SharedSet},
     },
 };
 
-/// A dump of a map with fewer slots than this is cheaper than looking up each slot.
+/// If a map has fewer slots than this, dumping it is cheaper than looking up each slot.
 const LARGE_MAP: usize = 1 << 15;
 /// A size class above this limit cannot have been written by the proxy.
 const LARGEST_CLASS: u32 = 1 << 20;
@@ -45,7 +46,7 @@ struct Slots {
 }
 
 impl Slots {
-    /// Whether the proxy could have written these slots: they have no gaps, and are in the smallest class that holds them.
+    /// Whether the proxy could have written these slots: they have no gaps, and their size class is the smallest that fits.
     fn is_well_formed(&self) -> bool {
         self.filled.last().is_some_and(|(last, _)| {
             *last as usize + 1 == self.filled.len() && (last + 1).next_power_of_two() == self.class
@@ -56,14 +57,14 @@ impl Slots {
 impl Snapshot {
     /// Adds the elements of the endpoint map `list` to the snapshot. All other sets must have been read first.
     ///
-    /// Returns false, and adds nothing, if the map must be dumped instead, because it is small or because it may hold elements that no size
-    /// class covers.
+    /// Returns false, and adds nothing, if the map must be dumped instead. That is the case if the map is small, or if it may hold elements
+    /// that no size class covers.
     pub(crate) fn look_up_endpoints(
         &mut self,
         socket: &mut Socket,
         table: &str,
         family: Family,
-        list: List,
+        list: EndpointList,
     ) -> Result<bool, SocketError> {
         let (Some(mut frontends), map) = (self.size_classes(list), SharedSet::Endpoints(list).name()) else {
             return Ok(false);
@@ -88,8 +89,9 @@ impl Snapshot {
         Ok(true)
     }
 
-    /// The frontends that use the endpoint map `list`, with their size classes. `None` if another process has changed their size classes.
-    fn size_classes(&self, list: List) -> Option<Vec<Slots>> {
+    /// The frontends that use the endpoint map `list`, with their size classes. Returns `None` if a size class is missing, duplicated or
+    /// too large, which means that another process has changed the size classes.
+    fn size_classes(&self, list: EndpointList) -> Option<Vec<Slots>> {
         let mut frontends = Vec::new();
         for (&frontend, entries) in
             self.entries.iter().filter(|(key, _)| FrontendKind::of(**key) == list.kind)
@@ -197,7 +199,7 @@ mod tests {
     fn lookups_need_one_size_class_for_each_frontend(#[case] classes: &[u32], #[case] usable: bool) {
         let entries = classes.iter().map(|&slots| Entry::Size { local: false, slots }).collect();
         let snapshot = Snapshot { entries: [(FRONTEND, entries)].into(), ..Snapshot::default() };
-        let list = List { kind: FrontendKind::NodePort, local: false };
+        let list = EndpointList { kind: FrontendKind::NodePort, local: false };
         assert_eq!(snapshot.size_classes(list).is_some(), usable);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::{
     digest::digest,
-    elements::{Raw, RawVerdict, place_of},
+    elements::{RawElement, RawVerdict, place_of},
     expr::{Expr, LoweredRule},
 };
 use crate::{
@@ -43,7 +43,7 @@ pub(crate) struct KernelRule {
 }
 
 impl KernelRule {
-    fn anonymous_set_elements<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a Raw> {
+    fn anonymous_set_elements<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a RawElement> {
         self.anonymous_sets.iter().filter_map(|name| snapshot.sets.get(name)).flat_map(|set| &set.elements)
     }
 
@@ -81,7 +81,7 @@ impl KernelRule {
         })
     }
 
-    /// The endpoint and its ID, if this rule records clients for `timeout` seconds.
+    /// Returns the rule's endpoint and its session affinity ID, if this rule records clients for `timeout` seconds.
     fn affinity_id(&self, timeout: u32) -> Option<(Place, u32)> {
         self.endpoint().zip(self.rule.exprs.windows(2).find_map(|pair| match pair {
             [Expr::Numgen { offset, .. }, Expr::Update { timeout_ms, .. }]
@@ -94,7 +94,7 @@ impl KernelRule {
     }
 
     /// Whether this rule equals the planned rule.
-    pub(crate) fn is(&self, wanted: &LoweredRule, snapshot: &Snapshot) -> bool {
+    pub(crate) fn equals_planned(&self, wanted: &LoweredRule, snapshot: &Snapshot) -> bool {
         let keys = |rule: &LoweredRule| rule.sets.iter().map(|set| set.key).collect::<Vec<_>>();
         if self.rule.exprs != wanted.exprs
             || self.rule.comment != wanted.comment
@@ -107,8 +107,8 @@ impl KernelRule {
         }
         self.anonymous_sets.iter().zip(&wanted.sets).all(|(set_name, wanted)| {
             // The kernel returns elements in its own order.
-            let mut wanted: Vec<&Raw> = wanted.elements.iter().collect();
-            let mut in_kernel: Vec<&Raw> =
+            let mut wanted: Vec<&RawElement> = wanted.elements.iter().collect();
+            let mut in_kernel: Vec<&RawElement> =
                 snapshot.sets.get(set_name).map(|set| set.elements.iter().collect()).unwrap_or_default();
             wanted.sort();
             in_kernel.sort();
@@ -131,7 +131,7 @@ pub(crate) struct KernelSet {
     /// How many elements the set has. Older kernels do not report this.
     pub count: Option<u32>,
     /// The set's elements, if it is the anonymous set of a rule.
-    pub elements: Vec<Raw>,
+    pub elements: Vec<RawElement>,
 }
 
 impl KernelSet {
@@ -148,7 +148,7 @@ impl KernelSet {
 /// A table as read from the kernel.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Snapshot {
-    /// The table's comment, and whether a process owns it. `None` if the table does not exist.
+    /// The table's comment, and whether a process owns the table. `None` if the table does not exist.
     pub(crate) table: Option<(Option<String>, bool)>,
     /// Its chains.
     pub(crate) chains: HashMap<Name, KernelChain>,
@@ -157,7 +157,7 @@ pub struct Snapshot {
     /// Whether the table is disabled.
     pub(crate) dormant: bool,
     /// The elements of the containers.
-    pub(crate) elements: HashMap<(Container, Key), Raw>,
+    pub(crate) elements: HashMap<(Container, Key), RawElement>,
     /// The sorted elements of the shared sets, by frontend.
     pub(crate) entries: HashMap<Key, Vec<Entry>>,
 }
@@ -175,7 +175,7 @@ impl Snapshot {
         self.entries.get(&frontend).map_or(&[], Vec::as_slice)
     }
 
-    /// The slots and affinity IDs that the kernel has for the frontends and chains of `planned`.
+    /// Returns the kernel's version of a Service's `planned` routes and affinity chains, with the current map slots and affinity IDs.
     pub(crate) fn shared_part(&self, planned: &SharedPart) -> SharedPart {
         let routes = planned
             .routes

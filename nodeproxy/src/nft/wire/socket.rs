@@ -14,7 +14,7 @@ const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
 /// The flag of a dump that a change interrupted, so that the dump may lack or repeat objects.
 const NLM_F_DUMP_INTR: u16 = 0x10;
-const HEADER: usize = 16;
+const HEADER_LENGTH: usize = 16;
 /// The position of the sequence number in a header.
 const SEQUENCE: std::ops::Range<usize> = 8..12;
 /// The send buffer must fit the largest transaction, because a transaction is sent in one system call.
@@ -79,7 +79,7 @@ impl Socket {
         Self::subscribe(0)
     }
 
-    /// Opens a socket that receives the notifications of a mask of netfilter groups.
+    /// Opens a socket that receives netfilter notifications. `groups` is a bit mask of multicast groups.
     pub(crate) fn subscribe(groups: u32) -> Result<Self, SocketError> {
         Ok(Self::new(system::netfilter(groups)?))
     }
@@ -95,7 +95,7 @@ impl Socket {
         system::resize(&self.fd, send, receive);
     }
 
-    /// The port ID that marks the notifications that this socket causes.
+    /// The socket's port ID. If a request on this socket causes a notification, the notification carries this ID.
     pub(crate) fn port(&self) -> Result<u32, SocketError> {
         Ok(system::port(&self.fd)?)
     }
@@ -211,9 +211,9 @@ impl<'a> Iterator for Messages<'a> {
     type Item = (Nlmsghdr, &'a [u8]);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let head = Nlmsghdr::new_from_slice(self.0.get(..HEADER)?)?;
+        let head = Nlmsghdr::new_from_slice(self.0.get(..HEADER_LENGTH)?)?;
         let length = usize::try_from(head.len).ok()?;
-        let body = self.0.get(HEADER..length)?;
+        let body = self.0.get(HEADER_LENGTH..length)?;
         self.0 = self.0.get(length.next_multiple_of(4)..).unwrap_or_default();
         Some((head, body))
     }

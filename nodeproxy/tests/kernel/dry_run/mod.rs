@@ -53,7 +53,7 @@ fn the_rendered_rules_match_the_committed_files(#[case] format: OutputFormat, #[
     for (at, (new, old)) in text.lines().zip(committed.lines()).enumerate() {
         assert_eq!(new, old, "line {} of {name}", at + 1);
     }
-    assert_eq!(text, committed, "{name} is longer or shorter");
+    assert_eq!(text, committed, "the rendered rules and {name} differ in length");
 }
 
 #[test]

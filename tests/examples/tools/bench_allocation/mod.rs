@@ -1,4 +1,6 @@
-//! Measures the allocation controllers as whole processes, and prints tables. `hack/bench/allocation.sh` runs it.
+//! Measures the allocation controllers as whole processes, and prints tables. `hack/bench/allocation.sh` runs this tool.
+//!
+//! The API server is the lab, which is this project's embedded API server.
 
 mod stacks;
 
@@ -26,7 +28,7 @@ use service_tests::{
 };
 use tokio::{process::Command, sync::mpsc, task::JoinSet, time::sleep};
 
-type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
+type BenchResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const NAMESPACE: &str = "default";
 const CONNECTIONS: usize = 16;
@@ -36,8 +38,12 @@ const ALLOCATION_CONTROLLERS: &str = "service-allocation-controller,ip-address-a
 /// The time at which each Service was first seen with a cluster IP.
 type AllocationTimes = HashMap<String, Instant>;
 
-/// Watches Services until `count` of them have a cluster IP.
-async fn observe(target: Target, count: usize, ready: mpsc::Sender<()>) -> Outcome<AllocationTimes> {
+/// Watches Services until `count` of them have a cluster IP. Sends a message on `ready` once the watch is open.
+async fn watch_allocation_times(
+    target: Target,
+    count: usize,
+    ready: mpsc::Sender<()>,
+) -> BenchResult<AllocationTimes> {
     let client = Client::new(target);
     let path = format!(
         "/api/v1/namespaces/{NAMESPACE}/services?watch=true&resourceVersion=0&allowWatchBookmarks=false"
@@ -45,26 +51,26 @@ async fn observe(target: Target, count: usize, ready: mpsc::Sender<()>) -> Outco
     let response = client.open(request("GET", &path, bytes::Bytes::new())?).await?;
     ready.send(()).await?;
     let mut body = response.into_body();
-    let (mut pending, mut seen): (Vec<u8>, AllocationTimes) = (Vec::new(), HashMap::new());
-    while seen.len() < count {
+    let (mut unparsed, mut allocated_at): (Vec<u8>, AllocationTimes) = (Vec::new(), HashMap::new());
+    while allocated_at.len() < count {
         let Some(frame) = body.frame().await else { return Err("the watch ended".into()) };
-        pending.extend_from_slice(frame?.data_ref().map_or(&[][..], bytes::Bytes::as_ref));
+        unparsed.extend_from_slice(frame?.data_ref().map_or(&[][..], bytes::Bytes::as_ref));
         let now = Instant::now();
-        while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
-            let line: Vec<u8> = pending.drain(..=end).collect();
+        while let Some(end) = unparsed.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<u8> = unparsed.drain(..=end).collect();
             let event: Value = serde_json::from_slice(&line)?;
             let name = event["object"]["metadata"]["name"].as_str().unwrap_or_default();
             if name.starts_with("s-") && event["object"]["spec"]["clusterIP"].is_string() {
-                seen.entry(name.to_owned()).or_insert(now);
+                allocated_at.entry(name.to_owned()).or_insert(now);
             }
         }
     }
-    Ok(seen)
+    Ok(allocated_at)
 }
 
 /// Sends requests at a fixed rate, or as fast as the server responds if `rate` is `None`. Returns the time at which each request was sent.
-async fn send(target: &Target, requests: Vec<LoadRequest>, rate: Option<u32>) -> Outcome<Vec<Instant>> {
-    let begun = Instant::now();
+async fn send(target: &Target, requests: Vec<LoadRequest>, rate: Option<u32>) -> BenchResult<Vec<Instant>> {
+    let started = Instant::now();
     let batch_size = requests.len().div_ceil(CONNECTIONS);
     let mut running = JoinSet::new();
     for (connection_index, batch) in requests.chunks(batch_size).enumerate() {
@@ -74,7 +80,7 @@ async fn send(target: &Target, requests: Vec<LoadRequest>, rate: Option<u32>) ->
             for (i, request) in batch.iter().enumerate() {
                 if let Some(rate) = rate {
                     let request_index = u32::try_from(i * CONNECTIONS + connection_index).unwrap_or(u32::MAX);
-                    let due = begun + Duration::from_secs(1) * request_index / rate;
+                    let due = started + Duration::from_secs(1) * request_index / rate;
                     sleep(due.saturating_duration_since(Instant::now())).await;
                 }
                 sent.push(Instant::now());
@@ -83,52 +89,57 @@ async fn send(target: &Target, requests: Vec<LoadRequest>, rate: Option<u32>) ->
             Ok::<_, service_tests::measure::load::LoadError>((connection_index, sent))
         });
     }
-    let mut parts = Vec::new();
+    let mut send_times_by_connection = Vec::new();
     while let Some(done) = running.join_next().await {
-        parts.push(done??);
+        send_times_by_connection.push(done??);
     }
-    parts.sort_by_key(|(connection_index, _)| *connection_index);
-    Ok(parts.into_iter().flat_map(|(_, sent)| sent).collect())
+    send_times_by_connection.sort_by_key(|(connection_index, _)| *connection_index);
+    Ok(send_times_by_connection.into_iter().flat_map(|(_, sent)| sent).collect())
 }
 
 /// Creates Services, and measures the time until each has a cluster IP.
-async fn create(binary: &str, mode: &str, count: usize, rate: Option<u32>) -> Outcome<()> {
+async fn measure_allocation(binary: &str, mode: &str, count: usize, rate: Option<u32>) -> BenchResult<()> {
     let controllers = if mode.ends_with("reconcile") { "service-allocation-controller" } else { "none" };
     let flags = [&format!("--controllers={controllers}"), mode];
     let lab = Lab::start_with(binary, &["10.96.0.0/12"], "30000-32767", &flags).await?;
     let pid = lab.server.process.id().unwrap_or_default();
     let target = lab.server.target.clone();
-    let (ready, mut is_ready) = mpsc::channel(1);
-    let observer = tokio::spawn(observe(target.clone(), count, ready));
-    is_ready.recv().await;
-    let before = usage::cpu(pid)?;
+    let (ready, mut watch_opened) = mpsc::channel(1);
+    let observer = tokio::spawn(watch_allocation_times(target.clone(), count, ready));
+    watch_opened.recv().await;
+    let cpu_before = usage::cpu(pid)?;
     let requests = creations(NAMESPACE, "s", 0..count);
-    let begun = Instant::now();
+    let started = Instant::now();
     let sent = send(&target, requests, rate).await?;
-    let seen = observer.await??;
-    let last = seen.values().max().copied().unwrap_or(begun);
-    let cpu = usage::cpu(pid)?.saturating_sub(before);
-    let mut times: Vec<Duration> = sent
+    let allocated_at = observer.await??;
+    let last = allocated_at.values().max().copied().unwrap_or(started);
+    let cpu = usage::cpu(pid)?.saturating_sub(cpu_before);
+    let mut latencies: Vec<Duration> = sent
         .iter()
         .enumerate()
-        .filter_map(|(i, sent)| Some(seen.get(&format!("s-{i}"))?.saturating_duration_since(*sent)))
+        .filter_map(|(i, sent)| Some(allocated_at.get(&format!("s-{i}"))?.saturating_duration_since(*sent)))
         .collect();
-    times.sort_unstable();
+    latencies.sort_unstable();
     let millis = |time: Duration| time.as_secs_f64() * 1e3;
     println!(
         "| {} | {} | {:.0} | {:.1} | {:.1} | {:.3} |",
         mode.trim_start_matches("--allocation="),
         rate.map_or("unthrottled".to_owned(), |rate| format!("{rate}/s")),
-        count as f64 / last.duration_since(begun).as_secs_f64(),
-        millis(percentile(&times, 0.5)),
-        millis(percentile(&times, 0.99)),
+        count as f64 / last.duration_since(started).as_secs_f64(),
+        millis(percentile(&latencies, 0.5)),
+        millis(percentile(&latencies, 0.99)),
         millis(cpu) / count as f64,
     );
     lab.stop().await?;
     Ok(())
 }
 
-async fn start(binary: &str, lab: &Lab, dir: &Path, controllers: &str) -> Outcome<Process> {
+async fn start_controller_process(
+    binary: &str,
+    lab: &Lab,
+    dir: &Path,
+    controllers: &str,
+) -> BenchResult<Process> {
     let kubeconfig = dir.join("kubeconfig");
     std::fs::write(&kubeconfig, kubeconfig_text(&lab.server.target.url()))?;
     let mut command = Command::new(std::path::absolute(binary)?);
@@ -139,7 +150,7 @@ async fn start(binary: &str, lab: &Lab, dir: &Path, controllers: &str) -> Outcom
 }
 
 /// Waits until a process is idle, which means that it uses almost no CPU time for a second. Returns its total CPU time.
-async fn cpu_until_idle(pid: u32) -> Outcome<Duration> {
+async fn cpu_until_idle(pid: u32) -> BenchResult<Duration> {
     let mut used = usage::cpu(pid)?;
     loop {
         sleep(Duration::from_secs(1)).await;
@@ -151,18 +162,19 @@ async fn cpu_until_idle(pid: u32) -> Outcome<Duration> {
     }
 }
 
-async fn measure_startup(binary: &str, lab: &Lab, services: usize) -> Outcome<()> {
-    for (what, controllers) in
-        [("both audits", AUDIT_CONTROLLERS), ("all controllers of the ledger", ALLOCATION_CONTROLLERS)]
-    {
+async fn measure_startup(binary: &str, lab: &Lab, services: usize) -> BenchResult<()> {
+    for (title, controllers) in [
+        ("both audit controllers", AUDIT_CONTROLLERS),
+        ("all allocation controllers", ALLOCATION_CONTROLLERS),
+    ] {
         let dir = tempfile::tempdir()?;
-        let process = start(binary, lab, dir.path(), controllers).await?;
+        let process = start_controller_process(binary, lab, dir.path(), controllers).await?;
         let pid = process.id().unwrap_or_default();
         let cpu = cpu_until_idle(pid).await?;
         let memory = usage::memory(pid)?;
         let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
         println!(
-            "| {what} | {services} | {:.2} | {:.0} | {:.0} |",
+            "| {title} | {services} | {:.2} | {:.0} | {:.0} |",
             cpu.as_secs_f64(),
             mib(memory.resident),
             mib(memory.peak)
@@ -176,10 +188,10 @@ fn load_average() -> String {
     std::fs::read_to_string("/proc/loadavg").unwrap_or_default().trim().to_owned()
 }
 
-async fn measure(binary: &str) -> Outcome<()> {
+async fn measure(binary: &str) -> BenchResult<()> {
     println!("load average before: {}\n", load_average());
     println!(
-        "| allocation | created | Services/s until each has its address | p50, ms | p99, ms | CPU of the lab, ms each |"
+        "| allocation | request rate | Services allocated/s | p50, ms | p99, ms | CPU of the lab, ms per Service |"
     );
     println!("| --- | --- | --- | --- | --- | --- |");
     for (mode, rate) in [
@@ -187,10 +199,10 @@ async fn measure(binary: &str) -> Outcome<()> {
         ("--allocation=reconcile", None),
         ("--allocation=reconcile", Some(500)),
     ] {
-        create(binary, mode, 5_000, rate).await?;
+        measure_allocation(binary, mode, 5_000, rate).await?;
     }
     println!(
-        "\n| against a lab that allocates | Services | CPU from start until idle, s | memory, MiB | peak, MiB |"
+        "\n| controllers (the lab allocates) | Services | CPU from start until idle, s | memory, MiB | peak, MiB |"
     );
     println!("| --- | --- | --- | --- | --- |");
     let lab = Lab::start(binary, &["10.96.0.0/12"], "30000-32767").await?;

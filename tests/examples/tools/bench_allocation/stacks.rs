@@ -1,8 +1,8 @@
-//! Compares two whole stacks. The first is kube-apiserver with etcd. The second is the allocation controller, running against a lab whose
-//! own allocation is turned off.
+//! Compares two *stacks*, which are sets of processes that store Services and allocate their cluster IPs and node ports. The first stack is
+//! kube-apiserver with etcd. The second is our allocation controller with the lab (our embedded API server), which only stores objects.
 //!
-//! One client creates a NodePort Service, waits until a watch shows its cluster IP and node port, and deletes the Service. The stacks take
-//! turns.
+//! One client creates a NodePort Service, waits until a watch shows its cluster IP and node port, and deletes the Service. The benchmark
+//! alternates between the stacks.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -20,15 +20,16 @@ use service_tests::servers::real_server::RealServer;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use super::{CONNECTIONS, NAMESPACE, Outcome, cpu_until_idle, load_average, start};
+use super::{BenchResult, CONNECTIONS, NAMESPACE, cpu_until_idle, load_average, start_controller_process};
 
 const ROUNDS: usize = 5;
 const SERVICES_PER_ROUND: usize = 200;
 
-/// A Service range and a node port range, and the numbers of Services that exist while each row of the printed table is measured.
+/// The ranges that the stacks allocate from, and the table rows that are measured with these ranges.
 struct Scenario {
     cidr: &'static str,
     node_ports: &'static str,
+    /// The title of each row, and the number of Services that exist while the row is measured.
     rows: [(&'static str, usize); 2],
 }
 
@@ -36,7 +37,7 @@ const SCENARIOS: [Scenario; 2] = [
     Scenario {
         cidr: "10.96.0.0/22",
         node_ports: "30000-31021",
-        rows: [("Empty ranges of 1,022 values", 0), ("The same ranges, 99% full", 1011)],
+        rows: [("Empty ranges of 1,022 addresses and ports", 0), ("The same ranges, 99% full", 1011)],
     },
     Scenario {
         cidr: "10.96.0.0/16",
@@ -55,7 +56,7 @@ struct Stack {
     name: String,
     target: Target,
     processes: Processes,
-    /// The name of each Service that has its cluster IP and node port, and when the watch showed that.
+    /// Receives a Service's name and the time of the event whenever the watch shows a Service with a cluster IP and a node port.
     allocated: mpsc::UnboundedReceiver<(String, Instant)>,
 }
 
@@ -67,8 +68,8 @@ struct Cost {
     latencies: Vec<Duration>,
 }
 
-/// Prints one table for kube-apiserver and each of `binaries`.
-pub(super) async fn compare(binaries: &[String]) -> Outcome<()> {
+/// Prints a table that compares kube-apiserver with each of `binaries`.
+pub(super) async fn compare(binaries: &[String]) -> BenchResult<()> {
     let assets = std::env::var("KUBEBUILDER_ASSETS").map_err(|_| "KUBEBUILDER_ASSETS is not set")?;
     println!("load average before: {}\n", load_average());
     println!(
@@ -83,7 +84,7 @@ pub(super) async fn compare(binaries: &[String]) -> Outcome<()> {
         let mut existing = 0;
         for (row, services) in scenario.rows {
             for stack in &mut stacks {
-                stack.fill(existing..services).await?;
+                stack.add_background_services(existing..services).await?;
             }
             existing = services;
             let mut costs = vec![Cost::default(); stacks.len()];
@@ -121,7 +122,7 @@ fn print_row(row: &str, stacks: &[Stack], mut costs: Vec<Cost>) {
 }
 
 impl Stack {
-    async fn upstream(assets: &Path, scenario: &Scenario) -> Outcome<Self> {
+    async fn upstream(assets: &Path, scenario: &Scenario) -> BenchResult<Self> {
         let options = ServerOptions {
             service_cidrs: vec![scenario.cidr.into()],
             node_port_range: scenario.node_ports.into(),
@@ -130,15 +131,16 @@ impl Stack {
         Self::new("kube-apiserver and etcd", server.target.clone(), Processes::Upstream(server)).await
     }
 
-    async fn ours(binary: &str, scenario: &Scenario) -> Outcome<Self> {
+    async fn ours(binary: &str, scenario: &Scenario) -> BenchResult<Self> {
         let flags = ["--allocation=reconcile", "--controllers=none"];
         let lab = Box::new(Lab::start_with(binary, &[scenario.cidr], scenario.node_ports, &flags).await?);
         let dir = tempfile::tempdir()?;
-        let controller = start(binary, &lab, dir.path(), "service-allocation-controller").await?;
+        let controller =
+            start_controller_process(binary, &lab, dir.path(), "service-allocation-controller").await?;
         Self::new(binary, lab.server.target.clone(), Processes::Ours { lab, controller, _dir: dir }).await
     }
 
-    async fn new(name: &str, target: Target, processes: Processes) -> Outcome<Self> {
+    async fn new(name: &str, target: Target, processes: Processes) -> BenchResult<Self> {
         let allocated = watch_allocations(&target).await?;
         Ok(Self { name: name.to_owned(), target, processes, allocated })
     }
@@ -153,7 +155,7 @@ impl Stack {
     }
 
     /// The CPU time of all processes, and of the controller alone.
-    fn cpu(&self) -> Outcome<(Duration, Duration)> {
+    fn cpu(&self) -> BenchResult<(Duration, Duration)> {
         let all = self.pids().into_iter().map(usage::cpu).sum::<Result<Duration, _>>()?;
         let controller = match &self.processes {
             Processes::Upstream(_) => None,
@@ -163,14 +165,15 @@ impl Stack {
     }
 
     /// Adds Services that are not measured, and waits until the processes are idle again.
-    async fn fill(&mut self, numbers: std::ops::Range<usize>) -> Outcome<()> {
+    async fn add_background_services(&mut self, numbers: std::ops::Range<usize>) -> BenchResult<()> {
         let names: Vec<String> = numbers.map(|number| format!("existing-{number}")).collect();
-        send_all(&self.target, names.iter().map(|name| creation(name)).collect(), CONNECTIONS).await?;
+        send_all(&self.target, names.iter().map(|name| creation_request(name)).collect(), CONNECTIONS)
+            .await?;
         for _ in &names {
             self.allocated.recv().await.ok_or("the watch closed")?;
         }
         for pid in self.pids() {
-            // kube-apiserver is never quite idle in a large cluster.
+            // kube-apiserver is never quite idle in a large cluster, so the wait has a time limit.
             if let Ok(result) = tokio::time::timeout(Duration::from_secs(10), cpu_until_idle(pid)).await {
                 result?;
             }
@@ -178,14 +181,14 @@ impl Stack {
         Ok(())
     }
 
-    async fn measure_round(&mut self, prefix: &str, cost: &mut Cost) -> Outcome<()> {
+    async fn measure_round(&mut self, prefix: &str, cost: &mut Cost) -> BenchResult<()> {
         let mut connection = LoadConnection::connect(&self.target).await?;
         let before = self.cpu()?;
         for (number, deletion) in deletions(NAMESPACE, prefix, 0..SERVICES_PER_ROUND).iter().enumerate() {
             let name = format!("{prefix}-{number}");
-            let creation = creation(&name);
+            let creation_request = creation_request(&name);
             let sent = Instant::now();
-            connection.send(&creation).await?;
+            connection.send(&creation_request).await?;
             let seen = loop {
                 let (allocated, seen) = self.allocated.recv().await.ok_or("the watch closed")?;
                 if allocated == name {
@@ -202,7 +205,7 @@ impl Stack {
     }
 }
 
-fn creation(name: &str) -> LoadRequest {
+fn creation_request(name: &str) -> LoadRequest {
     LoadRequest::json(
         Method::POST,
         SERVICES,
@@ -211,7 +214,7 @@ fn creation(name: &str) -> LoadRequest {
 }
 
 /// Reports each event that shows a Service with a cluster IP and a node port.
-async fn watch_allocations(target: &Target) -> Outcome<mpsc::UnboundedReceiver<(String, Instant)>> {
+async fn watch_allocations(target: &Target) -> BenchResult<mpsc::UnboundedReceiver<(String, Instant)>> {
     let client = Client::new(target.clone());
     let path = format!("{SERVICES}?watch=true&resourceVersion=0");
     let mut body = client.open(request("GET", &path, bytes::Bytes::new())?).await?.into_body();

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use service_tests::measure::load::send_all;
-use service_tests::measure::ready_addresses::Published;
+use service_tests::measure::ready_addresses::ReadyAddressWatch;
 use service_tests::measure::usage;
 use service_tests::measure::workload::{self, Workload};
 use service_tests::servers::api_server::ranges;
@@ -19,52 +19,59 @@ use service_tests::servers::real_server::RealServer;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-use super::scenario::{CONNECTIONS, QUIET, spawn_with};
-use super::takeover::{ELECTION, LEASE, NAMESPACE, RETRY_PERIOD, TIMEOUT};
-use super::{Outcome, median, parse};
+use super::scenario::{CONNECTIONS, QUIET_PERIOD, spawn_with};
+use super::takeover::{ELECTION_FLAGS, LEASE_PATH, NAMESPACE, RETRY_PERIOD, TIMEOUT};
+use super::{BenchResult, median, parse_turn};
 
 const MEASURES: [&str; 7] = [
     "Cold start: until the write, s",
-    "Takeover: from the Lease until the write, s",
-    "Takeover against cold start: time",
+    "Takeover: from acquiring the Lease until the write, s",
+    "Ratio of takeover to cold start: time",
     "Cold start: peak memory, MiB",
     "Takeover: peak memory, MiB",
-    "Takeover against cold start: memory",
+    "Ratio of takeover to cold start: memory",
     "From SIGTERM until the write, s",
 ];
 
+/// The [`MEASURES`] of one *turn*, which is one measured run of a command: a cold start, followed by a change of leader.
 type Turn = [f64; MEASURES.len()];
 
 struct Cluster<'a> {
     server: &'a RealServer,
     client: Client,
     workload: Workload,
-    slices: Published,
+    /// The ready addresses in the Service's EndpointSlices.
+    slices: ReadyAddressWatch,
     /// How many pods have been made unready.
-    unready: usize,
+    unready_pods: usize,
 }
 
-pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
+pub(crate) async fn compare(assets: &Path) -> BenchResult<()> {
     let pods = std::env::var("PODS").map_or(Ok(5000), |pods| pods.parse())?;
     let workload = Workload { name: "large", services: 1, pods, namespaces: 1 };
     let server = RealServer::start(assets, &ranges()).await?;
     for requests in workload.setup() {
         send_all(&server.target, requests, CONNECTIONS).await?;
     }
-    let [slices, _] = Published::follow_both(&server.target, NAMESPACE).await?;
-    let mut cluster =
-        Cluster { server: &server, client: Client::new(server.target.clone()), workload, slices, unready: 0 };
+    let [slices, _] = ReadyAddressWatch::watch_slices_and_endpoints(&server.target, NAMESPACE).await?;
+    let mut cluster = Cluster {
+        server: &server,
+        client: Client::new(server.target.clone()),
+        workload,
+        slices,
+        unready_pods: 0,
+    };
     let mut results: Vec<(String, Vec<Turn>)> = Vec::new();
     for line in std::io::stdin().lines() {
         let line = line?;
-        let (name, command) = parse(&line)?;
+        let (name, command) = parse_turn(&line)?;
         let stuck = |_| format!("`{command}` is stuck");
         if results.is_empty() {
-            timeout(TIMEOUT, cluster.publish(command)).await.map_err(stuck)??;
+            timeout(TIMEOUT, cluster.create_slices(command)).await.map_err(stuck)??;
         }
-        let turn = timeout(TIMEOUT, cluster.turn(command)).await.map_err(stuck)??;
+        let turn = timeout(TIMEOUT, cluster.measure_turn(command)).await.map_err(stuck)??;
         eprintln!("{name}: {turn:.2?}");
-        match results.iter_mut().find(|(known, _)| known == name) {
+        match results.iter_mut().find(|(existing, _)| existing == name) {
             Some((_, turns)) => turns.push(turn),
             None => results.push((name.to_owned(), vec![turn])),
         }
@@ -92,19 +99,19 @@ fn print_table(pods: usize, results: &[(String, Vec<Turn>)]) {
 }
 
 impl Cluster<'_> {
-    /// Creates the slices, so that every cold start finds existing slices.
-    async fn publish(&self, command: &str) -> Outcome<()> {
+    /// Runs the command once to create the slices, so that even the first cold start finds existing slices.
+    async fn create_slices(&self, command: &str) -> BenchResult<()> {
         let (process, _dir) = self.spawn(command)?;
         for pod in (0..self.workload.pods).step_by(50) {
             self.slices.until_ready_in(&self.address(pod).await?, 1).await?;
         }
-        sleep(QUIET).await;
+        sleep(QUIET_PERIOD).await;
         Ok(process.kill().await?)
     }
 
-    async fn turn(&mut self, command: &str) -> Outcome<Turn> {
+    async fn measure_turn(&mut self, command: &str) -> BenchResult<Turn> {
         // Delete the Lease of the previous turn, or the first process would wait for that Lease to expire.
-        self.client.call("DELETE", LEASE, &Value::Null).await?;
+        self.client.call("DELETE", LEASE_PATH, &Value::Null).await?;
         let address = self.make_a_pod_unready().await?;
         self.collect_garbage().await?;
         let started = Instant::now();
@@ -112,12 +119,12 @@ impl Cluster<'_> {
         let cold_start = self.slices.until_ready_in(&address, 0).await? - started;
 
         let (standby, _standby_dir) = self.spawn(command)?;
-        sleep(cold_start + QUIET).await;
+        sleep(cold_start + QUIET_PERIOD).await;
         let cold_memory = peak_memory(&leader)?;
         self.collect_garbage().await?;
-        // Wait for a random time, or the signal would always arrive at the same point between two of the standby's polls of the Lease.
+        // The standby polls the Lease periodically. Without this random wait, SIGTERM would always arrive at the same point in that period.
         sleep(RETRY_PERIOD.mul_f64(rand::random())).await;
-        let first_holder = self.holder().await?;
+        let first_holder = self.lease_holder().await?;
         let signalled = Instant::now();
         leader.terminate().await?;
         let address = self.make_a_pod_unready().await?;
@@ -125,15 +132,15 @@ impl Cluster<'_> {
         let mut elected = signalled;
         loop {
             let polled = Instant::now();
-            let holder = self.holder().await?;
-            if !holder.is_empty() && holder != first_holder {
+            let lease_holder = self.lease_holder().await?;
+            if !lease_holder.is_empty() && lease_holder != first_holder {
                 break;
             }
             elected = polled;
             sleep(Duration::from_millis(10)).await;
         }
         let written = self.slices.until_ready_in(&address, 0).await?;
-        sleep(QUIET).await;
+        sleep(QUIET_PERIOD).await;
         let memory = peak_memory(&standby)?;
         standby.kill().await?;
 
@@ -150,39 +157,42 @@ impl Cluster<'_> {
         ])
     }
 
-    fn spawn(&self, command: &str) -> Outcome<(Process, TempDir)> {
+    fn spawn(&self, command: &str) -> BenchResult<(Process, TempDir)> {
         let dir = tempfile::tempdir()?;
         std::fs::write(dir.path().join("kubeconfig"), kubeconfig_text(&self.server.target.url()))?;
-        Ok((spawn_with(command, ELECTION, dir.path())?, dir))
+        Ok((spawn_with(command, ELECTION_FLAGS, dir.path())?, dir))
     }
 
     /// Makes the next pod unready. Returns the pod's address, which is still published as ready.
-    async fn make_a_pod_unready(&mut self) -> Outcome<String> {
-        let address = self.address(self.unready).await?;
+    async fn make_a_pod_unready(&mut self) -> BenchResult<String> {
+        let address = self.address(self.unready_pods).await?;
         self.slices.until_ready_in(&address, 1).await?;
-        send_all(&self.server.target, vec![self.workload.status(self.unready, false)], 1).await?;
-        self.unready += 1;
+        send_all(&self.server.target, vec![self.workload.status(self.unready_pods, false)], 1).await?;
+        self.unready_pods += 1;
         Ok(address)
     }
 
-    async fn address(&self, pod: usize) -> Outcome<String> {
+    async fn address(&self, pod: usize) -> BenchResult<String> {
         let (_, pod) =
             self.client.get(&format!("/api/v1/namespaces/{NAMESPACE}/pods/{}", workload::name(pod))).await?;
         Ok(pod["status"]["podIP"].as_str().ok_or("PODS is too small for this many turns")?.to_owned())
     }
 
-    async fn holder(&self) -> Outcome<String> {
-        Ok(self.client.get(LEASE).await?.1["spec"]["holderIdentity"].as_str().unwrap_or_default().to_owned())
+    async fn lease_holder(&self) -> BenchResult<String> {
+        Ok(self.client.get(LEASE_PATH).await?.1["spec"]["holderIdentity"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned())
     }
 
     /// Makes kube-apiserver collect its garbage now, so that a collection is less likely to fall into one of the measurements.
-    async fn collect_garbage(&self) -> Outcome<()> {
+    async fn collect_garbage(&self) -> BenchResult<()> {
         self.client.get("/debug/pprof/heap?gc=1").await?;
         Ok(())
     }
 }
 
 /// Returns the peak resident memory of a process, in MiB.
-fn peak_memory(process: &Process) -> Outcome<f64> {
+fn peak_memory(process: &Process) -> BenchResult<f64> {
     Ok(usage::memory(process.id().ok_or("the process has exited")?)?.peak as f64 / f64::from(1 << 20))
 }

@@ -1,12 +1,14 @@
-//! Compares controller managers by running one after another on the same kube-apiserver. `hack/bench/controllers.sh` runs this tool.
+//! Compares controller managers by running them in turn against the same kube-apiserver. `hack/bench/controllers.sh` runs this tool.
 //!
 //! Each line of standard input has the form `NAME: COMMAND`, and starts a *turn*: one measured run of that command. After the last turn, a
 //! table shows the medians for each name, and their ratios to the medians of the first name. Filling the server with objects takes minutes,
-//! so while tuning, keep standard input open and send more lines.
+//! so if you want to try several builds or flags, keep standard input open and send more lines instead of restarting the tool.
 //!
-//! An argument selects another measurement. `backlog` measures how long an unready pod waits behind other Services. `takeover` and
-//! `large-takeover` measure the cost of a change of leader. `rollout` measures how much data the rollout of a large Service sends to each
-//! node.
+//! By default, a turn measures the cost of starting and of handling pod updates. An argument selects another measurement:
+//!
+//! - `backlog`: the time to publish that a pod is unready, while many other Services are queued for a reconcile.
+//! - `takeover` and `large-takeover`: the cost of a change of leader.
+//! - `rollout`: how much data the rollout of a large Service sends to each node.
 
 mod backlog;
 mod large_takeover;
@@ -20,15 +22,15 @@ use std::{error::Error, process::ExitCode, time::Duration};
 use scenario::{Cost, MEASURES, PER_SECOND, PHASES, Scenario, UPDATES, WORKLOAD};
 use service_tests::servers::api_server::ASSETS;
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+type BenchResult<T> = Result<T, Box<dyn Error>>;
 type Turns = Vec<[Cost; PHASES.len()]>;
 
-/// The name for turns that run `bench_wire`. That tool cannot do a cold start, so an earlier turn must have created the slices and the
-/// Endpoints objects.
+/// The name for turns that run `bench_wire`, a tool that causes the controllers' traffic without doing their work. It cannot do a cold
+/// start, so an earlier turn must have created the slices and the Endpoints objects.
 const LOWER_BOUND: &str = "floor";
 
 /// Splits a line of input into the name and the command of a turn.
-fn parse(line: &str) -> Outcome<(&str, &str)> {
+fn parse_turn(line: &str) -> BenchResult<(&str, &str)> {
     Ok(line.split_once(": ").ok_or("expected a line of the form NAME: COMMAND")?)
 }
 
@@ -51,7 +53,7 @@ fn print_medians(title: &str, measure: &str, turns: &[(String, Duration)]) {
     }
 }
 
-async fn run() -> Outcome<()> {
+async fn run() -> BenchResult<()> {
     let assets = std::env::var_os(ASSETS)
         .ok_or(format!("set {ASSETS} to a directory with etcd and kube-apiserver"))?;
     match crate::command_line().nth(1).as_deref() {
@@ -66,16 +68,16 @@ async fn run() -> Outcome<()> {
     let mut results: Vec<(String, Turns)> = Vec::new();
     for line in std::io::stdin().lines() {
         let line = line?;
-        let (name, command) = parse(&line)?;
+        let (name, command) = parse_turn(&line)?;
         let turn = if name == LOWER_BOUND {
             let [restart, readiness, irrelevant] =
-                scenario.warm_turn(&format!("{command} {UPDATES}")).await?;
+                scenario.measure_warm_turn(&format!("{command} {UPDATES}")).await?;
             [[f64::NAN; MEASURES.len()], restart, readiness, irrelevant]
         } else {
-            scenario.turn(command).await?
+            scenario.measure_turn(command).await?
         };
         eprintln!("{name}: {turn:.0?}");
-        match results.iter_mut().find(|(known, _)| known == name) {
+        match results.iter_mut().find(|(existing, _)| existing == name) {
             Some((_, turns)) => turns.push(turn),
             None => results.push((name.to_owned(), vec![turn])),
         }
@@ -89,7 +91,7 @@ fn print_table(results: &[(String, Turns)]) {
     println!(
         "{} Services, {} pods; {UPDATES} pod updates a phase, {PER_SECOND} a second\n",
         WORKLOAD.services,
-        WORKLOAD.all_pods()
+        WORKLOAD.total_pods()
     );
     let names: Vec<&str> = results.iter().map(|(name, _)| name.as_str()).collect();
     println!("| Phase | Measure | {} |\n|{}", names.join(" | "), " --- |".repeat(names.len() + 2));

@@ -1,4 +1,4 @@
-//! A TCP relay that counts bytes, TLS and HTTP overhead included.
+//! A TCP relay that counts the bytes that pass through it. The counts include the overhead of TLS and HTTP.
 
 use std::{
     io,

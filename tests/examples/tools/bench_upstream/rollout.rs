@@ -16,7 +16,7 @@ use serde_json::Value;
 use service_tests::{
     measure::{
         load::{LoadRequest, percentile, send_all},
-        readiness::EndpointsSeen,
+        readiness::SliceWatch,
         usage,
         workload::Workload,
     },
@@ -30,16 +30,17 @@ use service_tests::{
 use tokio::time::sleep;
 
 use super::scenario::{CONNECTIONS, spawn};
-use super::{Outcome, parse};
+use super::{BenchResult, parse_turn};
 
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/crowd-0/endpointslices";
 const TIMEOUT: Duration = Duration::from_mins(2);
-/// A turn ends when no slice has been written for this long.
-const QUIET: Duration = Duration::from_secs(5);
-/// `STARTUP` is the time from when a new pod gets its address until it is ready. `SHUTDOWN` is the time from the deletion of an old pod
-/// until it stops serving, and `CLEANUP` is the time from then until the pod is gone.
+/// A *turn* (one measured rollout with one controller manager) ends when no slice has been written for this long.
+const QUIET_PERIOD: Duration = Duration::from_secs(5);
+/// The time from when a new pod gets its address until it is ready.
 const STARTUP: Duration = Duration::from_secs(2);
+/// The time from the deletion of an old pod until it stops serving.
 const SHUTDOWN: Duration = Duration::from_secs(1);
+/// The time from when an old pod stops serving until the Pod object is removed.
 const CLEANUP: Duration = Duration::from_millis(300);
 const MEASURES: [&str; 5] =
     ["kB for each watcher", "Slice writes", "Removal p99, ms", "Addition p99, ms", "Own CPU, ms"];
@@ -47,29 +48,34 @@ const MEASURES: [&str; 5] =
 struct Rollout {
     workload: Workload,
     client: Client,
-    seen: EndpointsSeen,
+    slice_watch: SliceWatch,
     per_second: u32,
     is_graceful: bool,
 }
 
-fn setting<T: FromStr>(name: &str, default: T) -> Outcome<T> {
+fn env_or<T: FromStr>(name: &str, default: T) -> BenchResult<T> {
     let Ok(text) = std::env::var(name) else { return Ok(default) };
     Ok(text.parse().map_err(|_| format!("{name} has the invalid value {text:?}"))?)
 }
 
-pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
-    let workload = Workload { name: "rollout", services: 1, pods: setting("PODS", 5000)?, namespaces: 1 };
-    let replaced = setting("REPLACED", 300_usize)?.min(workload.pods);
-    let per_second = setting("RATE", 14_u32)?.max(1);
-    let is_graceful = setting("GRACEFUL", true)?;
+pub(crate) async fn compare(assets: &Path) -> BenchResult<()> {
+    let workload = Workload { name: "rollout", services: 1, pods: env_or("PODS", 5000)?, namespaces: 1 };
+    let replaced = env_or("REPLACED", 300_usize)?.min(workload.pods);
+    let per_second = env_or("RATE", 14_u32)?.max(1);
+    let is_graceful = env_or("GRACEFUL", true)?;
     let (server, dir) = (RealServer::start(assets, &ranges()).await?, tempfile::tempdir()?);
     std::fs::write(dir.path().join("kubeconfig"), kubeconfig_text(&server.target.url()))?;
     for requests in workload.setup() {
         send_all(&server.target, requests, CONNECTIONS).await?;
     }
-    let seen = EndpointsSeen::follow(&server.target).await?;
-    let rollout =
-        Rollout { workload, client: Client::new(server.target.clone()), seen, per_second, is_graceful };
+    let slice_watch = SliceWatch::follow(&server.target).await?;
+    let rollout = Rollout {
+        workload,
+        client: Client::new(server.target.clone()),
+        slice_watch,
+        per_second,
+        is_graceful,
+    };
 
     println!(
         "\n| {replaced} of {} pods replaced, {per_second} a second | {} |",
@@ -80,19 +86,19 @@ pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
     let mut pods: Vec<usize> = (0..workload.pods).collect();
     let mut new_pods = workload.pods..;
     let mut rng = StdRng::seed_from_u64(1);
-    let mut reference = None;
+    let mut first_turn_costs = None;
     for line in std::io::stdin().lines() {
         let line = line?;
-        let (name, command) = parse(&line)?;
+        let (name, command) = parse_turn(&line)?;
         pods.shuffle(&mut rng);
         let pairs = pods[..replaced]
             .iter_mut()
             .zip(&mut new_pods)
             .map(|(old, new)| (std::mem::replace(old, new), new));
-        let costs = rollout.turn(command, dir.path(), pairs.collect()).await?;
+        let costs = rollout.measure_turn(command, dir.path(), pairs.collect()).await?;
         print!("| {name} |");
-        for (cost, first) in costs.iter().zip(*reference.get_or_insert(costs)) {
-            print!(" {cost:.0} ({:.2}) |", cost / first);
+        for (cost, baseline) in costs.iter().zip(*first_turn_costs.get_or_insert(costs)) {
+            print!(" {cost:.0} ({:.2}) |", cost / baseline);
         }
         println!();
     }
@@ -102,12 +108,12 @@ pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
 impl Rollout {
     /// Deletes the slices and lets the command recreate them. Then replaces the first pod of each pair with the second pod, and returns the
     /// [`MEASURES`].
-    async fn turn(
+    async fn measure_turn(
         &self,
         command: &str,
         dir: &Path,
         pairs: Vec<(usize, usize)>,
-    ) -> Outcome<[f64; MEASURES.len()]> {
+    ) -> BenchResult<[f64; MEASURES.len()]> {
         self.client.call("DELETE", SLICES, &Value::Null).await?;
         self.until_ready(0).await?;
         let process = spawn(command, dir)?;
@@ -115,7 +121,7 @@ impl Rollout {
             .await
             .map_err(|error| format!("{error}\n{}", process.output()))?;
         let cpu = || usage::cpu(process.id().unwrap_or_default());
-        let (writes_before, cpu_before) = (self.seen.events(), cpu()?);
+        let (writes_before, cpu_before) = (self.slice_watch.events(), cpu()?);
 
         let mut watch = self.watch_as_kube_proxy().await?;
         let mut bytes = 0;
@@ -138,11 +144,11 @@ impl Rollout {
         self.until_ready(self.workload.pods).await?;
         let cpu = cpu()?.saturating_sub(cpu_before);
         process.kill().await?;
-        let writes = self.seen.events() - writes_before;
+        let writes = self.slice_watch.events() - writes_before;
         Ok([bytes as f64 / 1e3, writes as f64, p99(removals), p99(additions), cpu.as_secs_f64() * 1e3])
     }
 
-    async fn watch_as_kube_proxy(&self) -> Outcome<hyper::body::Incoming> {
+    async fn watch_as_kube_proxy(&self) -> BenchResult<hyper::body::Incoming> {
         let (_, list) = self.client.get(&format!("{SLICES}?limit=1")).await?;
         let version = list["metadata"]["resourceVersion"].as_str().unwrap_or_default();
         let mut watch =
@@ -153,7 +159,7 @@ impl Rollout {
 
     /// Replaces one pod, as a Deployment and the kubelets would. Returns how long the removal of the old endpoint and the addition of the
     /// new endpoint took to reach a watcher.
-    async fn replace(&self, number: u64, old: usize, new: usize) -> Outcome<(Duration, Duration)> {
+    async fn replace(&self, number: u64, old: usize, new: usize) -> BenchResult<(Duration, Duration)> {
         sleep(Duration::from_secs(number) / self.per_second).await;
         // A client sends one request at a time, so each replacement needs its own client.
         let client = &Client::new(self.client.target().clone());
@@ -165,15 +171,16 @@ impl Rollout {
         let deleted_at = Instant::now();
         let (deleted, removed, added) = tokio::join!(
             self.delete(client, old),
-            self.seen.until_removed(old, TIMEOUT),
-            self.seen.until(new, true, TIMEOUT)
+            self.slice_watch.until_removed(old, TIMEOUT),
+            self.slice_watch.until(new, true, TIMEOUT)
         );
         deleted?;
-        let (removed, added) = removed.zip(added).ok_or("the slices did not follow the pods")?;
+        let (removed, added) =
+            removed.zip(added).ok_or("the slices did not show the pod's replacement in time")?;
         Ok((removed - deleted_at, added - ready_at))
     }
 
-    async fn delete(&self, client: &Client, pod: usize) -> Outcome<()> {
+    async fn delete(&self, client: &Client, pod: usize) -> BenchResult<()> {
         if self.is_graceful {
             send(client, self.workload.termination(pod)).await?;
             sleep(SHUTDOWN).await;
@@ -183,25 +190,25 @@ impl Rollout {
         send(client, self.workload.deletion(pod)).await
     }
 
-    async fn until_ready(&self, pods: usize) -> Outcome<()> {
-        if self.seen.until_ready(pods, TIMEOUT).await {
+    async fn until_ready(&self, pods: usize) -> BenchResult<()> {
+        if self.slice_watch.until_ready(pods, TIMEOUT).await {
             return Ok(());
         }
-        Err(format!("the slices have {} ready endpoints instead of {pods}", self.seen.ready()).into())
+        Err(format!("the slices have {} ready endpoints instead of {pods}", self.slice_watch.ready()).into())
     }
 
     async fn until_quiet(&self) {
         let (mut events, mut since) = (0, Instant::now());
-        while since.elapsed() < QUIET {
+        while since.elapsed() < QUIET_PERIOD {
             sleep(Duration::from_millis(100)).await;
-            if self.seen.events() > events {
-                (events, since) = (self.seen.events(), Instant::now());
+            if self.slice_watch.events() > events {
+                (events, since) = (self.slice_watch.events(), Instant::now());
             }
         }
     }
 }
 
-async fn send(client: &Client, LoadRequest { method, path, body }: LoadRequest) -> Outcome<()> {
+async fn send(client: &Client, LoadRequest { method, path, body }: LoadRequest) -> BenchResult<()> {
     let body = if body.is_empty() { Value::Null } else { serde_json::from_slice(&body)? };
     match client.call(method.as_str(), &path, &body).await? {
         (200..300, _) => Ok(()),

@@ -1,4 +1,4 @@
-//! Runs one controller manager against the server, and measures the cost of each phase of that run (a *turn*).
+//! Runs one controller manager against the server. Such a run is called a *turn*, and the cost of each of its phases is measured.
 
 use std::{
     path::Path,
@@ -10,7 +10,7 @@ use serde_json::Value;
 use service_tests::{
     measure::{
         load::{LoadRequest, send_all, send_paced},
-        readiness::EndpointsSeen,
+        readiness::SliceWatch,
         usage,
         workload::{WORKLOADS, Workload},
     },
@@ -21,7 +21,7 @@ use service_tests::{
 use tempfile::TempDir;
 use tokio::{process::Command, time::sleep};
 
-use super::{Outcome, relay::Relay};
+use super::{BenchResult, relay::Relay};
 
 pub(crate) const WORKLOAD: Workload = WORKLOADS[0];
 pub(crate) const CONNECTIONS: usize = 8;
@@ -29,7 +29,7 @@ pub(crate) const CONNECTIONS: usize = 8;
 pub(crate) const UPDATES: usize = 500;
 pub(crate) const PER_SECOND: u32 = 50;
 /// A phase ends after this long without traffic.
-pub(crate) const QUIET: Duration = Duration::from_secs(2);
+pub(crate) const QUIET_PERIOD: Duration = Duration::from_secs(2);
 pub(crate) const PHASES: [&str; 4] = ["Cold start", "Restart", "Readiness changes", "Irrelevant updates"];
 pub(crate) const MEASURES: [&str; 6] =
     ["CPU, ms", "API server CPU, ms", "sent, kB", "received, kB", "server writes", "peak memory, MiB"];
@@ -46,12 +46,12 @@ pub(crate) struct Scenario {
 }
 
 /// Starts a controller manager without leader election. The process uses the file `kubeconfig` in `dir`.
-pub(crate) fn spawn(command: &str, dir: &Path) -> Outcome<Process> {
+pub(crate) fn spawn(command: &str, dir: &Path) -> BenchResult<Process> {
     spawn_with(command, "--leader-elect=false", dir)
 }
 
 /// Like `spawn`, but with the given leader election flags.
-pub(crate) fn spawn_with(command: &str, election: &str, dir: &Path) -> Outcome<Process> {
+pub(crate) fn spawn_with(command: &str, election: &str, dir: &Path) -> BenchResult<Process> {
     let flags = "--controllers=endpointslice-controller,endpoints-controller --bind-address=127.0.0.1 --secure-port=0";
     let mut shell = Command::new("sh");
     shell
@@ -62,13 +62,13 @@ pub(crate) fn spawn_with(command: &str, election: &str, dir: &Path) -> Outcome<P
 }
 
 /// The number of writes that the server has stored.
-pub(crate) async fn revision(client: &Client) -> Outcome<u32> {
+pub(crate) async fn revision(client: &Client) -> BenchResult<u32> {
     let (_, list) = client.get("/api/v1/namespaces?limit=1").await?;
     Ok(list["metadata"]["resourceVersion"].as_str().unwrap_or_default().parse()?)
 }
 
 impl Scenario {
-    pub(crate) async fn start(assets: &Path) -> Outcome<Self> {
+    pub(crate) async fn start(assets: &Path) -> BenchResult<Self> {
         let server = RealServer::start(assets, &ranges()).await?;
         for requests in WORKLOAD.setup() {
             send_all(&server.target, requests, CONNECTIONS).await?;
@@ -79,42 +79,45 @@ impl Scenario {
     }
 
     /// Runs the shell command through the [`PHASES`].
-    pub(crate) async fn turn(&mut self, command: &str) -> Outcome<[Cost; PHASES.len()]> {
+    pub(crate) async fn measure_turn(&mut self, command: &str) -> BenchResult<[Cost; PHASES.len()]> {
         for namespace in 0..WORKLOAD.namespaces {
             for (group, resource) in [("apis/discovery.k8s.io", "endpointslices"), ("api", "endpoints")] {
                 let path = format!("/{group}/v1/namespaces/crowd-{namespace}/{resource}");
                 self.client.call("DELETE", &path, &Value::Null).await?;
             }
         }
-        let (process, cold) = self.launch(command).await?;
+        let (process, cold) = self.measure_startup(command).await?;
         process.kill().await?;
-        let seen = EndpointsSeen::follow(&self.server.target).await?;
-        if !seen.until_ready(WORKLOAD.all_pods(), Duration::from_mins(1)).await {
-            return Err(format!("`{command}` published only {} endpoints", seen.ready()).into());
+        let slice_watch = SliceWatch::follow(&self.server.target).await?;
+        if !slice_watch.until_ready(WORKLOAD.total_pods(), Duration::from_mins(1)).await {
+            return Err(format!("`{command}` published only {} endpoints", slice_watch.ready()).into());
         }
-        drop(seen);
-        let [restart, readiness, irrelevant] = self.warm_turn(command).await?;
+        drop(slice_watch);
+        let [restart, readiness, irrelevant] = self.measure_warm_turn(command).await?;
         Ok([cold, restart, readiness, irrelevant])
     }
 
     /// Runs the shell command through the phases that follow the cold start.
-    pub(crate) async fn warm_turn(&mut self, command: &str) -> Outcome<[Cost; 3]> {
+    pub(crate) async fn measure_warm_turn(&mut self, command: &str) -> BenchResult<[Cost; 3]> {
         self.turns += 1;
-        let (process, restart) = self.launch(command).await?;
-        let (pod, half) = (|number: usize| number * 7919 % WORKLOAD.all_pods(), UPDATES / 2);
+        let (process, restart) = self.measure_startup(command).await?;
+        let (pod, half) = (|number: usize| number * 7919 % WORKLOAD.total_pods(), UPDATES / 2);
+        // The first half of the updates makes pods unready, and the second half makes the same pods ready again. The prime 7919 scatters
+        // these pods over the workload.
         let readiness_changes =
             (0..UPDATES).map(|number| WORKLOAD.status(pod(number % half), number >= half));
-        let readiness = self.update(&process, readiness_changes.collect()).await?;
-        let others = (0..UPDATES).map(|number| WORKLOAD.irrelevant_status(pod(number), self.turns));
-        let irrelevant = self.update(&process, others.collect()).await?;
+        let readiness = self.measure_updates(&process, readiness_changes.collect()).await?;
+        let irrelevant_updates =
+            (0..UPDATES).map(|number| WORKLOAD.irrelevant_status(pod(number), self.turns));
+        let irrelevant = self.measure_updates(&process, irrelevant_updates.collect()).await?;
         process.kill().await?;
         Ok([restart, readiness, irrelevant])
     }
 
-    async fn launch(&self, command: &str) -> Outcome<(Process, Cost)> {
+    async fn measure_startup(&self, command: &str) -> BenchResult<(Process, Cost)> {
         let before = self.begin_phase(None).await?;
-        // Every pod is larger than 1 kB, so this many received bytes show that the process is listing the pods.
-        let listing_threshold = self.relay.bytes().1 + WORKLOAD.all_pods() as u64 * 1000;
+        // Every pod is larger than 1 kB, so a process that lists the pods receives enough bytes to pass this threshold.
+        let listing_threshold = self.relay.bytes().1 + WORKLOAD.total_pods() as u64 * 1000;
         let mut process = spawn(command, self.dir.path())?;
         while self.relay.bytes().1 < listing_threshold {
             process.check_running()?;
@@ -124,7 +127,7 @@ impl Scenario {
         Ok((process, cost))
     }
 
-    async fn update(&self, process: &Process, requests: Vec<LoadRequest>) -> Outcome<Cost> {
+    async fn measure_updates(&self, process: &Process, requests: Vec<LoadRequest>) -> BenchResult<Cost> {
         let before = self.begin_phase(process.id()).await?;
         send_paced(&self.server.target, requests, CONNECTIONS, PER_SECOND).await?;
         self.end_phase(process, before).await
@@ -132,14 +135,14 @@ impl Scenario {
 
     /// Begins a phase, and returns the current counters. The server first collects its garbage, so that this phase does not pay for the
     /// garbage of the previous phase.
-    async fn begin_phase(&self, pid: Option<u32>) -> Outcome<Cost> {
+    async fn begin_phase(&self, pid: Option<u32>) -> BenchResult<Cost> {
         self.client.get("/debug/pprof/heap?gc=1").await?;
         self.counters(pid).await
     }
 
-    async fn end_phase(&self, process: &Process, before: Cost) -> Outcome<Cost> {
+    async fn end_phase(&self, process: &Process, before: Cost) -> BenchResult<Cost> {
         let (mut received, mut since) = (0, Instant::now());
-        while since.elapsed() < QUIET {
+        while since.elapsed() < QUIET_PERIOD {
             sleep(Duration::from_millis(50)).await;
             // Ignore small amounts of traffic, because pings and bookmarks arrive even when the process is idle.
             if self.relay.bytes().1 > received + 2000 {
@@ -153,7 +156,8 @@ impl Scenario {
         Ok(cost)
     }
 
-    async fn counters(&self, pid: Option<u32>) -> Outcome<Cost> {
+    /// Returns the running totals in the order of [`MEASURES`]. The peak memory is left at 0, because `end_phase` fills it in.
+    async fn counters(&self, pid: Option<u32>) -> BenchResult<Cost> {
         let cpu =
             |pid: Option<u32>| pid.map_or(Ok(0.0), |pid| usage::cpu(pid).map(|cpu| cpu.as_secs_f64() * 1e3));
         let version = revision(&self.client).await?.into();

@@ -1,5 +1,5 @@
-//! The cells of the fault matrix. There is a cell for each combination of a fault and a kind of request that the controllers' RBAC role
-//! allows.
+//! The cells of the fault matrix. A *cell* is one benchmark case: a combination of a resource, a verb and a fault. The fault is injected
+//! into the matching API requests. There are cells for every resource and verb that the controllers' RBAC role allows.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,10 +8,9 @@ use std::time::Duration;
 use crate::servers::account::{Account, UnreadableManifest};
 use crate::servers::permissions::RequestAttributes;
 
-/// The verb of a cell whose fault affects every request for its resource.
-pub(super) const ANY: &str = "any";
-/// Resources of the role that get no cells, because the controllers need those permissions only to pass admission or to serve the metrics
-/// port.
+/// A wildcard verb. In a cell with this verb, the fault affects every request for the cell's resource.
+pub(super) const ANY_VERB: &str = "any";
+/// These resources get no cells. The role lists them only so that the controllers can pass admission and serve the metrics port.
 const SKIPPED_RESOURCES: [&str; 4] =
     ["endpoints/finalizers", "services/finalizers", "subjectaccessreviews", "tokenreviews"];
 /// The length of a short fault. It is short enough for client-go to keep its Lease, whose renew deadline is 10 s.
@@ -28,8 +27,8 @@ pub(super) enum Fault {
     Delay,
     /// The request gets no response, and its connection is closed when the fault ends.
     Silence,
-    /// The request reaches the server, but its connection is closed before the response.
-    Lost,
+    /// The request reaches the server, but its connection is closed before the response arrives.
+    LostResponse,
 }
 
 const FAULTS: [Fault; 7] = [
@@ -39,10 +38,10 @@ const FAULTS: [Fault; 7] = [
     Fault::Status(500),
     Fault::Delay,
     Fault::Silence,
-    Fault::Lost,
+    Fault::LostResponse,
 ];
 
-/// One fault of one kind of request. A cell's name has the form `RESOURCE:VERB:FAULT`.
+/// A fault, and the requests that it affects. A cell's name has the form `RESOURCE:VERB:FAULT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cell {
     pub(super) resource: String,
@@ -60,8 +59,9 @@ impl Cell {
             if SKIPPED_RESOURCES.contains(&resource) {
                 continue;
             }
-            if rows.iter().any(|(known, _)| known == resource) {
-                rows.insert((resource.to_owned(), ANY.to_owned()));
+            // A resource with more than one verb also gets cells that affect all of its verbs.
+            if rows.iter().any(|(existing, _)| existing == resource) {
+                rows.insert((resource.to_owned(), ANY_VERB.to_owned()));
             }
             rows.insert((resource.to_owned(), verb.to_owned()));
         }
@@ -79,12 +79,12 @@ impl Cell {
     }
 
     pub(super) fn affects(&self, request: &RequestAttributes) -> bool {
-        request.resource == self.resource && (self.verb == ANY || self.verb == request.verb)
+        request.resource == self.resource && (self.verb == ANY_VERB || self.verb == request.verb)
     }
 
     /// How long the fault lasts.
     pub(super) fn length(&self) -> Duration {
-        let breaks_cache = self.resource != "leases" && matches!(&*self.verb, "list" | "watch" | ANY);
+        let breaks_cache = self.resource != "leases" && matches!(&*self.verb, "list" | "watch" | ANY_VERB);
         if breaks_cache || self.fault == Fault::Delay { LONG_FAULT } else { SHORT_FAULT }
     }
 }
@@ -96,7 +96,7 @@ impl fmt::Display for Cell {
             Fault::Status(code) => write!(formatter, "{code}"),
             Fault::Delay => formatter.write_str("delay"),
             Fault::Silence => formatter.write_str("silence"),
-            Fault::Lost => formatter.write_str("lost"),
+            Fault::LostResponse => formatter.write_str("lost"),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! A plain-HTTP proxy that injects the fault of one cell, and counts and logs the requests of one controller manager.
+//! A plain-HTTP proxy between one controller manager and kube-apiserver. It injects the fault of one *cell*, which is a case of the fault
+//! matrix benchmark. It also counts and logs the requests.
 //!
 //! The proxy also confines that controller manager to one namespace, so that many managers can share a kube-apiserver without seeing each
 //! other's objects.
@@ -24,7 +25,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::cell::{ANY, Cell, Fault};
+use super::cell::{ANY_VERB, Cell, Fault};
 use super::responses::{expired_event, expired_watch, rejection};
 use crate::servers::http::{Client, HttpError, Target};
 use crate::servers::permissions::RequestAttributes;
@@ -48,15 +49,17 @@ enum Closed {
 /// A running proxy. Dropping it closes its connections.
 pub(super) struct Injector {
     pub(super) url: String,
-    shared: Arc<Shared>,
+    state: Arc<ProxyState>,
     task: JoinHandle<()>,
 }
 
-struct Shared {
+struct ProxyState {
     cell: Cell,
     namespace: String,
-    began: CancellationToken,
-    ended: CancellationToken,
+    /// This token is cancelled when the fault begins. It serves only as a signal, so no work is cancelled.
+    fault_began: CancellationToken,
+    /// This token is cancelled when the fault ends.
+    fault_ended: CancellationToken,
     /// The number of requests since the fault began.
     requests: AtomicUsize,
     /// The number of requests and open watches that the fault has affected.
@@ -69,36 +72,36 @@ impl Injector {
     pub(super) async fn start(server: &Target, cell: &Cell, namespace: &str, log: &Path) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("http://{}", listener.local_addr()?);
-        let shared = Arc::new(Shared {
+        let state = Arc::new(ProxyState {
             cell: cell.clone(),
             namespace: namespace.to_owned(),
-            began: CancellationToken::new(),
-            ended: CancellationToken::new(),
+            fault_began: CancellationToken::new(),
+            fault_ended: CancellationToken::new(),
             requests: AtomicUsize::new(0),
             affected: AtomicUsize::new(0),
             log: File::create(log)?,
             created: Instant::now(),
         });
-        let task = tokio::spawn(Arc::clone(&shared).serve(listener, server.clone()));
-        Ok(Self { url, shared, task })
+        let task = tokio::spawn(Arc::clone(&state).serve(listener, server.clone()));
+        Ok(Self { url, state, task })
     }
 
     pub(super) fn begin_fault(&self) {
-        self.shared.log(format_args!("the fault begins"));
-        self.shared.began.cancel();
+        self.state.log(format_args!("the fault begins"));
+        self.state.fault_began.cancel();
     }
 
     pub(super) fn end_fault(&self) {
-        self.shared.log(format_args!("the fault ends"));
-        self.shared.ended.cancel();
+        self.state.log(format_args!("the fault ends"));
+        self.state.fault_ended.cancel();
     }
 
     pub(super) fn requests(&self) -> usize {
-        self.shared.requests.load(Relaxed)
+        self.state.requests.load(Relaxed)
     }
 
     pub(super) fn affected(&self) -> usize {
-        self.shared.affected.load(Relaxed)
+        self.state.affected.load(Relaxed)
     }
 }
 
@@ -108,15 +111,15 @@ impl Drop for Injector {
     }
 }
 
-impl Shared {
+impl ProxyState {
     async fn serve(self: Arc<Self>, listener: TcpListener, server: Target) {
         let mut connections = JoinSet::new();
         while let Ok((stream, _)) = listener.accept().await {
             // Nagle's algorithm would add 40 ms to some responses.
             let _ = stream.set_nodelay(true);
-            let shared = Arc::clone(&self);
+            let state = Arc::clone(&self);
             let client = Arc::new(Client::new(server.clone()));
-            let service = service_fn(move |request| Arc::clone(&shared).handle(Arc::clone(&client), request));
+            let service = service_fn(move |request| Arc::clone(&state).handle(Arc::clone(&client), request));
             connections.spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
             while connections.try_join_next().is_some() {}
         }
@@ -129,7 +132,7 @@ impl Shared {
     }
 
     fn is_fault_active(&self) -> bool {
-        self.began.is_cancelled() && !self.ended.is_cancelled()
+        self.fault_began.is_cancelled() && !self.fault_ended.is_cancelled()
     }
 
     async fn handle(
@@ -143,7 +146,7 @@ impl Shared {
         let is_affected = self.is_fault_active()
             && attributes.as_ref().is_some_and(|attributes| self.cell.affects(attributes));
         let fault = is_affected.then_some(self.cell.fault);
-        self.requests.fetch_add(self.began.is_cancelled().into(), Relaxed);
+        self.requests.fetch_add(self.fault_began.is_cancelled().into(), Relaxed);
         self.affected.fetch_add(is_affected.into(), Relaxed);
         self.log(format_args!("{} {}{}", parts.method, parts.uri, if is_affected { " (fault)" } else { "" }));
 
@@ -153,19 +156,21 @@ impl Shared {
         }
         parts.headers.remove(header::TRANSFER_ENCODING);
         let request = Request::from_parts(parts, body);
-        let watched =
+        let watched_resource =
             attributes.filter(|attributes| attributes.verb == "watch").map(|attributes| attributes.resource);
         match fault {
-            Some(Fault::Status(410)) if watched.is_some() => return Ok(with_boxed_body(expired_watch())),
+            Some(Fault::Status(410)) if watched_resource.is_some() => {
+                return Ok(with_boxed_body(expired_watch()));
+            }
             Some(Fault::Status(code)) => return Ok(with_boxed_body(rejection(code))),
             Some(Fault::Silence) => {
-                self.ended.cancelled().await;
+                self.fault_ended.cancelled().await;
                 return Err(Closed::Injected);
             }
             Some(Fault::Delay) => sleep(DELAY).await,
-            Some(Fault::Lost) | None => {}
+            Some(Fault::LostResponse) | None => {}
         }
-        let response = if let Some(resource) = watched {
+        let response = if let Some(resource) = watched_resource {
             self.relay_watch(client.open(request).await?, &resource)
         } else {
             let reply = client.send(request).await?;
@@ -175,22 +180,22 @@ impl Shared {
             response.headers_mut().remove(header::TRANSFER_ENCODING);
             with_boxed_body(response)
         };
-        if fault == Some(Fault::Lost) { Err(Closed::Injected) } else { Ok(response) }
+        if fault == Some(Fault::LostResponse) { Err(Closed::Injected) } else { Ok(response) }
     }
 
     /// Forwards the events of a watch to the client. Each event is sent at the time that [`Self::read_watch`] has set for it.
     fn relay_watch(self: Arc<Self>, response: Response<Incoming>, resource: &str) -> Response<Body> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let (parts, body) = response.into_parts();
-        let is_target = resource == self.cell.resource;
+        let watches_faulty_resource = resource == self.cell.resource;
         let content_type = parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let expired = expired_event(content_type.unwrap_or_default());
         tokio::spawn(async move {
-            let was_open_before = !self.began.is_cancelled();
+            let was_open_before = !self.fault_began.is_cancelled();
             tokio::select! {
                 () = sender.closed() => {}
-                () = self.read_watch(body, is_target, &sender) => {}
-                is_expired = self.interruption(), if is_target && was_open_before => {
+                () = self.read_watch(body, watches_faulty_resource, &sender) => {}
+                is_expired = self.wait_for_interruption(), if watches_faulty_resource && was_open_before => {
                     if is_expired {
                         let _ = sender.send((Instant::now(), expired));
                     }
@@ -207,13 +212,14 @@ impl Shared {
         Response::from_parts(parts, StreamBody::new(frames).boxed_unsync())
     }
 
+    /// Reads the events of a watch, and queues each event with the time at which the client should get it.
     async fn read_watch(
         &self,
         mut body: Incoming,
-        is_target: bool,
+        watches_faulty_resource: bool,
         sender: &mpsc::UnboundedSender<(Instant, Bytes)>,
     ) {
-        let is_affected = is_target && matches!(&*self.cell.verb, "watch" | ANY);
+        let is_affected = watches_faulty_resource && matches!(&*self.cell.verb, "watch" | ANY_VERB);
         while let Some(Ok(frame)) = body.frame().await {
             let delay = match (is_affected && self.is_fault_active()).then_some(self.cell.fault) {
                 Some(Fault::Silence) => return std::future::pending().await,
@@ -224,19 +230,19 @@ impl Shared {
         }
     }
 
-    /// Waits until the fault closes a watch that was open before the fault began and that is for the cell's resource. Returns whether that
-    /// watch should end with an "expired" error, which makes the client relist.
-    async fn interruption(&self) -> bool {
-        self.began.cancelled().await;
+    /// Waits until the fault must close a watch. Call this only if the watch is for the cell's resource and is older than the fault.
+    /// Returns whether the watch should end with an "expired" error, which makes the client relist.
+    async fn wait_for_interruption(&self) -> bool {
+        self.fault_began.cancelled().await;
         match &*self.cell.verb {
-            "list" | ANY => return true,
+            "list" | ANY_VERB => return true,
             "watch" => self.affected.fetch_add(1, Relaxed),
             _ => std::future::pending().await,
         };
         match self.cell.fault {
             Fault::Delay => std::future::pending().await,
-            Fault::Silence => self.ended.cancelled().await,
-            Fault::Status(_) | Fault::Lost => {}
+            Fault::Silence => self.fault_ended.cancelled().await,
+            Fault::Status(_) | Fault::LostResponse => {}
         }
         self.cell.fault == Fault::Status(410)
     }
@@ -246,7 +252,7 @@ fn with_boxed_body(response: Response<Bytes>) -> Response<Body> {
     response.map(|body| Full::new(body).boxed_unsync())
 }
 
-/// Restricts a list or a watch of the whole cluster to a namespace. Nodes and IPAddresses are shared, since no manager writes them.
+/// Restricts a cluster-wide list or watch to one namespace. Nodes and IPAddresses are shared, since no manager writes them.
 fn restrict_to_namespace(
     uri: &Uri,
     attributes: &RequestAttributes,

@@ -1,13 +1,14 @@
-//! The fault matrix: our controllers and kube-controller-manager under the same fault of the API server.
+//! The fault matrix, a benchmark that compares our controllers with kube-controller-manager under the same API server faults.
 //!
 //! ```text
 //! ours     --> injector --+
-//!                         +--> kube-apiserver <-- changes, and a watch of what is published
+//!                         +--> kube-apiserver <-- the benchmark changes pods and Services, and watches the endpoints
 //! upstream --> injector --+
 //! ```
 //!
-//! A *cell* is one fault of one kind of request. It has two *sides*: our controllers and kube-controller-manager. Each side has its own
-//! process, proxy, namespace and Lease, so cells can run concurrently on one server.
+//! A *cell* is one case of the benchmark: a combination of a resource, a verb and a fault. The fault is injected into the matching API
+//! requests. A cell has two *sides*: our controllers and kube-controller-manager. Each side has its own process, fault-injecting proxy
+//! (the *injector*), namespace and Lease, so cells can run concurrently on one server.
 
 mod cell;
 mod injector;
@@ -34,16 +35,16 @@ use crate::servers::process::ProcessError;
 
 /// The Node of all pods.
 const NODE: &str = "node";
-/// The wait before the fault begins, which lets both programs finish starting. client-go treats a watch that closes within a second as a
-/// failure.
+/// The wait before the fault begins, which lets both programs finish starting. It also keeps the fault from closing a watch in the watch's
+/// first second, which client-go would treat as a failure.
 const WARM_UP: Duration = Duration::from_secs(3);
 /// The time from the start of the fault until the benchmark changes the pods and Services.
 const DELAY_BEFORE_CHANGES: Duration = Duration::from_secs(1);
-/// How long requests and process exits are still counted after both sides have recovered. A leader that has missed its renew deadline exits
-/// within this time.
+/// After both sides have recovered, the benchmark keeps counting requests and process exits for this long. A leader that has missed its
+/// renew deadline exits within this time.
 const OBSERVATION_AFTER_RECOVERY: Duration = Duration::from_secs(4);
 
-/// A failure of the benchmark itself, rather than a result.
+/// An error that prevents the benchmark from measuring a cell.
 #[derive(Debug, thiserror::Error)]
 pub enum MatrixError {
     /// The server cannot be reached.
@@ -82,7 +83,7 @@ pub struct Matrix {
 }
 
 impl Matrix {
-    /// Prepares a new server. The logs of each side's processes and requests go to a directory under `logs`.
+    /// Prepares a fresh server for the cells by creating a Node. The logs of each side go to a directory under `logs`.
     pub async fn new(
         server: &Target,
         ours: &Path,

@@ -1,4 +1,6 @@
-//! What was measured in a cell, and whether that meets the goal.
+//! The measurements of one cell (one case of the fault matrix). A cell runs two *sides*: our controllers and kube-controller-manager.
+//!
+//! The goal is that our controllers do about as well as kube-controller-manager. [`Miss`] lists the ways in which they can fall short.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,8 +17,14 @@ pub const HEADER: &str = "\
 
 /// The time until each change was published, or `None` if it never was.
 ///
-/// In order, the changes are: the unready pod leaves the slice, it leaves the Endpoints, the added pod appears in a slice, it appears in
-/// the Endpoints, and the slice that mirrors the deleted Endpoints is removed.
+/// During the fault, the benchmark makes one pod unready, adds another pod, and deletes a mirrored Endpoints object. The array has the
+/// times until these effects are visible:
+///
+/// 1. The unready pod is no longer ready in the slice.
+/// 2. The unready pod is no longer ready in the Endpoints object.
+/// 3. The added pod appears in a slice.
+/// 4. The added pod appears in the Endpoints object.
+/// 5. The slice that mirrors the deleted Endpoints object is removed.
 pub type Delays = [Option<Duration>; 5];
 
 /// What one controller manager did, from the start of the fault until both sides had recovered.
@@ -35,11 +43,11 @@ pub struct Measurement {
 /// A part of the goal that a cell misses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Miss {
-    /// We published a change over a second later than upstream.
+    /// Our controllers published a change more than a second later than kube-controller-manager.
     Time,
-    /// We sent over 1.5 times as many requests as upstream.
+    /// Our controllers sent more than 1.5 times as many requests as kube-controller-manager.
     Requests,
-    /// Our leader exited more often than upstream's leader.
+    /// Our process exited more often than kube-controller-manager.
     Exits,
 }
 

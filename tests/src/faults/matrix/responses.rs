@@ -1,4 +1,4 @@
-//! The failures that the proxy injects, in the form in which kube-apiserver sends them.
+//! Builds the error responses that the fault-injecting proxy sends. They imitate the responses of kube-apiserver.
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -58,7 +58,7 @@ fn field(number: u8, content: &[u8]) -> Vec<u8> {
     [&[number << 3 | 2, short_length(content)], content].concat()
 }
 
-/// Every message here is shorter than 128 bytes, so its length takes one byte.
+/// Returns the length of `content` as one byte. That is enough, because every message in this file is shorter than 128 bytes.
 fn short_length(content: &[u8]) -> u8 {
     content.len().to_le_bytes()[0]
 }

@@ -1,4 +1,5 @@
-//! One controller manager in one cell: its namespace, its process, and the changes that it has to publish.
+//! Each *cell* (a case of the fault matrix benchmark) compares two controller managers, which are called its *sides*. This module manages
+//! a side's namespace, its process, and the changes that the side has to publish.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -15,13 +16,13 @@ use super::injector::{Injector, NAMESPACE_LABEL};
 use super::outcome::{Delays, Measurement};
 use super::{MatrixError, NODE, Program};
 use crate::measure::load::{LoadConnection, LoadRequest};
-use crate::measure::ready_addresses::Published;
+use crate::measure::ready_addresses::ReadyAddressWatch;
 use crate::servers::http::Target;
 use crate::servers::lab::SERVICE_CIDRS;
 use crate::servers::launch::kubeconfig_text;
 use crate::servers::process::Process;
 
-/// Both programs get the same controllers and rate limit. Their other settings keep the defaults.
+/// Both controller managers run the same controllers with the same rate limit. Their other settings keep the defaults.
 const FLAGS: [&str; 6] = [
     "--controllers=endpointslice-controller,endpoints-controller,endpointslice-mirroring-controller,service-cidr-controller",
     "--kube-api-qps=1000",
@@ -31,12 +32,12 @@ const FLAGS: [&str; 6] = [
     "--leader-elect-resource-name=leader",
 ];
 /// The addresses of the pod that stays ready, the pod that becomes unready and the pod that is added.
-const STAYING: &str = "10.1.0.1";
-const LEAVING: &str = "10.1.0.2";
-const ADDED: &str = "10.1.0.3";
-/// The address in the Endpoints that are mirrored.
-const MIRRORED: &str = "10.1.0.4";
-/// How long a start may take, and how long a change may stay unpublished after the fault.
+const STAYING_POD_IP: &str = "10.1.0.1";
+const LEAVING_POD_IP: &str = "10.1.0.2";
+const ADDED_POD_IP: &str = "10.1.0.3";
+/// The address in the Endpoints object that the controller manager mirrors to an EndpointSlice.
+const MIRRORED_IP: &str = "10.1.0.4";
+/// The time limit for a controller manager to start, and for a change to be published after the fault has ended.
 const TIMEOUT: Duration = Duration::from_mins(2);
 /// How often the process is checked, and restarted if it has exited.
 const EXIT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -60,7 +61,7 @@ pub(super) struct Manager {
 pub(super) struct Workload {
     namespace: String,
     admin: LoadConnection,
-    published: [Published; 2],
+    published: [ReadyAddressWatch; 2],
 }
 
 impl Side {
@@ -78,11 +79,11 @@ impl Side {
         std::fs::write(dir.join("kubeconfig"), kubeconfig_text(&injector.url))?;
         let process = spawn(program, &namespace, &dir, 0)?;
         let [slices, endpoints] = &workload.published;
-        let expected = [(slices, LEAVING), (endpoints, LEAVING), (slices, MIRRORED)];
+        let expected = [(slices, LEAVING_POD_IP), (endpoints, LEAVING_POD_IP), (slices, MIRRORED_IP)];
         let published = try_join_all(expected.map(|(resource, address)| resource.until_ready_in(address, 1)));
         timeout(TIMEOUT, published)
             .await
-            .map_err(|_| process.not_ready("it has not published its Services"))??;
+            .map_err(|_| process.not_ready("it has not published the endpoints of its Services"))??;
         let manager = Manager { program: program.clone(), namespace, dir, process, exits: 0 };
         Ok(Self { injector, manager, workload })
     }
@@ -130,51 +131,52 @@ impl Workload {
                 &json!({"metadata": {"name": namespace}}),
             ))
             .await?;
-        let published = Published::follow_both(server, &namespace).await?;
-        let mut this = Self { namespace, admin, published };
-        this.add_pod("staying", "web", STAYING).await?;
-        this.add_pod("leaving", "web", LEAVING).await?;
+        let published = ReadyAddressWatch::watch_slices_and_endpoints(server, &namespace).await?;
+        let mut workload = Self { namespace, admin, published };
+        workload.add_pod("staying", "web", STAYING_POD_IP).await?;
+        workload.add_pod("leaving", "web", LEAVING_POD_IP).await?;
         for name in ["web", "obsolete"] {
-            this.send(Method::POST, "services", &service(name)).await?;
+            workload.send(Method::POST, "services", &service(name)).await?;
         }
         let mut mirrored = service("mirrored");
         mirrored["spec"]["selector"].take();
-        this.send(Method::POST, "services", &mirrored).await?;
-        let subset = json!({"addresses": [{"ip": MIRRORED}], "ports": [{"port": 80}]});
-        this.send(Method::POST, "endpoints", &json!({"metadata": {"name": "mirrored"}, "subsets": [subset]}))
+        workload.send(Method::POST, "services", &mirrored).await?;
+        let subset = json!({"addresses": [{"ip": MIRRORED_IP}], "ports": [{"port": 80}]});
+        workload
+            .send(Method::POST, "endpoints", &json!({"metadata": {"name": "mirrored"}, "subsets": [subset]}))
             .await?;
-        Ok(this)
+        Ok(workload)
     }
 
     /// Makes one pod unready, adds another pod with its own Service, and deletes the mirrored Endpoints.
     pub(super) async fn change(&mut self, cell: &Cell) -> Result<Delays, MatrixError> {
         self.provoke_other_requests(cell).await?;
-        self.add_pod("added", "new", ADDED).await?;
+        self.add_pod("added", "new", ADDED_POD_IP).await?;
         let mut new = service("new");
-        // The Node has no zone, so this causes an Event.
+        // Topology hints need zones. The Node has no zone, so this annotation makes the controller manager write an Event.
         new["metadata"]["annotations"] = json!({"service.kubernetes.io/topology-mode": "Auto"});
         let changed = Instant::now();
         self.send(Method::POST, "services", &new).await?;
-        self.set_status("leaving", LEAVING, false).await?;
+        self.set_status("leaving", LEAVING_POD_IP, false).await?;
         self.send(Method::DELETE, "endpoints/mirrored", &json!({})).await?;
 
-        let delay = async |published: &Published, address: &str, objects| {
+        let delay = async |published: &ReadyAddressWatch, address: &str, objects| {
             let seen = timeout(cell.length() + TIMEOUT, published.until_ready_in(address, objects)).await;
             seen.ok().transpose().map(|seen| seen.map(|seen| seen - changed))
         };
         let [slices, endpoints] = &self.published;
         let delays = tokio::try_join!(
-            delay(slices, LEAVING, 0),
-            delay(endpoints, LEAVING, 0),
-            delay(slices, ADDED, 1),
-            delay(endpoints, ADDED, 1),
-            delay(slices, MIRRORED, 0),
+            delay(slices, LEAVING_POD_IP, 0),
+            delay(endpoints, LEAVING_POD_IP, 0),
+            delay(slices, ADDED_POD_IP, 1),
+            delay(endpoints, ADDED_POD_IP, 1),
+            delay(slices, MIRRORED_IP, 0),
         )?;
         Ok(delays.into())
     }
 
-    /// Makes the controller manager send the kinds of request that pod changes alone do not cause: a delete of an Endpoints object,
-    /// patches, and the requests of a leader whose Lease was changed or deleted.
+    /// Triggers kinds of requests that pod changes would not cause. It makes the controller manager delete an Endpoints object and patch a
+    /// ServiceCIDR. If the fault affects `create` or `get` of Leases, the controller manager also has to recreate or reread its Lease.
     async fn provoke_other_requests(&mut self, cell: &Cell) -> Result<(), MatrixError> {
         self.send(Method::DELETE, "services/obsolete", &json!({})).await?;
         let metadata = json!({"name": self.namespace, "labels": {NAMESPACE_LABEL: self.namespace}});
@@ -211,7 +213,7 @@ impl Workload {
     }
 }
 
-/// A headless Service, so that it gets no IPAddress, which the controller managers of all other cells would see.
+/// Builds a headless Service. A Service with a cluster IP would get an IPAddress, which the controller managers of all cells would see.
 fn service(name: &str) -> Value {
     json!({"metadata": {"name": name}, "spec": {"clusterIP": "None", "selector": {"app": name}, "ports": [{"port": 80}]}})
 }

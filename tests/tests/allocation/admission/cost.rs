@@ -1,6 +1,6 @@
 //! Measures the time and the reads that the webhook adds to a create. These tests are also the benchmark `hack/bench/admission.sh`.
 //!
-//! `SCM_TEST_SAMPLES` sets the number of rounds, and `SCM_TEST_PREFILL` the number of addresses that are allocated first.
+//! `SCM_TEST_SAMPLES` sets how often each measurement is repeated. `SCM_TEST_PREFILL` sets how many addresses are allocated first.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -23,7 +23,7 @@ async fn time_creates(server: &Target, namespace: &str, clients: usize, count: u
         client.get("/version").await.unwrap();
         for _ in 0..count.div_ceil(clients) {
             let start = Instant::now();
-            succeed(&client, "POST", &services(namespace), &body).await;
+            call_ok(&client, "POST", &services_path(namespace), &body).await;
             times.push(start.elapsed());
         }
         times
@@ -36,8 +36,8 @@ fn median(mut times: Vec<Duration>) -> Duration {
     times[times.len() / 2]
 }
 
-/// Allocates every other address of the /16. kube-apiserver and the webhook both learn which addresses are in use from IPAddresses, which
-/// are much cheaper to create than Services.
+/// Allocates every second address from the start of the /16. It creates only IPAddresses, which are much cheaper than Services. That is
+/// enough, because kube-apiserver and the webhook both read the IPAddresses to learn which addresses are in use.
 async fn prefill(server: &Target) {
     let parent = json!({"group": "example.com", "resource": "gateways", "name": "prefill"});
     join_all((0..CLIENTS).map(async |index| {
@@ -45,33 +45,33 @@ async fn prefill(server: &Target) {
         for number in (index..size_from_env("SCM_TEST_PREFILL", 30)).step_by(CLIENTS) {
             let name = format!("10.96.{}.{}", number / 128, number % 128 * 2);
             let address = json!({"metadata": {"name": name}, "spec": {"parentRef": parent}});
-            succeed(&client, "POST", IP_ADDRESSES, &address).await;
+            call_ok(&client, "POST", IP_ADDRESSES, &address).await;
         }
     }))
     .await;
 }
 
-/// Starts a server without our components. Only for the namespace `no-op`, the server calls a mutating and a validating webhook that admit
-/// everything.
-async fn start_control() -> RealServer {
+/// Starts a server without our components. The server has a mutating and a validating webhook that admit everything, and it calls them
+/// only for the namespace `no-op`.
+async fn start_baseline_server() -> RealServer {
     let assets = require::variable("KUBEBUILDER_ASSETS");
     let server = RealServer::start(Path::new(&assets), &server_options(CIDRS)).await.unwrap();
     let client = Client::new(server.target.clone());
-    namespace(&client, "no-op", "no-op").await;
+    create_namespace(&client, "no-op", "no-op").await;
     for kind in ["Mutating", "Validating"] {
         let path =
             test_webhook::install(&client, kind, "no-op", |_| async { json!({"allowed": true}) }).await;
-        let mut configuration = succeed(&client, "GET", &path, &Value::Null).await;
+        let mut configuration = call_ok(&client, "GET", &path, &Value::Null).await;
         configuration["webhooks"][0]["namespaceSelector"] = json!({"matchLabels": {"team": "no-op"}});
-        succeed(&client, "PUT", &path, &configuration).await;
+        call_ok(&client, "PUT", &path, &configuration).await;
     }
     server
 }
 
 /// Prints the median times of a create. The three setups are measured alternately, so that a change in the machine's load affects them
 /// alike.
-async fn compare(case: &str, control: &Target, ours: &Target, namespace: &str) {
-    let setups = [(control, "default"), (control, "no-op"), (ours, namespace)];
+async fn compare(case: &str, baseline: &Target, ours: &Target, namespace: &str) {
+    let setups = [(baseline, "default"), (baseline, "no-op"), (ours, namespace)];
     for (clients, count) in [(1, 10), (CLIENTS, 2 * CLIENTS)] {
         let mut times = setups.map(|_| Vec::new());
         for _ in 0..size_from_env("SCM_TEST_SAMPLES", 1) {
@@ -89,7 +89,7 @@ async fn compare(case: &str, control: &Target, ours: &Target, namespace: &str) {
 }
 
 async fn addresses_in(cluster: &Cluster, namespace: &str) -> Vec<Ipv4Addr> {
-    let stored = succeed(&cluster.server.client, "GET", &services(namespace), &Value::Null).await;
+    let stored = call_ok(&cluster.server.client, "GET", &services_path(namespace), &Value::Null).await;
     stored["items"]
         .as_array()
         .unwrap()
@@ -103,13 +103,15 @@ async fn addresses_in(cluster: &Cluster, namespace: &str) -> Vec<Ipv4Addr> {
 async fn generated_names_are_admitted_from_a_cluster_wide_pool() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 2).await;
     cluster.configure(&json!({"failurePolicy": "Fail", "timeoutSeconds": 8})).await;
-    let control = start_control().await;
+    let baseline = start_baseline_server().await;
     let ours = &cluster.server.target;
-    tokio::join!(prefill(ours), prefill(&control.target));
-    compare("no pool", &control.target, ours, "default").await;
-    cluster.team("load", json!({"addresses": [CIDRS[0]], "lowerBand": {"addresses": 32768}})).await;
-    cluster.synced().await;
-    compare("/16 pool", &control.target, ours, "load").await;
+    tokio::join!(prefill(ours), prefill(&baseline.target));
+    compare("no pool", &baseline.target, ours, "default").await;
+    cluster
+        .create_team_pool("load", json!({"addresses": [CIDRS[0]], "lowerBand": {"addresses": 32768}}))
+        .await;
+    cluster.wait_until_synced().await;
+    compare("/16 pool", &baseline.target, ours, "load").await;
     for address in addresses_in(&cluster, "load").await {
         assert!(address.octets()[2] >= 128, "{address} is in the lower band");
     }
@@ -118,15 +120,21 @@ async fn generated_names_are_admitted_from_a_cluster_wide_pool() {
 /// Returns how many reads the server has served for the resources that the webhook's decisions depend on. The count includes a few reads by
 /// kube-apiserver itself.
 async fn count_reads(cluster: &Cluster) -> u32 {
-    let metrics = succeed(&cluster.server.client, "GET", "/metrics", &Value::Null).await;
-    let has = |line: &str, label: &str, values: &[&str]| {
+    let metrics = call_ok(&cluster.server.client, "GET", "/metrics", &Value::Null).await;
+    let has_label = |line: &str, label: &str, values: &[&str]| {
         values.iter().any(|value| line.contains(&format!(",{label}=\"{value}\"")))
     };
     let lines = metrics.as_str().unwrap().lines();
     lines
-        .filter(|line| line.starts_with("apiserver_request_total{") && has(line, "verb", &["GET", "LIST"]))
         .filter(|line| {
-            has(line, "resource", &["services", "ipaddresses", "namespaces", "servicepools", "nodeports"])
+            line.starts_with("apiserver_request_total{") && has_label(line, "verb", &["GET", "LIST"])
+        })
+        .filter(|line| {
+            has_label(
+                line,
+                "resource",
+                &["services", "ipaddresses", "namespaces", "servicepools", "nodeports"],
+            )
         })
         .map(|line| line.rsplit_once(' ').unwrap().1.parse::<u32>().unwrap())
         .sum()
@@ -137,8 +145,8 @@ async fn count_reads(cluster: &Cluster) -> u32 {
 async fn a_fallback_from_a_full_pool_takes_at_most_two_reads() {
     const CREATES: u8 = 10;
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 2).await;
-    cluster.team("full", json!({"addresses": ["10.96.16.0/24"], "fallback": "Allowed"})).await;
-    cluster.synced().await;
+    cluster.create_team_pool("full", json!({"addresses": ["10.96.16.0/24"], "fallback": "Allowed"})).await;
+    cluster.wait_until_synced().await;
     time_creates(&cluster.server.target, "full", 8, 256).await;
 
     let before = count_reads(&cluster).await;

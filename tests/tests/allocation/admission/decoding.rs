@@ -11,8 +11,8 @@ fn unusual_services() -> Vec<(&'static str, &'static str, Value)> {
     let deep = (0..200).fold(json!({}), |inner, _| json!({"f:a": inner}));
     let entry = json!({"manager": "deep", "operation": "Update", "apiVersion": "v1", "fieldsType": "FieldsV1", "fieldsV1": deep});
     vec![
-        ("timeless", "/status", condition_at(None)),
-        ("last-second", "/status", condition_at(Some("9999-12-31T23:59:59Z"))),
+        ("no-timestamp", "/status", condition_at(None)),
+        ("latest-timestamp", "/status", condition_at(Some("9999-12-31T23:59:59Z"))),
         ("deep", "", json!({"metadata": {"managedFields": [entry]}})),
     ]
 }
@@ -29,12 +29,12 @@ async fn call(cluster: &Cluster, method: &str, path: &str, body: &Value) -> (u16
 }
 
 async fn patch(cluster: &Cluster, name: &str, subresource: &str, body: &Value) -> (u16, String) {
-    call(cluster, "PATCH", &format!("{}/{name}{subresource}", services(NAMESPACE)), body).await
+    call(cluster, "PATCH", &format!("{}/{name}{subresource}", services_path(NAMESPACE)), body).await
 }
 
 /// Waits until a Service has a load balancer address, and returns it.
 async fn ingress_of(cluster: &Cluster, name: &str) -> String {
-    let path = format!("{}/{name}", services(NAMESPACE));
+    let path = format!("{}/{name}", services_path(NAMESPACE));
     eventually(&format!("the address of {name}"), async || {
         let (_, text) = call(cluster, "GET", &path, &Value::Null).await;
         let (_, rest) = text.split_once(r#""ingress":[{"ip":""#)?;
@@ -47,7 +47,7 @@ async fn ingress_of(cluster: &Cluster, name: &str) -> String {
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn every_component_decodes_unusual_objects_that_kube_apiserver_stores() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
-    namespace(&cluster.server.client, NAMESPACE, NAMESPACE).await;
+    create_namespace(&cluster.server.client, NAMESPACE, NAMESPACE).await;
     for (name, subresource, unusual_patch) in unusual_services() {
         cluster.create(NAMESPACE, name, &json!({})).await;
         let (code, text) = patch(&cluster, name, subresource, &unusual_patch).await;
@@ -63,10 +63,10 @@ async fn pool_rules_apply_and_ports_are_recorded(cluster: &Cluster) {
         json!({"nodePort": 30409, "namespace": NAMESPACE, "name": "later", "until": "9999-12-31T23:59:59Z"});
     let pool = json!({"namespaceSelector": {"matchLabels": {"team": NAMESPACE}}, "fallback": "Forbidden",
         "nodePorts": [span(30400, 30409)], "reservations": [reservation]});
-    define(&cluster.server.client, "ServicePool", NAMESPACE, pool).await;
-    let ledger = cluster.ledger(&[]).await;
-    cluster.synced().await;
-    cluster.rejects("default", "thief", &node_port(30409), "reserved for Service odd/later").await;
+    create_object(&cluster.server.client, "ServicePool", NAMESPACE, pool).await;
+    let ledger = cluster.start_ledger(&[]).await;
+    cluster.wait_until_synced().await;
+    cluster.assert_rejects("default", "thief", &node_port(30409), "reserved for Service odd/later").await;
     for ((name, ..), port) in unusual_services().into_iter().zip(30400..) {
         let (code, text) = patch(cluster, name, "", &json!({"spec": node_port(30420)})).await;
         assert!(code == 403 && text.contains("ServicePool odd"), "{name}: {text}");
@@ -89,7 +89,8 @@ async fn load_balancer_addresses_keep_one_owner(cluster: &Cluster) {
     server.apply(&json!(service_api::crds::load_balancer_definition())).await.unwrap();
     let pools = format!("{OWN}/loadbalancerpools");
     server.until("the CRD", &pools, |list| list["items"].is_array()).await.unwrap();
-    define(&server.client, "LoadBalancerPool", "lan", json!({"addresses": ["192.0.2.1-192.0.2.4"]})).await;
+    create_object(&server.client, "LoadBalancerPool", "lan", json!({"addresses": ["192.0.2.1-192.0.2.4"]}))
+        .await;
     let flags = ["run", "--controllers=load-balancer-controller", "--leader-elect=false"];
     let controller = cluster.spawn(Account::LoadBalancer, &flags).await;
     let mut addresses = Vec::new();
@@ -106,7 +107,8 @@ async fn load_balancer_addresses_keep_one_owner(cluster: &Cluster) {
     addresses.sort();
     assert_eq!(addresses, ["192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"]);
     assert!(!controller.output().contains("skipping an object"), "{}", controller.output());
-    let (_, text) = call(cluster, "GET", &format!("{}/timeless", services(NAMESPACE)), &Value::Null).await;
+    let (_, text) =
+        call(cluster, "GET", &format!("{}/no-timestamp", services_path(NAMESPACE)), &Value::Null).await;
     assert!(text.contains(r#""lastTransitionTime":null"#), "another client's condition is kept: {text}");
 }
 
@@ -122,11 +124,11 @@ async fn commands_read_the_cluster(cluster: &Cluster) {
     let runs = [
         ("ranges", "kubernetes"),
         ("explain servicecidr/kubernetes", "Ready for allocation"),
-        ("explain service/timeless -n odd", "30400"),
-        ("explain service/last-second -n odd", "30401"),
+        ("explain service/no-timestamp -n odd", "30400"),
+        ("explain service/latest-timestamp -n odd", "30401"),
         ("explain service/year-10000 -n odd", "ClusterIP"),
         ("explain service/deep -n odd", "30402"),
-        ("check -n odd", "timeless"),
+        ("check -n odd", "no-timestamp"),
     ];
     for (arguments, expected) in runs {
         let mut command = Command::new(binary());

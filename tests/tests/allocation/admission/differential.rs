@@ -1,12 +1,16 @@
-//! Checks that the lab and kube-apiserver with the webhook apply the same policy. `SCM_TEST_OPERATIONS` and `SCM_TEST_SEED` vary the run.
+//! Checks that two servers apply the same allocation policy: the lab (our own API server), and kube-apiserver with our webhook.
+//! `SCM_TEST_OPERATIONS` and `SCM_TEST_SEED` vary the run.
 //!
 //! Each request is a dry run on the lab and a real request on kube-apiserver. Both servers must accept the request, or both must reject it
 //! for the same cause. Each allocated value (a cluster IP or a node port) must come from the same pool and band. The lab then has to accept
 //! exactly the values that kube-apiserver stored, so that both servers stay in the same state.
 //!
-//! A *round* is a series of operations on one set of pools and ranges. It spends most of its time waiting for the webhook's claims to
-//! expire, so rounds run concurrently, each with its own names and values. The first rounds run one at a time. Only in those rounds can a
-//! pool have no selector, and can a Service that is not a member get one of a pool's values by chance.
+//! A pool has two *bands*: it allocates from its upper band first, and from its lower band last.
+//!
+//! A *round* is a series of operations on one set of pools and ranges. It spends most of its time waiting for the webhook's *claims*
+//! (short-lived reservations of the values that the webhook chose) to expire. So rounds run concurrently, each with its own names and
+//! values. The first rounds run one at a time, to cover two cases that concurrent rounds cannot: a pool without a selector, and a Service
+//! that gets a pool's value by chance although the pool does not select it.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,14 +36,14 @@ const CONCURRENT_ROUNDS: usize = 36;
 /// These CIDRs are so large that a round practically never gets an address of another round by chance.
 const WIDE_CIDRS: [&str; 2] = ["10.0.0.0/8", "fd00:96::/80"];
 const FIRST_PORT: u16 = 30_096;
-/// Pauses that add up to more than the lifetime of a claim.
+/// The pauses between dry runs while an operation waits for a claim to expire. They add up to more than the lifetime of a claim.
 const PAUSES_MS: [u64; 5] = [1100, 4000, 1000, 2000, 4000];
 /// If the webhook has not seen how a request ended, it avoids that request's values for this long, even if it then has to use the lower
 /// band.
 const UNKNOWN_OUTCOME_HOLD: Duration = Duration::from_secs(70);
 /// At most one in this many operations may fail because kube-apiserver leaked a value. A default run tolerates one such failure.
 const OPERATIONS_PER_LEAK: usize = 2000;
-/// A phrase of each rejection that the operations can provoke. The two servers have different status codes for some of these rejections.
+/// The phrases that identify the expected rejections. The test compares phrases, because some status codes differ between the two servers.
 const CAUSES: [&str; 10] = [
     "already exists",
     "but is still allocated",
@@ -76,21 +80,26 @@ impl Cause {
 struct Disagreement {
     report: String,
     /// The value that kube-apiserver rejected as already allocated, if any.
-    allocated: Option<pools::Value>,
+    already_allocated: Option<pools::Value>,
 }
 
 /// Where a value came from.
 #[derive(Debug, PartialEq)]
 enum Origin {
     Reservation,
+    /// The same Service had the value before, in a pool with a cool-down.
     Previous,
-    Pool { name: String, upper_band: bool },
+    Pool {
+        name: String,
+        upper_band: bool,
+    },
     Elsewhere,
 }
 
 /// One set of pools and ranges. Each pool has an aligned block of 8 values of a kind, and the first 3 values of the block are the pool's
 /// lower band.
 struct Round {
+    /// A client of kube-apiserver.
     real: Client,
     lab: Client,
     rng: StdRng,
@@ -101,7 +110,7 @@ struct Round {
     stored: BTreeSet<String>,
     /// The path of the last Service that had each value.
     owners: BTreeMap<pools::Value, String>,
-    /// When kube-apiserver last rejected a request for this slot that the webhook had admitted.
+    /// The last time that a request in this slot passed the webhook and was then rejected by kube-apiserver.
     last_late_rejection: Option<Instant>,
 }
 
@@ -122,11 +131,12 @@ impl Round {
         (self.pick(&TEAMS), format!("s{}-{}", self.number, self.rng.random_range(0..6)))
     }
 
-    async fn define(&mut self, kind: &str, name: &str, spec: Value) {
-        define(&self.lab, kind, name, spec.clone()).await;
-        self.stored.insert(define(&self.real, kind, name, spec).await);
+    async fn create_object(&mut self, kind: &str, name: &str, spec: Value) {
+        create_object(&self.lab, kind, name, spec.clone()).await;
+        self.stored.insert(create_object(&self.real, kind, name, spec).await);
     }
 
+    /// Creates random pools and ranges. The three bits of `kinds` select whether a pool has IPv4 addresses, IPv6 addresses and node ports.
     async fn define_policy(&mut self, runs_alone: bool) {
         for index in 0..3 {
             let (first, kinds): (u16, u8) = (self.pick(&[0, 8, 16, 24]), self.rng.random_range(1..8));
@@ -160,11 +170,11 @@ impl Round {
             }
             let name = format!("p{}-{index}", self.number);
             self.pools.push(ServicePool::new(&name, serde_json::from_value(spec.clone()).unwrap()));
-            self.define("ServicePool", &name, spec).await;
+            self.create_object("ServicePool", &name, spec).await;
             if self.rng.random_bool(0.4) {
                 let (first, role) =
                     (self.rng.random_range(0..28_u16), self.pick(&["Excluded", "StaticOnly", "Dynamic"]));
-                self.define(
+                self.create_object(
                     "NodePortRange",
                     &name,
                     with(span(self.port(first), self.port(first + 3)), &json!({"role": role})),
@@ -231,19 +241,19 @@ impl Round {
     async fn has_fault(&self, path: &str, body: &Value, on_real: &Value) -> bool {
         let Err(Cause::Known(cause)) = self.outcome(path, on_real) else { return false };
         let requested = pools::values_of(&serde_json::from_value(body.clone()).unwrap()).pop();
-        let mut is_held = false;
+        let mut is_in_use = false;
         if let Some(value) = requested
             && let Some(owner) = self.owners.get(&value).filter(|owner| self.stored.contains(*owner))
         {
-            is_held = values(&succeed(&self.lab, "GET", owner, &Value::Null).await).contains(&value);
+            is_in_use = values(&call_ok(&self.lab, "GET", owner, &Value::Null).await).contains(&value);
         }
         match cause {
             "already exists" => return self.stored.contains(path),
             "Unsupported value" => return body["spec"]["sessionAffinity"] == "Invalid",
-            "is already allocated" => return is_held && rejected_as_allocated(on_real) == requested,
+            "is already allocated" => return is_in_use && rejected_as_allocated(on_real) == requested,
             _ => {}
         }
-        // Without the optional fields, the lab shows whether a pool or reservation has no value left to allocate.
+        // Send the request to the lab without its optional fields. A rejection then means that a pool or reservation has no value left.
         let mut plain = body.clone();
         for (parent, field) in
             [("/spec", "sessionAffinity"), ("/spec", "clusterIP"), ("/spec/ports/0", "nodePort")]
@@ -253,19 +263,19 @@ impl Round {
         let dry_run = format!("{}?dryRun=All", path.rsplit_once('/').unwrap().0);
         let shortage = self.outcome(path, &self.lab.call("POST", &dry_run, &plain).await.unwrap().1).err();
         // The lab applies the rules to a requested value only if that value is free and the lab has found addresses for the Service.
-        let is_about_request =
+        let names_requested_value =
             requested.is_some_and(|value| on_real["message"].to_string().contains(&format!(" {value} ")));
-        shortage == Some(Cause::Known(cause)) || (is_about_request && (is_held || shortage.is_some()))
+        shortage == Some(Cause::Known(cause)) || (names_requested_value && (is_in_use || shortage.is_some()))
     }
 
-    fn random_spec(&mut self, creates: bool) -> Value {
+    fn random_spec(&mut self, is_create: bool) -> Value {
         let kind = self.pick(&["ClusterIP", "NodePort", "NodePort", "LoadBalancer"]);
         let mut spec =
             json!({"type": kind, "ipFamilyPolicy": self.pick(&["SingleStack", "PreferDualStack"])});
         if kind == "LoadBalancer" {
             spec["externalTrafficPolicy"] = json!(self.pick(&["Cluster", "Local"]));
         }
-        if creates {
+        if is_create {
             spec["ports"] = (0..self.pick(&[1, 1, 2]))
                 .map(|index| json!({"name": format!("p{index}"), "port": 80 + index}))
                 .collect();
@@ -291,25 +301,26 @@ impl Round {
     /// Runs one random operation. Returns whether it was accepted, or the disagreement.
     async fn step(&mut self) -> Result<bool, Disagreement> {
         let (team, name) = self.service_name();
-        let path = format!("{}/{name}", services(team));
+        let path = format!("{}/{name}", services_path(team));
         if self.stored.contains(&path) && self.rng.random() {
             self.delete(&path).await;
             return Ok(true);
         }
-        let creates = !self.stored.contains(&path) || self.rng.random_bool(0.2);
-        let (method, target) = if creates { ("POST", services(team)) } else { ("PATCH", path.clone()) };
-        let mut body = service(&name, &self.random_spec(creates));
+        let is_create = !self.stored.contains(&path) || self.rng.random_bool(0.2);
+        let (method, target) =
+            if is_create { ("POST", services_path(team)) } else { ("PATCH", path.clone()) };
+        let mut body = service(&name, &self.random_spec(is_create));
         body["metadata"]["labels"] =
             json!({"tier": self.pick(&["gold", "plain"]), "round": self.number.to_string()});
 
         let dry_run = format!("{target}?dryRun=All");
         let (_, on_lab) = self.lab.call(method, &dry_run, &body).await.unwrap();
         let expected = self.outcome(&path, &on_lab);
-        // The webhook uses the lower band rather than wait for a value that an earlier request may still hold, so wait until such claims
-        // have ended.
-        let may_be_held =
+        // If an earlier request still has a claim on the expected value, the webhook uses the lower band instead. So repeat a dry run until
+        // the claim has expired.
+        let may_be_claimed =
             |origin: &Origin| matches!(origin, Origin::Pool { upper_band: true, .. } | Origin::Previous);
-        if expected.iter().flatten().any(may_be_held) {
+        if expected.iter().flatten().any(may_be_claimed) {
             for pause in PAUSES_MS {
                 let (_, dry_run_response) = self.real.call(method, &dry_run, &body).await.unwrap();
                 if self.agree(&self.outcome(&path, &dry_run_response), &expected) {
@@ -326,11 +337,12 @@ impl Round {
                 spec_or_message(&on_real),
                 spec_or_message(on_lab)
             ),
-            allocated: rejected_as_allocated(&on_real),
+            already_allocated: rejected_as_allocated(&on_real),
         };
         self.stored.extend(actual.is_ok().then(|| path.clone()));
-        let is_other_fault = creates && expected.is_err() && self.has_fault(&path, &body, &on_real).await;
-        if !self.agree(&actual, &expected) && !is_other_fault {
+        let reports_another_real_fault =
+            is_create && expected.is_err() && self.has_fault(&path, &body, &on_real).await;
+        if !self.agree(&actual, &expected) && !reports_another_real_fault {
             return Err(report(&on_lab));
         }
         if actual.is_ok() {
@@ -351,7 +363,7 @@ impl Round {
     async fn is_leaked(&self, value: pools::Value) -> bool {
         // Wait first, so that the values of requests that are still being rolled back do not count as leaked.
         tokio::time::sleep(Duration::from_secs(3)).await;
-        let all = succeed(&self.real, "GET", "/api/v1/services", &Value::Null).await;
+        let all = call_ok(&self.real, "GET", "/api/v1/services", &Value::Null).await;
         let allocated = all["items"]
             .as_array()
             .unwrap()
@@ -365,7 +377,7 @@ impl Round {
                 self.real.get(&format!("{IP_ADDRESSES}/{address}")).await.unwrap().0 == 200
             }
             pools::Value::Port(port) => {
-                let dry_run = format!("{}?dryRun=All", services("kube-system"));
+                let dry_run = format!("{}?dryRun=All", services_path("kube-system"));
                 let (_, status) =
                     self.real.call("POST", &dry_run, &service("probe", &node_port(port))).await.unwrap();
                 rejected_as_allocated(&status) == Some(value)
@@ -379,8 +391,8 @@ impl Round {
             match self.step().await {
                 Ok(true) => tally.borrow_mut().accepted += 1,
                 Ok(false) => tally.borrow_mut().rejected += 1,
-                Err(Disagreement { report, allocated }) => {
-                    if let Some(value) = allocated
+                Err(Disagreement { report, already_allocated }) => {
+                    if let Some(value) = already_allocated
                         && self.is_leaked(value).await
                     {
                         println!(
@@ -413,7 +425,7 @@ struct Tally {
     accepted: usize,
     rejected: usize,
     disagreements: usize,
-    /// Requests that the lab accepts and that failed on kube-apiserver. The cause was a leaked value, and they do not count as agreements.
+    /// Requests that the lab accepted but kube-apiserver rejected, because kube-apiserver had leaked the value.
     failed_on_leaks: usize,
 }
 
@@ -455,7 +467,7 @@ async fn the_lab_and_kube_apiserver_agree() {
     let lab = Lab::start(&binary(), &WIDE_CIDRS, PORTS).await.unwrap();
     let (real, lab) = (&cluster.server.client, &lab.client);
     for team in TEAMS {
-        tokio::join!(namespace(real, team, team), namespace(lab, team, team));
+        tokio::join!(create_namespace(real, team, team), create_namespace(lab, team, team));
     }
     let (seed, rounds) = (
         size_from_env("SCM_TEST_SEED", 1) as u64,
@@ -482,7 +494,7 @@ async fn the_lab_and_kube_apiserver_agree() {
         };
         round.define_policy(number < sequential_rounds).await;
         let guard = sync_lock.lock().await;
-        cluster.synced().await;
+        cluster.wait_until_synced().await;
         drop(guard);
         round.run(&tally).await;
         slots.borrow_mut().push_back((slot, round.last_late_rejection));
@@ -490,10 +502,10 @@ async fn the_lab_and_kube_apiserver_agree() {
     for number in 0..sequential_rounds {
         run_round(number).await;
     }
-    // With every block in a lower band, no round gets the ports of another round by chance.
+    // Put the ports of all slots in a lower band, which is used last. Then no round gets the ports of another round by chance.
     let blocks = with(span(FIRST_PORT, FIRST_PORT + 32 * SLOTS - 1), &json!({"lowerBand": 32 * SLOTS}));
     for client in [real, lab] {
-        define(client, "NodePortRange", "blocks", blocks.clone()).await;
+        create_object(client, "NodePortRange", "blocks", blocks.clone()).await;
     }
     futures::stream::iter(sequential_rounds..rounds)
         .map(&run_round)

@@ -1,7 +1,10 @@
 //! Tests the webhook together with other webhooks, racing clients, API Priority and Fairness, and a lagging cache.
 //!
-//! The scenarios share one server, because a server is slow to start. Small pools of ports lie in the lower band of the server's node port
-//! range, so that the server does not allocate their ports to other Services by chance.
+//! The scenarios share one server, because a server is slow to start. Small pools of ports lie in the *lower band* of the server's node
+//! port range: the part that is used last. So the server does not allocate their ports to other Services by chance.
+//!
+//! A *value* is a cluster IP or a node port. The webhook *claims* the values that it chooses, so that other requests avoid them. A test
+//! webhook *holds* a request by delaying its response.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -25,7 +28,7 @@ async fn requests_that_kube_apiserver_would_accept_succeed() {
     let scenarios: [(&str, LocalBoxFuture<'_, ()>); 10] = [
         ("mutating webhooks", other_mutating_webhooks_run_in_either_order(&cluster).boxed_local()),
         (
-            "doomed request",
+            "denied request",
             a_request_that_is_later_denied_does_not_fill_a_pool(&cluster, &others).boxed_local(),
         ),
         (
@@ -33,11 +36,17 @@ async fn requests_that_kube_apiserver_would_accept_succeed() {
             the_lower_band_is_preferred_to_values_that_slow_requests_may_hold(&cluster, &others)
                 .boxed_local(),
         ),
-        ("racing creates", the_slower_of_two_upserts_becomes_an_update(&cluster, &others).boxed_local()),
+        (
+            "racing creates",
+            the_slower_of_two_racing_applies_or_puts_becomes_an_update(&cluster, &others).boxed_local(),
+        ),
         ("relabelling", relabelling_into_another_pool_warns(&cluster).boxed_local()),
-        ("renamed port", a_renamed_port_of_a_member_keeps_its_node_port(&cluster).boxed_local()),
+        ("renamed port", a_renamed_port_keeps_its_node_port_from_a_pool(&cluster).boxed_local()),
         ("log", each_decision_is_logged(&cluster).boxed_local()),
-        ("flow control", callers_cannot_take_the_seats_that_the_webhook_needs(&cluster).boxed_local()),
+        (
+            "flow control",
+            waiting_creates_do_not_starve_the_webhook_of_flow_control_seats(&cluster).boxed_local(),
+        ),
         ("lagging cache", a_lagging_cache_does_not_fill_a_pool(&cluster).boxed_local()),
         ("namespace", a_replica_in_a_pod_uses_the_namespace_of_its_service_account(&cluster).boxed_local()),
     ];
@@ -48,6 +57,7 @@ async fn requests_that_kube_apiserver_would_accept_succeed() {
     assert_eq!(failed, [""; 0]);
 }
 
+/// Returns the instruction for a test webhook to set the field at `path`.
 fn set(path: &str, value: impl Into<Value>) -> Value {
     json!({"patch": [{"op": "add", "path": path, "value": value.into()}]})
 }
@@ -57,35 +67,38 @@ fn labelled(mut service: Value, pool: &str) -> Value {
     service
 }
 
-/// Defines a pool that forbids fallback, for the Services that are [`labelled`] with its name.
-async fn pool(cluster: &Cluster, name: &str, spec: Value) {
+/// Creates a pool that selects the Services [`labelled`] with its name. If the pool is full, those Services are rejected.
+async fn create_pool(cluster: &Cluster, name: &str, spec: Value) {
     let base = json!({"serviceSelector": {"matchLabels": {"pool": name}}, "fallback": "Forbidden"});
-    define(&cluster.server.client, "ServicePool", name, with(base, &spec)).await;
+    create_object(&cluster.server.client, "ServicePool", name, with(base, &spec)).await;
 }
 
 async fn other_mutating_webhooks_run_in_either_order(cluster: &Cluster) {
     let addresses = ["10.96.50.0/24", "fd00:96::5000/120"];
-    pool(cluster, "one", json!({"addresses": addresses, "nodePorts": [span(31000, 31099)]})).await;
-    pool(cluster, "two", json!({"addresses": ["10.96.51.0/24"], "nodePorts": [span(31100, 31199)]})).await;
-    pool(cluster, "last", json!({"addresses": ["10.96.52.7/32"], "nodePorts": [span(30010, 30010)]})).await;
-    cluster.synced().await;
-    let (client, path) = (&cluster.server.client, services("default"));
+    create_pool(cluster, "one", json!({"addresses": addresses, "nodePorts": [span(31000, 31099)]})).await;
+    create_pool(cluster, "two", json!({"addresses": ["10.96.51.0/24"], "nodePorts": [span(31100, 31199)]}))
+        .await;
+    create_pool(cluster, "last", json!({"addresses": ["10.96.52.7/32"], "nodePorts": [span(30010, 30010)]}))
+        .await;
+    cluster.wait_until_synced().await;
+    let (client, path) = (&cluster.server.client, services_path("default"));
     let (plain, balancer) = (json!({"ports": [{"port": 80}]}), json!({"type": "LoadBalancer"}));
-    let no_ports = set("/spec/allocateLoadBalancerNodePorts", false);
-    let internal = [("/spec/type", "ClusterIP"), ("/spec/externalTrafficPolicy", "")];
-    let internal = json!({"patch": internal.map(|(path, value)| set(path, value)["patch"][0].take())});
+    let disable_node_ports = set("/spec/allocateLoadBalancerNodePorts", false);
+    let to_cluster_ip = [("/spec/type", "ClusterIP"), ("/spec/externalTrafficPolicy", "")];
+    let to_cluster_ip =
+        json!({"patch": to_cluster_ip.map(|(path, value)| set(path, value)["patch"][0].take())});
     let local = with(with(plain.clone(), &balancer), &json!({"externalTrafficPolicy": "Local"}));
     // Each case has the requested spec, the other webhook's change, and the expected prefixes of the address and of the node port.
     let cases = [
-        (node_port(0), internal.clone(), "10.96.50.", "null"),
+        (node_port(0), to_cluster_ip.clone(), "10.96.50.", "null"),
         (plain.clone(), set("/spec/ipFamilies", ["IPv6"]), "fd00:96::50", "null"),
         (plain.clone(), set("/spec/clusterIP", "None"), "None", "null"),
         (node_port(0), set("/metadata/labels/pool", "two"), "10.96.51.", "311"),
-        (with(plain.clone(), &balancer), no_ports.clone(), "10.96.50.", "null"),
+        (with(plain.clone(), &balancer), disable_node_ports.clone(), "10.96.50.", "null"),
         (plain.clone(), set("/spec/type", "NodePort"), "10.96.50.", "310"),
         (local, set("/spec/externalTrafficPolicy", "Cluster"), "10.96.50.", "310"),
         // Values that the user or the other webhook chose are kept.
-        (with(node_port(31001), &balancer), no_ports, "10.96.50.", "31001"),
+        (with(node_port(31001), &balancer), disable_node_ports, "10.96.50.", "31001"),
         (plain.clone(), set("/spec/clusterIP", "10.96.50.2"), "10.96.50.2", "null"),
     ];
     for webhook in [EARLIER, LATER] {
@@ -93,7 +106,7 @@ async fn other_mutating_webhooks_run_in_either_order(cluster: &Cluster) {
             let name = format!("{webhook}-{index}");
             let body = with_instructions(labelled(service(&name, spec), "one"), webhook, change);
             for query in ["?dryRun=All", ""] {
-                let mut stored = succeed(client, "POST", &format!("{path}{query}"), &body).await;
+                let mut stored = call_ok(client, "POST", &format!("{path}{query}"), &body).await;
                 let node_port = stored["spec"]["ports"][0]["nodePort"].take().to_string();
                 assert!(
                     address_of(&stored["spec"]).starts_with(address) && node_port.starts_with(port),
@@ -105,28 +118,29 @@ async fn other_mutating_webhooks_run_in_either_order(cluster: &Cluster) {
         }
     }
 
-    // The last value of a pool is chosen again, although the first invocation of our webhook for this request claimed it.
+    // The later webhook changes the Service, so kube-apiserver calls our webhook twice. The first call claims the pool's only address and
+    // port, and the second call must choose them again.
     let mut body = labelled(service("", &node_port(0)), "last");
     body["metadata"]["generateName"] = json!("last-");
     let body = with_instructions(body, LATER, &set("/metadata/labels/seen", "yes"));
-    let spec = succeed(client, "POST", &path, &body).await["spec"].take();
+    let spec = call_ok(client, "POST", &path, &body).await["spec"].take();
     assert_eq!((address_of(&spec), port_of(&spec)), ("10.96.52.7", 30010));
 
-    succeed(client, "POST", &path, &labelled(service("updated", &plain), "one")).await;
-    let update = with_instructions(json!({"spec": {"type": "NodePort"}}), LATER, &internal);
-    let stored = succeed(client, "PATCH", &format!("{path}/updated"), &update).await;
+    call_ok(client, "POST", &path, &labelled(service("updated", &plain), "one")).await;
+    let update = with_instructions(json!({"spec": {"type": "NodePort"}}), LATER, &to_cluster_ip);
+    let stored = call_ok(client, "PATCH", &format!("{path}/updated"), &update).await;
     assert!(stored["spec"]["ports"][0]["nodePort"].is_null(), "{stored}");
     assert_eq!(stored["status"], json!({"loadBalancer": {}}));
 }
 
 async fn a_request_that_is_later_denied_does_not_fill_a_pool(cluster: &Cluster, others: &OtherWebhooks) {
-    cluster.team("doomed", json!({"addresses": ["10.96.53.7/32"], "fallback": "Allowed"})).await;
-    cluster.synced().await;
-    let (client, path) = (cluster.client(), services("doomed"));
+    cluster.create_team_pool("denied", json!({"addresses": ["10.96.53.7/32"], "fallback": "Allowed"})).await;
+    cluster.wait_until_synced().await;
+    let (client, path) = (cluster.client(), services_path("denied"));
     let bad =
         with_instructions(service("bad", &node_port(0)), VALIDATING, &json!({"hold": true, "deny": true}));
-    let good = others.release_during("bad", async { cluster.create("doomed", "good", &json!({})).await });
-    let (bad, good) = others.holding("bad", send(&client, "POST", &path, &bad), good).await;
+    let good = others.release_during("bad", async { cluster.create("denied", "good", &json!({})).await });
+    let (bad, good) = others.run_while_holding("bad", send(&client, "POST", &path, &bad), good).await;
     assert_eq!((bad.code, address_of(&good)), (400, "10.96.53.7"));
 }
 
@@ -137,21 +151,27 @@ async fn the_lower_band_is_preferred_to_values_that_slow_requests_may_hold(
     others: &OtherWebhooks,
 ) {
     cluster
-        .team("slow-port", json!({"nodePorts": [span(30020, 30023)], "lowerBand": {"nodePorts": 3}}))
+        .create_team_pool(
+            "slow-port",
+            json!({"nodePorts": [span(30020, 30023)], "lowerBand": {"nodePorts": 3}}),
+        )
         .await;
     cluster
-        .team("slow-address", json!({"addresses": ["10.96.54.0/30"], "lowerBand": {"addresses": 3}}))
+        .create_team_pool(
+            "slow-address",
+            json!({"addresses": ["10.96.54.0/30"], "lowerBand": {"addresses": 3}}),
+        )
         .await;
-    cluster.synced().await;
+    cluster.wait_until_synced().await;
     let race = async |name: &str, webhook: &str| {
-        let (client, path) = (cluster.client(), services(name));
+        let (client, path) = (cluster.client(), services_path(name));
         let slow = with_instructions(service(name, &node_port(0)), webhook, &json!({"hold": true}));
         let next = async {
             // Wait until the slow request's claim, which lasts five seconds, has expired.
             sleep(Duration::from_millis(5200)).await;
             cluster.create(name, "next", &node_port(0)).await
         };
-        let (slow, next) = others.holding(name, send(&client, "POST", &path, &slow), next).await;
+        let (slow, next) = others.run_while_holding(name, send(&client, "POST", &path, &slow), next).await;
         assert_eq!(slow.code, 201, "{}", slow.json());
         [slow.json()["spec"].take(), next]
     };
@@ -161,21 +181,24 @@ async fn the_lower_band_is_preferred_to_values_that_slow_requests_may_hold(
     assert!(address_of(&addresses[1]).starts_with("10.96.54."), "{addresses:?}");
 }
 
-async fn the_slower_of_two_upserts_becomes_an_update(cluster: &Cluster, others: &OtherWebhooks) {
+async fn the_slower_of_two_racing_applies_or_puts_becomes_an_update(
+    cluster: &Cluster,
+    others: &OtherWebhooks,
+) {
     let reserved = [("put", "10.96.55.1"), ("twin", "10.96.55.2")]
         .map(|(name, address)| json!({"namespace": "race", "name": name, "address": address}));
     let node_port_spec = json!({"type": "NodePort", "ports": [{"port": 80}]});
     let spec =
         json!({"addresses": ["10.96.55.0/30"], "nodePorts": [span(30030, 30033)], "reservations": reserved});
-    cluster.team("race", spec).await;
-    cluster.synced().await;
+    cluster.create_team_pool("race", spec).await;
+    cluster.wait_until_synced().await;
     for (name, method) in [("apply", "PATCH"), ("put", "PUT")] {
-        let path = |manager: &str| format!("{}/{name}?fieldManager={manager}", services("race"));
+        let path = |manager: &str| format!("{}/{name}?fieldManager={manager}", services_path("race"));
         let (client, body) = (cluster.client(), service(name, &node_port_spec));
         let (held, paths) =
             (with_instructions(body.clone(), EARLIER, &json!({"hold": true})), [path("a"), path("b")]);
         let (slower, faster) = others
-            .holding(
+            .run_while_holding(
                 name,
                 send(&client, method, &paths[0], &held),
                 send(&cluster.server.client, method, &paths[1], &body),
@@ -185,12 +208,13 @@ async fn the_slower_of_two_upserts_becomes_an_update(cluster: &Cluster, others: 
         assert_eq!(slower.json()["spec"], faster.json()["spec"]);
     }
 
-    // Neither request is stored when the webhook sees the second request, and both requests are entitled to the reserved address.
+    // The webhook sees the second request before the first is stored. Both requests are entitled to the reserved address.
     let (client, body) = (cluster.client(), service("twin", &node_port_spec));
-    let path = format!("{}/twin?fieldManager=a", services("race"));
+    let path = format!("{}/twin?fieldManager=a", services_path("race"));
     let held = with_instructions(body.clone(), LATER, &json!({"hold": true}));
     let second = others.release_during("twin", send(&cluster.server.client, "PATCH", &path, &body));
-    let (first, second) = others.holding("twin", send(&client, "PATCH", &path, &held), second).await;
+    let (first, second) =
+        others.run_while_holding("twin", send(&client, "PATCH", &path, &held), second).await;
     assert_eq!((first.code, second.code), (201, 200), "{} {}", first.json(), second.json());
 
     // kube-apiserver leaks the values that it allocated for the slower requests. None of those values belong to the pool, so a fourth
@@ -201,11 +225,12 @@ async fn the_slower_of_two_upserts_becomes_an_update(cluster: &Cluster, others: 
 }
 
 async fn relabelling_into_another_pool_warns(cluster: &Cluster) {
-    pool(cluster, "before", json!({"addresses": ["10.96.56.7/32"]})).await;
-    pool(cluster, "after", json!({"addresses": ["10.96.56.8/32"]})).await;
-    cluster.synced().await;
-    let (client, path) = (&cluster.server.client, format!("{}/moved", services("default")));
-    succeed(client, "POST", &services("default"), &labelled(service("moved", &node_port(0)), "before")).await;
+    create_pool(cluster, "before", json!({"addresses": ["10.96.56.7/32"]})).await;
+    create_pool(cluster, "after", json!({"addresses": ["10.96.56.8/32"]})).await;
+    cluster.wait_until_synced().await;
+    let (client, path) = (&cluster.server.client, format!("{}/moved", services_path("default")));
+    call_ok(client, "POST", &services_path("default"), &labelled(service("moved", &node_port(0)), "before"))
+        .await;
     let moved = send(client, "PATCH", &path, &labelled(json!({}), "after")).await;
     assert_eq!(moved.code, 200);
     assert!(moved.warnings().concat().contains("10.96.56.7 is outside of ServicePool after"), "{moved:?}");
@@ -213,30 +238,30 @@ async fn relabelling_into_another_pool_warns(cluster: &Cluster) {
     assert_eq!((unrelated.code, unrelated.warnings()), (200, Vec::new()));
 }
 
-async fn a_renamed_port_of_a_member_keeps_its_node_port(cluster: &Cluster) {
-    cluster.team("rename", json!({"nodePorts": [span(31500, 31599)]})).await;
-    cluster.synced().await;
+async fn a_renamed_port_keeps_its_node_port_from_a_pool(cluster: &Cluster) {
+    cluster.create_team_pool("rename", json!({"nodePorts": [span(31500, 31599)]})).await;
+    cluster.wait_until_synced().await;
     let spec = |name: &str| json!({"type": "NodePort", "ports": [{"name": name, "port": 80}]});
     let before = cluster.create("rename", "web", &spec("http")).await;
-    let path = format!("{}/web", services("rename"));
-    let after = succeed(&cluster.server.client, "PUT", &path, &service("web", &spec("www"))).await;
+    let path = format!("{}/web", services_path("rename"));
+    let after = call_ok(&cluster.server.client, "PUT", &path, &service("web", &spec("www"))).await;
     assert_eq!(port_of(&after["spec"]), port_of(&before));
 }
 
 async fn each_decision_is_logged(cluster: &Cluster) {
-    let reserved = json!({"namespace": "logged", "name": "till", "address": "10.96.57.1"});
+    let reserved = json!({"namespace": "logged", "name": "owner", "address": "10.96.57.1"});
     let spec = json!({"addresses": ["10.96.57.0/31"], "reservations": [reserved], "fallback": "Allowed"});
-    cluster.team("logged", spec).await;
-    cluster.synced().await;
+    cluster.create_team_pool("logged", spec).await;
+    cluster.wait_until_synced().await;
     cluster.create("logged", "web", &json!({})).await;
-    cluster.rejects("logged", "thief", &json!({"clusterIP": "10.96.57.1"}), "reserved").await;
-    cluster.create("logged", "till", &json!({})).await;
+    cluster.assert_rejects("logged", "non-owner", &json!({"clusterIP": "10.96.57.1"}), "reserved").await;
+    cluster.create("logged", "owner", &json!({})).await;
     let late = cluster.create("logged", "late", &json!({})).await;
     let log: String = cluster.replicas.lock().iter().map(Process::output).collect();
     for (service, address, rule) in [
         ("web", "10.96.57.0", "Pool"),
-        ("thief", "10.96.57.1", "ReservationViolated"),
-        ("till", "10.96.57.1", "Reservation"),
+        ("non-owner", "10.96.57.1", "ReservationViolated"),
+        ("owner", "10.96.57.1", "Reservation"),
         ("late", address_of(&late), "PoolFallback"),
     ] {
         let about = format!("namespace=\"logged\" service=\"{service}\"");
@@ -249,7 +274,7 @@ async fn each_decision_is_logged(cluster: &Cluster) {
 
 /// In API Priority and Fairness, a create keeps its seat during admission. The webhook needs seats too, to claim values and to read
 /// namespaces.
-async fn callers_cannot_take_the_seats_that_the_webhook_needs(cluster: &Cluster) {
+async fn waiting_creates_do_not_starve_the_webhook_of_flow_control_seats(cluster: &Cluster) {
     let object = |kind: &str, spec: Value| json!({"apiVersion": "flowcontrol.apiserver.k8s.io/v1", "kind": kind, "metadata": {"name": "crowded"}, "spec": spec});
     let queuing = json!({"type": "Queue", "queuing": {"queues": 1, "handSize": 1, "queueLengthLimit": 100}});
     let level = json!({"type": "Limited", "limited": {"nominalConcurrencyShares": 1, "borrowingLimitPercent": 0, "limitResponse": queuing}});
@@ -267,7 +292,7 @@ async fn callers_cannot_take_the_seats_that_the_webhook_needs(cluster: &Cluster)
         let path = cluster.server.apply(&object).await.unwrap();
         if object["kind"] == "FlowSchema" {
             uids.push(
-                succeed(&cluster.server.client, "GET", &path, &Value::Null).await["metadata"]["uid"].take(),
+                call_ok(&cluster.server.client, "GET", &path, &Value::Null).await["metadata"]["uid"].take(),
             );
         }
     }
@@ -286,11 +311,11 @@ async fn callers_cannot_take_the_seats_that_the_webhook_needs(cluster: &Cluster)
         })
         .await;
     }
-    cluster.team("crowd", json!({"addresses": ["10.96.58.0/28"]})).await;
-    cluster.synced().await;
+    cluster.create_team_pool("crowd", json!({"addresses": ["10.96.58.0/28"]})).await;
+    cluster.wait_until_synced().await;
     let creates = (0..16).map(async |number| {
         let body = service(&format!("s{number}"), &json!({"ports": [{"port": 80}]}));
-        send_as("deployer", "POST", &services("crowd"), body.to_string()).await.json()
+        send_as("deployer", "POST", &services_path("crowd"), body.to_string()).await.json()
     });
     for stored in join_all(creates).await {
         assert!(
@@ -305,18 +330,20 @@ async fn callers_cannot_take_the_seats_that_the_webhook_needs(cluster: &Cluster)
 }
 
 /// Replaces all replicas of the webhook with `replica`.
-async fn switch_to(cluster: &Cluster, replica: Process) {
+async fn replace_replicas_with(cluster: &Cluster, replica: Process) {
     while !cluster.endpoints.lock().is_empty() {
         cluster.remove_replica().kill().await.unwrap();
     }
-    cluster.balance_to(replica);
-    cluster.synced().await;
+    cluster.add_to_load_balancer(replica);
+    cluster.wait_until_synced().await;
 }
 
 /// The replica may list Services and IPAddresses but not watch them, so its cache stays as it was at the start.
 async fn a_lagging_cache_does_not_fill_a_pool(cluster: &Cluster) {
-    cluster.team("lag", json!({"addresses": ["10.96.59.7/32"], "nodePorts": [span(30040, 30040)]})).await;
-    cluster.synced().await;
+    cluster
+        .create_team_pool("lag", json!({"addresses": ["10.96.59.7/32"], "nodePorts": [span(30040, 30040)]}))
+        .await;
+    cluster.wait_until_synced().await;
     cluster.create("lag", "old", &node_port(0)).await;
     let kubeconfig =
         cluster.server.kubeconfig_of(Account::Webhook, &cluster.server.target.url()).await.unwrap();
@@ -329,12 +356,12 @@ async fn a_lagging_cache_does_not_fill_a_pool(cluster: &Cluster) {
     let review = json!({"spec": {"user": Account::Webhook.user().unwrap(), "resourceAttributes": {"verb": "watch", "resource": "services"}}});
     eventually("the narrower role", async || {
         let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
-        (succeed(&cluster.server.client, "POST", path, &review).await["status"]["allowed"] == false)
+        (call_ok(&cluster.server.client, "POST", path, &review).await["status"]["allowed"] == false)
             .then_some(())
     })
     .await;
-    switch_to(cluster, cluster.spawn_with(&kubeconfig, &WEBHOOK).await).await;
-    cluster.rejects("lag", "early", &node_port(0), "has no free").await;
+    replace_replicas_with(cluster, cluster.spawn_with(&kubeconfig, &WEBHOOK).await).await;
+    cluster.assert_rejects("lag", "early", &node_port(0), "has no free").await;
     cluster.delete("lag", "old").await;
     let spec = cluster.create("lag", "new", &node_port(0)).await;
     assert_eq!((address_of(&spec), port_of(&spec)), ("10.96.59.7", 30040));
@@ -355,18 +382,18 @@ async fn server_certificates(cluster: &Cluster) -> String {
 /// them.
 async fn a_replica_in_a_pod_uses_the_namespace_of_its_service_account(cluster: &Cluster) {
     let (client, target) = (&cluster.server.client, &cluster.server.target);
-    cluster.team("netplane", json!({"addresses": ["10.96.60.7/32"]})).await;
+    cluster.create_team_pool("netplane", json!({"addresses": ["10.96.60.7/32"]})).await;
     let webhook_service =
         service("service-webhook", &json!({"type": "ExternalName", "externalName": "127.0.0.1"}));
-    succeed(client, "POST", &services("netplane"), &webhook_service).await;
+    call_ok(client, "POST", &services_path("netplane"), &webhook_service).await;
     let webhook_service = json!({"namespace": "netplane", "name": "service-webhook", "port": cluster.port});
     for path in cluster.configure(&json!({})).await {
-        let mut configuration = succeed(client, "GET", &path, &Value::Null).await;
+        let mut configuration = call_ok(client, "GET", &path, &Value::Null).await;
         for webhook in configuration["webhooks"].as_array_mut().unwrap() {
             let service = &mut webhook["clientConfig"]["service"];
             *service = with(service.take(), &webhook_service);
         }
-        succeed(client, "PATCH", &path, &json!({"webhooks": configuration["webhooks"]})).await;
+        call_ok(client, "PATCH", &path, &json!({"webhooks": configuration["webhooks"]})).await;
     }
     let files = cluster.dir.path().join("secrets/kubernetes.io/serviceaccount");
     std::fs::create_dir_all(&files).unwrap();
@@ -381,8 +408,12 @@ async fn a_replica_in_a_pod_uses_the_namespace_of_its_service_account(cluster: &
         .arg(cluster.dir.path());
     command.arg(binary()).args(WEBHOOK).arg("--bind-address=127.0.0.1").env_remove("KUBECONFIG");
     command.env("KUBERNETES_SERVICE_HOST", host).env("KUBERNETES_SERVICE_PORT", port);
-    switch_to(cluster, start_controllers(command, &cluster.dir.path().join("pod.log")).await.unwrap()).await;
+    replace_replicas_with(
+        cluster,
+        start_controllers(command, &cluster.dir.path().join("pod.log")).await.unwrap(),
+    )
+    .await;
     assert_eq!(address_of(&cluster.create("netplane", "web", &json!({})).await), "10.96.60.7");
     let lease = "/apis/coordination.k8s.io/v1/namespaces/netplane/leases/service-webhook";
-    succeed(client, "GET", lease, &Value::Null).await;
+    call_ok(client, "GET", lease, &Value::Null).await;
 }

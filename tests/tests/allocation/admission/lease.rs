@@ -1,5 +1,7 @@
-//! Tests how a replica treats the claims that it finds in the Lease. The tests write the claims themselves instead of running a second
-//! replica, so that the order of events is deterministic.
+//! Tests how a webhook replica treats the claims of other replicas. A *claim* briefly reserves the addresses and ports that a replica chose
+//! for a request. The replicas share their claims in the annotations of a Lease.
+//!
+//! The tests write the claims themselves instead of running a second replica, so that the order of events is deterministic.
 
 use jiff::Timestamp;
 use rstest::rstest;
@@ -9,28 +11,32 @@ use super::*;
 
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/service-webhook";
 const WEB: &str = "/api/v1/namespaces/gold/services/web";
-/// The two addresses of the pool.
+/// The tests claim this address, which is one of the two addresses in the pool.
 const CLAIMED: &str = "10.96.16.4";
+/// The only other address of the pool.
 const FREE: &str = "10.96.16.5";
 
 /// Starts one replica, and lets it create the Lease.
 async fn start() -> Cluster {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
     cluster
-        .team("gold", json!({"addresses": ["10.96.16.4/31"], "exclusive": true, "coolDownSeconds": 1}))
+        .create_team_pool(
+            "gold",
+            json!({"addresses": ["10.96.16.4/31"], "exclusive": true, "coolDownSeconds": 1}),
+        )
         .await;
-    cluster.synced().await;
+    cluster.wait_until_synced().await;
     cluster.create("default", "first", &json!({})).await;
     cluster
 }
 
 async fn annotate(client: &Client, path: &str, key: &str, text: &str) -> Value {
-    succeed(client, "PATCH", path, &json!({"metadata": {"annotations": {key: text}}})).await
+    call_ok(client, "PATCH", path, &json!({"metadata": {"annotations": {key: text}}})).await
 }
 
 /// Claims [`CLAIMED`] for an update of the current version of a Service.
 async fn claim(client: &Client, name: &str, outcome: &str) {
-    let stored = succeed(client, "GET", &format!("{}/{name}", services("gold")), &Value::Null).await;
+    let stored = call_ok(client, "GET", &format!("{}/{name}", services_path("gold")), &Value::Null).await;
     let version = stored["metadata"]["resourceVersion"].as_str().unwrap();
     let now = Timestamp::now().as_millisecond();
     let key = format!("claims.service-control-plane.io/{version}-{}", now / 20_000);
@@ -38,10 +44,10 @@ async fn claim(client: &Client, name: &str, outcome: &str) {
     annotate(client, LEASE, &key, &line).await;
 }
 
-/// Writes a copy of a Service's newest claim to the Lease, dated three seconds in the future. This extends the claim's *turn*, the time for
-/// which the next request for the same Service waits.
+/// Writes a copy of a Service's newest claim to the Lease, dated three seconds in the future. This extends the claim's *turn*: the time
+/// during which the webhook delays the next request for the same Service.
 pub(super) async fn prolong_turn(client: &Client, service: &str) {
-    let lease = succeed(client, "GET", LEASE, &Value::Null).await;
+    let lease = call_ok(client, "GET", LEASE, &Value::Null).await;
     let texts = lease["metadata"]["annotations"].as_object().unwrap().values();
     let lines = texts.filter_map(Value::as_str).flat_map(str::lines);
     let newest = lines.filter(|line| line.contains(service)).max().unwrap();
@@ -51,10 +57,13 @@ pub(super) async fn prolong_turn(client: &Client, service: &str) {
     annotate(client, LEASE, &key, &format!("{later} {fields}")).await;
 }
 
-/// Why the webhook prefers an address for a Service.
+/// The earlier events that make the webhook prefer the address [`CLAIMED`] for a Service.
 enum History {
+    /// Three updates of the Service claimed the address, but none was stored.
     DeniedUpdates,
+    /// An update of the Service claimed the address, and the claim is marked as rejected.
     RejectedUpdate,
+    /// A deleted Service of the same name had the address. The cool-down, during which other Services cannot get the address, has ended.
     EndedCoolDown,
 }
 
@@ -79,7 +88,7 @@ async fn a_service_does_not_get_its_earlier_address_while_another_update_holds_i
         History::RejectedUpdate => claim(client, "web", "rejected").await,
         History::EndedCoolDown => {
             let requested = json!({"type": "ClusterIP", "clusterIP": CLAIMED, "ports": [{"port": 80}]});
-            succeed(client, "PATCH", WEB, &json!({"spec": requested})).await;
+            call_ok(client, "PATCH", WEB, &json!({"spec": requested})).await;
             cluster.delete("gold", "web").await;
             cluster.create("gold", "web", &external).await;
             // Wait for a fixed time, because there is no signal that both the cool-down and the claim of the update above have ended.
@@ -91,7 +100,7 @@ async fn a_service_does_not_get_its_earlier_address_while_another_update_holds_i
     cluster.create("gold", "slow", &external).await;
     claim(client, "slow", "").await;
 
-    let updated = succeed(client, "PATCH", WEB, &json!({"spec": {"type": "ClusterIP"}})).await;
+    let updated = call_ok(client, "PATCH", WEB, &json!({"spec": {"type": "ClusterIP"}})).await;
     assert_eq!(address_of(&updated["spec"]), FREE);
 }
 
@@ -103,13 +112,13 @@ async fn a_new_claim_is_written_when_the_lease_is_full_of_obsolete_claims() {
     let obsolete = "claims.service-control-plane.io/dead-1";
     let mut text = "20000 1 1 gold/old 10.96.16.4 base=1\n".repeat(10_000);
     text.truncate(256 * 1024 - obsolete.len());
-    succeed(client, "PATCH", LEASE, &json!({"metadata": {"annotations": null}})).await;
+    call_ok(client, "PATCH", LEASE, &json!({"metadata": {"annotations": null}})).await;
     annotate(client, LEASE, obsolete, &text).await;
 
     let spec = cluster.create("gold", "web", &json!({})).await;
 
-    let annotations = succeed(client, "GET", LEASE, &Value::Null).await["metadata"]["annotations"].take();
-    assert!(annotations.get(obsolete).is_none(), "the obsolete annotation is removed");
+    let annotations = call_ok(client, "GET", LEASE, &Value::Null).await["metadata"]["annotations"].take();
+    assert!(annotations.get(obsolete).is_none(), "the obsolete annotation should have been removed");
     assert!(annotations.to_string().contains(&format!("gold/web {}", address_of(&spec))), "{annotations}");
 }
 
@@ -126,11 +135,11 @@ async fn create_warns_the_client_while_the_lease_cannot_be_written() {
     };
     assert!(!create_warns().await);
 
-    let mut binding = succeed(client, "GET", &format!("{BINDINGS}/service-webhook"), &Value::Null).await;
+    let mut binding = call_ok(client, "GET", &format!("{BINDINGS}/service-webhook"), &Value::Null).await;
     remove(client, &format!("{BINDINGS}/service-webhook")).await;
     eventually("the warning", async || create_warns().await.then_some(())).await;
 
     binding["metadata"] = json!({"name": "service-webhook"});
-    succeed(client, "POST", BINDINGS, &binding).await;
+    call_ok(client, "POST", BINDINGS, &binding).await;
     eventually("the end of the warning", async || (!create_warns().await).then_some(())).await;
 }

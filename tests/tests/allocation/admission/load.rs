@@ -1,4 +1,6 @@
 //! Tests webhook replicas that share pools under concurrent load. `SCM_TEST_CREATES` and `SCM_TEST_RESTARTS` lengthen the run.
+//!
+//! A *value* is a cluster IP or a node port. A replica *claims* the values that it chooses, so that other requests avoid them for a while.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -14,7 +16,7 @@ const CLIENTS: usize = 30;
 /// Creates a Service in the namespace `load`, and checks that its values are in the pool.
 async fn create(client: &Client, name: &str, with_port: bool) -> Value {
     let spec = if with_port { node_port(0) } else { json!({"ports": [{"port": 80}]}) };
-    let spec = succeed(client, "POST", &services("load"), &service(name, &spec)).await["spec"].take();
+    let spec = call_ok(client, "POST", &services_path("load"), &service(name, &spec)).await["spec"].take();
     assert!(
         address_of(&spec).starts_with("10.96.16.")
             && (!with_port || (31000..31100).contains(&port_of(&spec))),
@@ -37,9 +39,9 @@ async fn fill(cluster: &Cluster, numbers: std::ops::Range<usize>, with_port: boo
 /// kube-apiserver's repair controller works from a cache, and can recreate the IPAddress of a Service that was just deleted. It then
 /// records an Event. This function deletes those IPAddresses.
 ///
-/// A remaining address without such an Event is a leak, and fails the test.
+/// The test fails if an IPAddress remains without such an Event, because that address has leaked.
 async fn remove_addresses_that_the_server_recreated(client: &Client) {
-    let addresses = succeed(client, "GET", IP_ADDRESSES, &Value::Null).await;
+    let addresses = call_ok(client, "GET", IP_ADDRESSES, &Value::Null).await;
     for address in addresses["items"].as_array().unwrap() {
         let (ip, parent) = (address["metadata"]["name"].as_str().unwrap(), &address["spec"]["parentRef"]);
         if parent["namespace"] != "load" {
@@ -50,7 +52,7 @@ async fn remove_addresses_that_the_server_recreated(client: &Client) {
             "/api/v1/namespaces/load/events?fieldSelector=reason=ClusterIPNotAllocated,involvedObject.name={name}"
         );
         eventually(&format!("an Event that accounts for {address}"), async || {
-            succeed(client, "GET", &events, &Value::Null).await["items"][0].is_object().then_some(())
+            call_ok(client, "GET", &events, &Value::Null).await["items"][0].is_object().then_some(())
         })
         .await;
         println!("kube-apiserver recreated {ip} for the deleted Service {name}");
@@ -60,27 +62,29 @@ async fn remove_addresses_that_the_server_recreated(client: &Client) {
 
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
-async fn replicas_lose_nothing_in_rolling_restarts_and_fill_a_pool_to_its_last_value() {
+async fn a_pool_can_be_filled_completely_after_rolling_restarts_under_load() {
     let (creates, restarts, replicas) = (
         size_from_env("SCM_TEST_CREATES", 100),
         size_from_env("SCM_TEST_RESTARTS", 1),
         size_from_env("SCM_TEST_REPLICAS", 2),
     );
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 0).await;
-    cluster.team("load", json!({"addresses": ["10.96.16.0/24"], "nodePorts": [span(31000, 31099)]})).await;
+    cluster
+        .create_team_pool("load", json!({"addresses": ["10.96.16.0/24"], "nodePorts": [span(31000, 31099)]}))
+        .await;
     join_all((0..replicas).map(|_| cluster.add_replica())).await;
-    cluster.synced().await;
+    cluster.wait_until_synced().await;
 
-    let (created, rolling) = (Cell::new(0_usize), Cell::new(true));
+    let (created, is_restarting) = (Cell::new(0_usize), Cell::new(true));
     let churn = join_all((0..CLIENTS).map(async |_| {
         let client = cluster.client();
-        while rolling.get() || created.get() < creates {
+        while is_restarting.get() || created.get() < creates {
             let number = created.replace(created.get() + 1);
             create(&client, &format!("s{number}"), number % 4 == 0).await;
-            remove(&client, &format!("{}/s{number}", services("load"))).await;
+            remove(&client, &format!("{}/s{number}", services_path("load"))).await;
         }
     }));
-    let roll = async {
+    let restart_replicas = async {
         for restart in 1..=restarts {
             for _ in 0..replicas {
                 cluster.add_replica().await;
@@ -88,27 +92,31 @@ async fn replicas_lose_nothing_in_rolling_restarts_and_fill_a_pool_to_its_last_v
             }
             println!("rolling restart {restart}: {} creates", created.get());
         }
-        rolling.set(false);
+        is_restarting.set(false);
     };
-    tokio::join!(churn, roll);
+    tokio::join!(churn, restart_replicas);
     println!("{} creates and deletes", created.get());
     remove_addresses_that_the_server_recreated(&cluster.server.client).await;
 
     // A leaked address or node port would make one of these creates fail.
     let mut specs = fill(&cluster, 0..100, true).await;
     assert_eq!(specs.iter().map(port_of).collect::<BTreeSet<_>>().len(), 100);
-    cluster.rejects("load", "more", &node_port(0), "100 used, 0 reserved, 0 cooling down").await;
+    cluster.assert_rejects("load", "more", &node_port(0), "100 used, 0 reserved, 0 cooling down").await;
     specs.extend(fill(&cluster, 100..239, false).await);
     let lower = specs
         .iter()
         .map(address_of)
         .filter(|address| address.parse::<std::net::Ipv4Addr>().unwrap().octets()[3] <= 16);
-    assert_eq!(lower.collect::<Vec<_>>(), [""; 0], "the upper band is used first");
+    assert_eq!(
+        lower.collect::<Vec<_>>(),
+        [""; 0],
+        "the lower band should stay unused until the upper band is full"
+    );
     fill(&cluster, 239..256, false).await;
-    cluster.rejects("load", "more", &json!({}), "256 used, 0 reserved, 0 cooling down").await;
+    cluster.assert_rejects("load", "more", &json!({}), "256 used, 0 reserved, 0 cooling down").await;
 }
 
-/// kube-apiserver allocates before it calls validating webhooks, so during a slow validating webhook it holds ports that no watch shows.
+/// kube-apiserver allocates ports before it calls validating webhooks. While such a webhook is slow, no watch shows the allocated ports.
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn a_request_that_outlives_its_claim_causes_no_collision() {
@@ -124,17 +132,20 @@ async fn a_request_that_outlives_its_claim_causes_no_collision() {
         }],
     });
     let client = cluster.client();
-    succeed(
+    call_ok(
         &client,
         "POST",
         "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations",
         &configuration,
     )
     .await;
-    cluster.team("red", json!({"nodePorts": [span(31000, 31199)], "lowerBand": {"nodePorts": 0}})).await;
-    cluster.synced().await;
+    cluster
+        .create_team_pool("red", json!({"nodePorts": [span(31000, 31199)], "lowerBand": {"nodePorts": 0}}))
+        .await;
+    cluster.wait_until_synced().await;
     let ports: Value = (1..=30).map(|port| json!({"name": format!("p{port}"), "port": port})).collect();
-    let (mut slow, path) = (service("slow", &json!({"type": "NodePort", "ports": ports})), services("red"));
+    let (mut slow, path) =
+        (service("slow", &json!({"type": "NodePort", "ports": ports})), services_path("red"));
     slow["metadata"]["labels"] = json!({"slow": "true"});
     let others = async {
         let _held = tokio::time::timeout(Duration::from_mins(1), unresponsive_webhook.accept())
@@ -147,5 +158,5 @@ async fn a_request_that_outlives_its_claim_causes_no_collision() {
             cluster.create("red", &format!("s{number}"), &json!({"type": "NodePort"})).await;
         }
     };
-    tokio::join!(succeed(&client, "POST", &path, &slow), others);
+    tokio::join!(call_ok(&client, "POST", &path, &slow), others);
 }

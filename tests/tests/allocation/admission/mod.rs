@@ -60,6 +60,7 @@ fn server_options(cidrs: [&str; 2]) -> ServerOptions {
 
 struct Cluster {
     server: ApiServer,
+    /// The port of the load balancer in front of the webhook's replicas.
     port: u16,
     /// The ports of the ready replicas, oldest first.
     endpoints: Arc<Mutex<VecDeque<u16>>>,
@@ -68,7 +69,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the kube-apiserver in the directory that the environment variable `variable` names.
+    /// Starts kube-apiserver and the webhook. `variable` is the environment variable that holds the directory of the kube-apiserver binary.
     async fn start(variable: &str, replicas: usize) -> Self {
         Self::with_cidrs(variable, replicas, CIDRS).await
     }
@@ -80,8 +81,9 @@ impl Cluster {
             .until("kube-system", "/api/v1/namespaces/kube-system", |seen| seen["kind"] == "Namespace")
             .await
             .unwrap();
-        let front = service("service-webhook", &json!({"type": "ExternalName", "externalName": "127.0.0.1"}));
-        server.send("POST", &services("kube-system"), &front).await.unwrap();
+        let webhook_service =
+            service("service-webhook", &json!({"type": "ExternalName", "externalName": "127.0.0.1"}));
+        server.send("POST", &services_path("kube-system"), &webhook_service).await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let cluster = Self {
@@ -123,7 +125,8 @@ impl Cluster {
         start_controllers(command, &file.with_extension("log")).await.unwrap()
     }
 
-    async fn ledger(&self, more: &[&str]) -> Process {
+    /// Starts the ledger: the controllers that audit allocations and report the status of pools and ranges.
+    async fn start_ledger(&self, extra_args: &[&str]) -> Process {
         let controllers = "--controllers=ip-address-audit-controller,node-port-audit-controller,node-port-range-controller,service-pool-controller";
         let args = [
             "run",
@@ -131,15 +134,15 @@ impl Cluster {
             "--leader-elect=false",
             "--authorization-always-allow-paths=/readyz,/metrics",
         ];
-        self.spawn(Account::Ledger, &[&args[..], more].concat()).await
+        self.spawn(Account::Ledger, &[&args[..], extra_args].concat()).await
     }
 
     async fn add_replica(&self) {
-        self.balance_to(self.spawn(Account::Webhook, &WEBHOOK).await);
+        self.add_to_load_balancer(self.spawn(Account::Webhook, &WEBHOOK).await);
     }
 
     /// Adds a running replica to the load balancer.
-    fn balance_to(&self, process: Process) {
+    fn add_to_load_balancer(&self, process: Process) {
         let output = process.output();
         let (_, rest) = output.split_once("the webhook is listening address=127.0.0.1:").unwrap();
         self.endpoints.lock().push_back(rest.split_whitespace().next().unwrap().parse().unwrap());
@@ -156,38 +159,39 @@ impl Cluster {
         Client::new(self.server.target.clone())
     }
 
-    /// Creates a namespace, and a pool of the same name that selects the namespace. The pool forbids fallback unless `spec` allows it.
-    async fn team(&self, name: &str, spec: Value) {
-        namespace(&self.server.client, name, name).await;
+    /// Creates a namespace, and a pool of the same name that selects the namespace. When the pool is full, it rejects new Services, unless
+    /// `spec` sets `fallback` to `Allowed`.
+    async fn create_team_pool(&self, name: &str, spec: Value) {
+        create_namespace(&self.server.client, name, name).await;
         let base = json!({"namespaceSelector": {"matchLabels": {"team": name}}, "fallback": "Forbidden"});
-        define(&self.server.client, "ServicePool", name, with(base, &spec)).await;
+        create_object(&self.server.client, "ServicePool", name, with(base, &spec)).await;
     }
 
     /// Waits until the webhook has seen all changes to pools and ranges.
     ///
     /// It creates and deletes a marker object of each kind, and waits until the webhook reacts. A watch delivers events in order, so the
     /// webhook has then also seen every earlier change.
-    async fn synced(&self) {
+    async fn wait_until_synced(&self) {
         let span = json!({"firstPort": 30001, "lastPort": 30001});
         let pool = json!({"nodePorts": [span], "exclusive": true, "priority": 99, "serviceSelector": {"matchLabels": {"marker": ""}}});
         let probe = service("probe", &node_port(30001));
-        let (client, dry_run) = (&self.server.client, format!("{}?dryRun=All", services("default")));
+        let (client, dry_run) = (&self.server.client, format!("{}?dryRun=All", services_path("default")));
         for (kind, spec) in
             [("ServicePool", pool), ("NodePortRange", with(span, &json!({"role": "Excluded"})))]
         {
-            let seen = async || {
+            let sees_marker = async || {
                 client.call("POST", &dry_run, &probe).await.unwrap().1.to_string().contains(" marker")
             };
-            let path = define(client, kind, "marker", spec).await;
-            eventually("the marker", async || seen().await.then_some(())).await;
+            let path = create_object(client, kind, "marker", spec).await;
+            eventually("the marker", async || sees_marker().await.then_some(())).await;
             remove(client, &path).await;
-            eventually("the marker's removal", async || (!seen().await).then_some(())).await;
+            eventually("the marker's removal", async || (!sees_marker().await).then_some(())).await;
         }
     }
 
     async fn post(&self, namespace: &str, name: &str, spec: &Value) -> HttpResponse {
         let body = service(name, &with(json!({"ports": [{"port": 80}]}), spec));
-        send(&self.server.client, "POST", &services(namespace), &body).await
+        send(&self.server.client, "POST", &services_path(namespace), &body).await
     }
 
     /// Creates a Service, and returns its spec as stored.
@@ -197,7 +201,7 @@ impl Cluster {
         response.json()["spec"].take()
     }
 
-    async fn rejects(&self, namespace: &str, name: &str, spec: &Value, message: &str) {
+    async fn assert_rejects(&self, namespace: &str, name: &str, spec: &Value, message: &str) {
         let status = self.post(namespace, name, spec).await.json();
         assert!(
             status["message"].as_str().is_some_and(|text| text.contains(message)),
@@ -206,41 +210,44 @@ impl Cluster {
     }
 
     async fn delete(&self, namespace: &str, name: &str) {
-        remove(&self.server.client, &format!("{}/{name}", services(namespace))).await;
+        remove(&self.server.client, &format!("{}/{name}", services_path(namespace))).await;
     }
 
     /// Waits for a condition with this reason on an object such as `servicepools/gold`.
-    async fn condition(&self, object: &str, reason: &str) {
-        let has = |seen: &Value| {
+    async fn wait_for_condition(&self, object: &str, reason: &str) {
+        let has_reason = |seen: &Value| {
             seen["status"]["conditions"]
                 .as_array()
-                .is_some_and(|all| all.iter().any(|one| one["reason"] == reason))
+                .is_some_and(|conditions| conditions.iter().any(|condition| condition["reason"] == reason))
         };
-        self.server.until(reason, &format!("{OWN}/{object}"), has).await.unwrap();
+        self.server.until(reason, &format!("{OWN}/{object}"), has_reason).await.unwrap();
     }
 }
 
 /// Spreads connections over the ready replicas. Like a cluster IP, it balances whole connections and not single requests.
 async fn balance(listener: TcpListener, endpoints: Arc<Mutex<VecDeque<u16>>>) {
-    for turn in 0..usize::MAX {
-        let (mut front, _) = listener.accept().await.unwrap();
+    for connection_number in 0..usize::MAX {
+        let (mut downstream, _) = listener.accept().await.unwrap();
         let ready = endpoints.lock().clone();
-        let Some(port) = turn.checked_rem(ready.len()).map(|index| ready[index]) else { continue };
+        let Some(port) = connection_number.checked_rem(ready.len()).map(|index| ready[index]) else {
+            continue;
+        };
         tokio::spawn(async move {
-            let mut back = TcpStream::connect(("127.0.0.1", port)).await?;
-            front.set_nodelay(true)?;
-            back.set_nodelay(true)?;
-            tokio::io::copy_bidirectional(&mut front, &mut back).await
+            let mut upstream = TcpStream::connect(("127.0.0.1", port)).await?;
+            downstream.set_nodelay(true)?;
+            upstream.set_nodelay(true)?;
+            tokio::io::copy_bidirectional(&mut downstream, &mut upstream).await
         });
     }
 }
 
+/// Returns the object `base` with `fields` added or replaced.
 fn with(mut base: Value, fields: &Value) -> Value {
     base.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
     base
 }
 
-fn services(namespace: &str) -> String {
+fn services_path(namespace: &str) -> String {
     format!("/api/v1/namespaces/{namespace}/services")
 }
 
@@ -283,24 +290,24 @@ async fn send(client: &Client, method: &str, path: &str, body: &Value) -> HttpRe
     }
 }
 
-async fn succeed(client: &Client, method: &str, path: &str, body: &Value) -> Value {
+async fn call_ok(client: &Client, method: &str, path: &str, body: &Value) -> Value {
     let (code, response) = client.call(method, path, body).await.unwrap();
     assert!((200..300).contains(&code), "{method} {path} {body}: {response}");
     response
 }
 
 async fn remove(client: &Client, path: &str) {
-    succeed(client, "DELETE", path, &Value::Null).await;
+    call_ok(client, "DELETE", path, &Value::Null).await;
 }
 
-async fn namespace(client: &Client, name: &str, team: &str) {
+async fn create_namespace(client: &Client, name: &str, team: &str) {
     let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": {"team": team}}});
-    succeed(client, "POST", "/api/v1/namespaces", &object).await;
+    call_ok(client, "POST", "/api/v1/namespaces", &object).await;
 }
 
 /// Creates a custom resource and returns its path.
-async fn define(client: &Client, kind: &str, name: &str, spec: Value) -> String {
+async fn create_object(client: &Client, kind: &str, name: &str, spec: Value) -> String {
     let object = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
-    succeed(client, "POST", &format!("{OWN}/{}s", kind.to_lowercase()), &object).await;
+    call_ok(client, "POST", &format!("{OWN}/{}s", kind.to_lowercase()), &object).await;
     account::path(&object)
 }

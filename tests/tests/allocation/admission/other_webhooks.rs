@@ -21,7 +21,7 @@ pub(super) const VALIDATING: &str = "check-policy";
 pub(super) struct OtherWebhooks {
     /// The admission requests that are being held, by the name of their Service.
     held: Arc<Mutex<BTreeMap<String, Value>>>,
-    /// How many update attempts with the instruction `holdUpdate` each Service has made.
+    /// The number of attempts to update each Service. Only attempts with the instruction `holdUpdate` count.
     attempts: Arc<Mutex<BTreeMap<String, u64>>>,
 }
 
@@ -37,7 +37,7 @@ impl OtherWebhooks {
     }
 
     /// Runs `meanwhile` while a webhook holds `request`, which writes the Service `name`.
-    pub(super) fn holding<T>(
+    pub(super) fn run_while_holding<T>(
         &self,
         name: &str,
         request: impl Future<Output = HttpResponse>,
@@ -54,8 +54,8 @@ impl OtherWebhooks {
         outcome
     }
 
-    /// Runs `request`, and releases the held request for the Service `name` while `request` is waiting for its outcome. The release comes
-    /// after one second, which is longer than our webhook waits for its watches to catch up.
+    /// Starts `request`, and one second later releases the earlier request that is held for the Service `name`. Our webhook waits less than
+    /// a second for its watches to catch up, so the delay outlasts that wait.
     pub(super) async fn release_during<T>(&self, name: &str, request: impl Future<Output = T>) -> T {
         let release = async {
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;

@@ -1,4 +1,5 @@
-//! Tests the rules of pools and ranges on kube-apiserver. The scenarios share one server, because a server is slow to start.
+//! Tests the rules of ServicePools and NodePortRanges on kube-apiserver. The webhook enforces the rules, and the ledger (the audit
+//! controllers) reports violations. The scenarios share one server, because a server is slow to start.
 
 use rstest::rstest;
 use service_tests::servers::lab::{IP_ADDRESSES, Lab, SERVICE_CIDRS};
@@ -12,10 +13,10 @@ const STRICT: &str = include_str!("../../../../manifests/webhook-strict/strict.y
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn pools_and_ranges_are_enforced_and_audited() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
-    let ledger = cluster.ledger(&["--protect-addresses"]).await;
+    let ledger = cluster.start_ledger(&["--protect-addresses"]).await;
     reservations_apply_to_all_services_and_survive_recreation(&cluster).await;
     define_reservations(&cluster.server.client).await;
-    cluster.synced().await;
+    cluster.wait_until_synced().await;
     a_reservation_survives_edits(&cluster.server.client).await;
     ignored_reservations_are_reported(&cluster.server.client).await;
     a_non_canonical_address_is_reported(&cluster).await;
@@ -39,21 +40,21 @@ async fn pools_and_ranges_are_enforced_and_audited() {
 }
 
 async fn reservations_apply_to_all_services_and_survive_recreation(cluster: &Cluster) {
-    let reservation_owner = json!({"namespace": "shop", "name": "till"});
+    let reservation_owner = json!({"namespace": "shop", "name": "checkout"});
     let reservations = [
         with(json!({"address": "10.96.30.5"}), &reservation_owner),
         with(json!({"nodePort": 32105}), &reservation_owner),
     ];
-    cluster.team("shop", json!({"addresses": ["10.96.30.0/27", "fd00:96::3000/120"], "nodePorts": [span(32100, 32109)], "reservations": reservations})).await;
-    cluster.synced().await;
+    cluster.create_team_pool("shop", json!({"addresses": ["10.96.30.0/27", "fd00:96::3000/120"], "nodePorts": [span(32100, 32109)], "reservations": reservations})).await;
+    cluster.wait_until_synced().await;
     for spec in [json!({"clusterIP": "10.96.30.5"}), node_port(32105)] {
-        cluster.rejects("default", "thief", &spec, "reserved for Service shop/till").await;
+        cluster.assert_rejects("default", "non-owner", &spec, "reserved for Service shop/checkout").await;
     }
     let fixed = json!({"type": "NodePort", "clusterIP": "10.96.30.6", "ipFamilyPolicy": "PreferDualStack"});
     for _ in 0..3 {
-        let spec = cluster.create("shop", "till", &node_port(0)).await;
+        let spec = cluster.create("shop", "checkout", &node_port(0)).await;
         assert_eq!((address_of(&spec), port_of(&spec)), ("10.96.30.5", 32105));
-        cluster.delete("shop", "till").await;
+        cluster.delete("shop", "checkout").await;
     }
     for _ in 0..3 {
         let spec = cluster.create("shop", "fixed", &fixed).await;
@@ -66,8 +67,9 @@ async fn reservations_apply_to_all_services_and_survive_recreation(cluster: &Clu
     }
 }
 
+/// Runs the reservation scenarios on the *lab*, which is our own API server.
 #[tokio::test]
-async fn the_lab_keeps_and_reports_reservations() {
+async fn the_lab_keeps_reservations_and_warns_of_ignored_reservations() {
     let lab = Lab::start(&binary(), &CIDRS, PORTS).await.unwrap();
     define_reservations(&lab.client).await;
     a_reservation_survives_edits(&lab.client).await;
@@ -79,7 +81,7 @@ const RESERVED: u16 = 32400;
 const SPARE: u16 = 32401;
 
 async fn define_reservations(client: &Client) {
-    namespace(client, "edit", "edit").await;
+    create_namespace(client, "edit", "edit").await;
     let pool = json!({
         "namespaceSelector": {"matchLabels": {"team": "edit"}}, "fallback": "Forbidden", "exclusive": true,
         "addresses": ["10.96.32.0/28"], "nodePorts": [span(RESERVED, SPARE)],
@@ -89,15 +91,15 @@ async fn define_reservations(client: &Client) {
             {"namespace": "default", "name": "misplaced", "address": "10.97.1.5"},
         ],
     });
-    define(client, "ServicePool", "edit", pool).await;
+    create_object(client, "ServicePool", "edit", pool).await;
 }
 
 async fn a_reservation_survives_edits(client: &Client) {
     let tcp = |port: u16| json!({"name": format!("tcp-{port}"), "port": port});
     let udp = |port: u16| json!({"name": format!("udp-{port}"), "port": port, "protocol": "UDP"});
     let web = service("web", &json!({"type": "NodePort", "ports": [tcp(80)]}));
-    succeed(client, "POST", &services("edit"), &web).await;
-    let path = format!("{}/web", services("edit"));
+    call_ok(client, "POST", &services_path("edit"), &web).await;
+    let path = format!("{}/web", services_path("edit"));
     // Each entry has a patch, the node ports that are expected after the patch (with the health check node port last), and whether the
     // client gets a warning.
     let edits = [
@@ -132,7 +134,7 @@ async fn a_reservation_survives_edits(client: &Client) {
 }
 
 async fn ignored_reservations_are_reported(client: &Client) {
-    let dry_run = format!("{}?dryRun=All", services("default"));
+    let dry_run = format!("{}?dryRun=All", services_path("default"));
     for (name, warning) in [("expired", "expired at 2020-01-01"), ("misplaced", "is outside of the pool")] {
         let response =
             send(client, "POST", &dry_run, &service(name, &json!({"ports": [{"port": 80}]}))).await;
@@ -142,9 +144,9 @@ async fn ignored_reservations_are_reported(client: &Client) {
 
 async fn a_non_canonical_address_is_reported(cluster: &Cluster) {
     let client = &cluster.server.client;
-    namespace(client, "spelling", "none").await;
+    create_namespace(client, "spelling", "none").await;
     cluster.create("spelling", "web", &json!({"clusterIP": "FD00:96::071"})).await;
-    // kube-apiserver would delete the IPAddress only after a minute.
+    // kube-apiserver deletes the IPAddress of a non-canonical address, but only after a minute. The test deletes it now to save time.
     let record = format!("{IP_ADDRESSES}/fd00:96::71");
     cluster
         .server
@@ -152,7 +154,7 @@ async fn a_non_canonical_address_is_reported(cluster: &Cluster) {
         .await
         .unwrap();
     remove(client, &record).await;
-    succeed(client, "PATCH", &record, &json!({"metadata": {"finalizers": null}})).await;
+    call_ok(client, "PATCH", &record, &json!({"metadata": {"finalizers": null}})).await;
     let has_remedy = |events: &Value| events.to_string().contains("with the canonical form fd00:96::71");
     cluster.server.until("the Event", "/api/v1/namespaces/spelling/events", has_remedy).await.unwrap();
 
@@ -171,16 +173,23 @@ async fn a_non_canonical_address_is_reported(cluster: &Cluster) {
 async fn port_ranges_apply_to_all_services(cluster: &Cluster) {
     let client = &cluster.server.client;
     let parent = json!({"group": "example.com", "resource": "gateways", "namespace": "a", "name": "b"});
-    define(client, "NodePort", "30003", json!({"parentRef": parent, "protocols": ["TCP"]})).await;
-    define(client, "NodePort", "30004-udp", json!({"parentRef": parent, "protocols": ["UDP"]})).await;
-    define(client, "NodePortRange", "closed", with(span(30005, 32000), &json!({"role": "Excluded"}))).await;
-    define(client, "NodePortRange", "static", with(span(32001, 32099), &json!({"role": "StaticOnly"}))).await;
-    define(client, "NodePortRange", "beyond", span(40000, 42999)).await;
-    cluster.synced().await;
-    cluster.condition("nodeportranges/beyond", "OutsideServerRange").await;
-    cluster.rejects("default", "a", &node_port(30005), "excluded by NodePortRange closed").await;
-    cluster.rejects("default", "a", &node_port(30003), "kubectl get nodeport 30003").await;
-    cluster.rejects("default", "a", &node_port(30004), "kubectl get nodeport 30004-udp").await;
+    create_object(client, "NodePort", "30003", json!({"parentRef": parent, "protocols": ["TCP"]})).await;
+    create_object(client, "NodePort", "30004-udp", json!({"parentRef": parent, "protocols": ["UDP"]})).await;
+    create_object(client, "NodePortRange", "closed", with(span(30005, 32000), &json!({"role": "Excluded"})))
+        .await;
+    create_object(
+        client,
+        "NodePortRange",
+        "static",
+        with(span(32001, 32099), &json!({"role": "StaticOnly"})),
+    )
+    .await;
+    create_object(client, "NodePortRange", "beyond", span(40000, 42999)).await;
+    cluster.wait_until_synced().await;
+    cluster.wait_for_condition("nodeportranges/beyond", "OutsideServerRange").await;
+    cluster.assert_rejects("default", "a", &node_port(30005), "excluded by NodePortRange closed").await;
+    cluster.assert_rejects("default", "a", &node_port(30003), "kubectl get nodeport 30003").await;
+    cluster.assert_rejects("default", "a", &node_port(30004), "kubectl get nodeport 30004-udp").await;
     cluster.create("default", "static", &node_port(32001)).await;
     for _ in 0..8 {
         assert!(port_of(&cluster.create("default", "any", &node_port(0)).await) >= 32100);
@@ -189,8 +198,8 @@ async fn port_ranges_apply_to_all_services(cluster: &Cluster) {
 }
 
 async fn a_recreated_service_regains_its_ports_during_the_cool_down(cluster: &Cluster) {
-    cluster.team("cool", json!({"addresses": ["10.96.31.0/24"], "nodePorts": [span(32200, 32299)], "coolDownSeconds": 600})).await;
-    cluster.synced().await;
+    cluster.create_team_pool("cool", json!({"addresses": ["10.96.31.0/24"], "nodePorts": [span(32200, 32299)], "coolDownSeconds": 600})).await;
+    cluster.wait_until_synced().await;
     let web = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"name": "http", "port": 80}, {"name": "https", "port": 443}]});
     let first = cluster.create("cool", "web", &web).await;
     for _ in 0..3 {
@@ -205,11 +214,13 @@ async fn a_recreated_service_regains_its_ports_during_the_cool_down(cluster: &Cl
         })
         .await
         .unwrap();
-    cluster.rejects("default", "thief", &json!({"clusterIP": first["clusterIP"]}), "cooling down").await;
+    cluster
+        .assert_rejects("default", "non-owner", &json!({"clusterIP": first["clusterIP"]}), "cooling down")
+        .await;
 
     cluster.add_replica().await;
     cluster.remove_replica().kill().await.unwrap();
-    cluster.synced().await;
+    cluster.wait_until_synced().await;
     let ports =
         json!([{"name": "new", "port": 1}, {"name": "https", "port": 8443}, {"name": "http", "port": 8080}]);
     let second = cluster.create("cool", "web", &with(web, &json!({"ports": ports}))).await;
@@ -222,53 +233,65 @@ async fn a_recreated_service_regains_its_ports_during_the_cool_down(cluster: &Cl
 async fn dry_runs_pass_with_several_service_cidrs(cluster: &Cluster) {
     let client = &cluster.server.client;
     let cidr = json!({"metadata": {"name": "more"}, "spec": {"cidrs": ["10.97.0.0/24"]}});
-    succeed(client, "POST", SERVICE_CIDRS, &cidr).await;
-    cluster.team("more", json!({"addresses": ["10.97.0.16/28"]})).await;
-    cluster.synced().await;
+    call_ok(client, "POST", SERVICE_CIDRS, &cidr).await;
+    cluster.create_team_pool("more", json!({"addresses": ["10.97.0.16/28"]})).await;
+    cluster.wait_until_synced().await;
     eventually("the new range in a warning", async || {
-        let response = cluster.post("nested", "far", &json!({"clusterIP": "192.0.2.1"})).await;
+        let response = cluster.post("nested", "out-of-range", &json!({"clusterIP": "192.0.2.1"})).await;
         response.warnings().concat().contains("10.97.0.0/24").then_some(())
     })
     .await;
-    let dry_run = format!("{}?dryRun=All", services("more"));
+    let dry_run = format!("{}?dryRun=All", services_path("more"));
     for _ in 0..10 {
-        succeed(client, "POST", &dry_run, &service("web", &node_port(0))).await;
+        call_ok(client, "POST", &dry_run, &service("web", &node_port(0))).await;
     }
     let outside = service("web", &with(node_port(0), &json!({"clusterIP": "10.97.0.99"})));
     assert_eq!(client.call("POST", &dry_run, &outside).await.unwrap().0, 403);
 }
 
 async fn rejected_creates_do_not_use_up_a_pool(cluster: &Cluster) {
-    cluster.team("tiny", json!({"addresses": ["10.96.44.0/31"], "coolDownSeconds": 600})).await;
-    cluster.synced().await;
+    cluster.create_team_pool("tiny", json!({"addresses": ["10.96.44.0/31"], "coolDownSeconds": 600})).await;
+    cluster.wait_until_synced().await;
     for name in ["x", "y", "z"] {
-        cluster.rejects("tiny", name, &json!({"sessionAffinity": "Sometimes"}), "Unsupported value").await;
+        cluster
+            .assert_rejects("tiny", name, &json!({"sessionAffinity": "Sometimes"}), "Unsupported value")
+            .await;
     }
     for name in ["a", "b"] {
         cluster.create("tiny", name, &json!({})).await;
         let again = cluster.post("tiny", name, &json!({})).await;
         assert_eq!((again.code, &again.json()["reason"]), (409, &json!("AlreadyExists")));
     }
-    // The existing Service is terminating, so this request cannot be an apply that lost a race to create it. The webhook therefore returns
-    // the conflict itself.
+    // Make Service `b` terminating. The webhook then knows that the next request is not one of two racing creates, so it reports the
+    // conflict itself instead of leaving that to kube-apiserver.
     let finalizer = json!({"metadata": {"finalizers": ["example.com/hold"]}});
-    succeed(&cluster.server.client, "PATCH", &format!("{}/b", services("tiny")), &finalizer).await;
+    call_ok(&cluster.server.client, "PATCH", &format!("{}/b", services_path("tiny")), &finalizer).await;
     cluster.delete("tiny", "b").await;
-    cluster.rejects("tiny", "b", &json!({}), "denied the request: services \"b\" already exists").await;
-    cluster.rejects("tiny", "c", &json!({}), "(2 in total: 2 used, 0 reserved, 0 cooling down)").await;
-
-    // This create allocates no address, so no watch shows that it failed. The next request has to wait until the create's claim expires.
-    cluster.team("port", json!({"nodePorts": [span(32300, 32300)], "coolDownSeconds": 600})).await;
-    cluster.synced().await;
     cluster
-        .rejects("port", "x", &with(node_port(0), &json!({"clusterIP": "192.0.2.1"})), "does not match")
+        .assert_rejects("tiny", "b", &json!({}), "denied the request: services \"b\" already exists")
+        .await;
+    cluster.assert_rejects("tiny", "c", &json!({}), "(2 in total: 2 used, 0 reserved, 0 cooling down)").await;
+
+    // This create allocates no address, so no watch shows that it failed. The next request has to wait until the webhook's claim (its
+    // short-lived reservation) on the port expires.
+    cluster
+        .create_team_pool("port", json!({"nodePorts": [span(32300, 32300)], "coolDownSeconds": 600}))
+        .await;
+    cluster.wait_until_synced().await;
+    cluster
+        .assert_rejects(
+            "port",
+            "x",
+            &with(node_port(0), &json!({"clusterIP": "192.0.2.1"})),
+            "does not match",
+        )
         .await;
     assert_eq!(port_of(&cluster.create("port", "a", &node_port(0)).await), 32300);
 }
 
 async fn new_namespaces_get_their_pool(cluster: &Cluster) {
     for name in (0..8).map(|number| format!("new-{number}")) {
-        namespace(&cluster.server.client, &name, "cool").await;
+        create_namespace(&cluster.server.client, &name, "cool").await;
         assert!(address_of(&cluster.create(&name, "web", &json!({})).await).starts_with("10.96.31."));
     }
 }
@@ -277,7 +300,7 @@ async fn a_cleared_ca_bundle_is_restored(cluster: &Cluster) {
     let path = cluster.configure(&json!({})).await.remove(0);
     let (_, mut object) = cluster.server.client.get(&path).await.unwrap();
     object["webhooks"][0]["clientConfig"]["caBundle"] = Value::Null;
-    succeed(&cluster.server.client, "PUT", &path, &object).await;
+    call_ok(&cluster.server.client, "PUT", &path, &object).await;
     cluster
         .server
         .until("the bundle", &path, |seen| seen["webhooks"][0]["clientConfig"]["caBundle"].is_string())
@@ -286,7 +309,7 @@ async fn a_cleared_ca_bundle_is_restored(cluster: &Cluster) {
 }
 
 async fn team_pools_nest_in_a_cluster_pool(cluster: &Cluster) {
-    define(
+    create_object(
         &cluster.server.client,
         "ServicePool",
         "all",
@@ -294,11 +317,14 @@ async fn team_pools_nest_in_a_cluster_pool(cluster: &Cluster) {
     )
     .await;
     cluster
-        .team("nested", json!({"addresses": ["10.96.200.7/32"], "fallback": "Allowed", "exclusive": true}))
+        .create_team_pool(
+            "nested",
+            json!({"addresses": ["10.96.200.7/32"], "fallback": "Allowed", "exclusive": true}),
+        )
         .await;
-    cluster.synced().await;
-    cluster.condition("servicepools/all", "InUse").await;
-    cluster.create("default", "anyone", &json!({})).await;
+    cluster.wait_until_synced().await;
+    cluster.wait_for_condition("servicepools/all", "InUse").await;
+    cluster.create("default", "ordinary", &json!({})).await;
     assert_eq!(address_of(&cluster.create("nested", "a", &json!({})).await), "10.96.200.7");
     let warnings = cluster.post("nested", "b", &json!({})).await.warnings();
     assert!(warnings.concat().contains("ServicePool nested has no free IPv4 addresses"), "{warnings:?}");
@@ -308,7 +334,7 @@ async fn team_pools_nest_in_a_cluster_pool(cluster: &Cluster) {
     ] {
         eventually(line, async || cluster.replicas.lock()[0].output().contains(line).then_some(())).await;
     }
-    cluster.condition("servicepools/nested", "PoolFallback").await;
+    cluster.wait_for_condition("servicepools/nested", "PoolFallback").await;
     cluster.create("kube-system", "kube-dns", &json!({"clusterIP": "10.96.0.10"})).await;
     the_api_server_service_is_admitted(cluster).await;
 }
@@ -334,7 +360,7 @@ async fn violations_are_reported(cluster: &Cluster, ledger: &Process) {
         ("servicepools/tiny", "OutsidePool"),
         ("nodeportranges/closed", "PortExcluded"),
     ] {
-        cluster.condition(object, reason).await;
+        cluster.wait_for_condition(object, reason).await;
         cluster
             .server
             .until(reason, "/api/v1/namespaces/tiny/events", |events| events.to_string().contains(reason))
@@ -346,37 +372,38 @@ async fn violations_are_reported(cluster: &Cluster, ledger: &Process) {
                 .contains(&format!("service_ledger_policy_violations{{reason=\"{reason}\""))
         );
     }
-    succeed(
+    call_ok(
         &cluster.server.client,
         "PATCH",
         "/api/v1/namespaces/tiny",
         &json!({"metadata": {"labels": {"team": null}}}),
     )
     .await;
-    cluster.condition("servicepools/tiny", "NoViolations").await;
+    cluster.wait_for_condition("servicepools/tiny", "NoViolations").await;
 }
 
-/// With `failurePolicy: Fail` and no running replica, a request succeeds only if the default configuration does not call the webhook for
-/// it.
+/// With `failurePolicy: Fail` and no running replica, every request that calls the webhook fails. So these requests succeed only if the
+/// default configuration exempts them.
 async fn system_services_and_metadata_do_not_wait_for_the_webhook(cluster: &Cluster) {
     cluster.configure(&json!({"failurePolicy": "Fail"})).await;
     eventually("the failure policy", async || {
-        (cluster.post("default", "anyone", &json!({})).await.code == 500).then_some(())
+        (cluster.post("default", "ordinary", &json!({})).await.code == 500).then_some(())
     })
     .await;
     cluster.create("kube-system", "metrics", &json!({})).await;
     the_api_server_service_is_admitted(cluster).await;
     let metadata = json!({"metadata": {"labels": {"a": "b"}, "annotations": {"a": "b"}}});
-    succeed(&cluster.server.client, "PATCH", &format!("{}/anyone", services("default")), &metadata).await;
+    call_ok(&cluster.server.client, "PATCH", &format!("{}/ordinary", services_path("default")), &metadata)
+        .await;
 }
 
 async fn strict_mode_without_replicas_rejects_requests_that_allocate(cluster: &Cluster) {
     let client = &cluster.server.client;
-    let path = format!("{}/blue-green", services("default"));
+    let path = format!("{}/blue-green", services_path("default"));
     let web = service("blue-green", &json!({"type": "NodePort", "ports": [{"port": 80}]}));
     cluster.configure(&json!({})).await;
     eventually("the default configuration", async || {
-        (client.call("POST", &services("default"), &web).await.unwrap().0 == 201).then_some(())
+        (client.call("POST", &services_path("default"), &web).await.unwrap().0 == 201).then_some(())
     })
     .await;
     let patch = account::documents(STRICT).unwrap().remove(0);
@@ -387,18 +414,19 @@ async fn strict_mode_without_replicas_rejects_requests_that_allocate(cluster: &C
         (cluster.post("default", "blue-green", &json!({})).await.code == 500).then_some(())
     })
     .await;
-    cluster.rejects("default", "late", &json!({}), "failed calling webhook").await;
+    cluster.assert_rejects("default", "late", &json!({}), "failed calling webhook").await;
     cluster.create("kube-system", "logs", &json!({})).await;
     cluster.create("default", "headless", &json!({"clusterIP": "None"})).await;
     cluster.create("default", "alias", &json!({"type": "ExternalName", "externalName": "example.com"})).await;
-    let switch = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"selector": {"colour": "green"}}});
-    succeed(client, "PATCH", &path, &switch).await;
+    let selector_change =
+        json!({"metadata": {"labels": {"a": "b"}}, "spec": {"selector": {"colour": "green"}}});
+    call_ok(client, "PATCH", &path, &selector_change).await;
     for (name, spec) in [
         ("blue-green", json!({"ports": [{"port": 80, "nodePort": 32700}]})),
         ("blue-green", json!({"ipFamilyPolicy": "RequireDualStack"})),
         ("alias", json!({"type": "ClusterIP"})),
     ] {
-        let path = format!("{}/{name}", services("default"));
+        let path = format!("{}/{name}", services_path("default"));
         let (code, status) = client.call("PATCH", &path, &json!({"spec": spec})).await.unwrap();
         assert!(code == 500 && status.to_string().contains("failed calling webhook"), "{spec}: {status}");
     }
@@ -412,20 +440,22 @@ async fn strict_mode_without_replicas_rejects_requests_that_allocate(cluster: &C
 #[ignore = "needs KUBE_BIN_1_30 and KUBE_BIN_1_32"]
 async fn without_the_service_cidr_api_only_node_ports_are_managed(#[case] variable: &str) {
     let cluster = Cluster::start(variable, 1).await;
-    let ledger = cluster.ledger(&[]).await;
-    cluster.team("old", json!({"addresses": ["10.96.16.0/28"], "nodePorts": [span(31000, 31000)]})).await;
-    cluster.synced().await;
+    let ledger = cluster.start_ledger(&[]).await;
+    cluster
+        .create_team_pool("old", json!({"addresses": ["10.96.16.0/28"], "nodePorts": [span(31000, 31000)]}))
+        .await;
+    cluster.wait_until_synced().await;
     let response = cluster.post("old", "web", &node_port(0)).await;
     assert_eq!(port_of(&response.json()["spec"]), 31000);
     assert!(response.warnings().concat().contains("Kubernetes 1.33"));
-    cluster.condition("servicepools/old", "AddressesUnsupported").await;
+    cluster.wait_for_condition("servicepools/old", "AddressesUnsupported").await;
     cluster
         .server
         .until("the NodePort", &format!("{OWN}/nodeports/31000"), |seen| seen["kind"] == "NodePort")
         .await
         .unwrap();
-    // Cause an Event about a port as a marker. Any Event about an address would have been emitted before this Event.
-    define(
+    // Cause an Event about a port, and wait for it. If the ledger emitted an Event about an address, that Event would have arrived by then.
+    create_object(
         &cluster.server.client,
         "NodePortRange",
         "closed",
@@ -451,7 +481,7 @@ async fn without_the_service_cidr_api_only_node_ports_are_managed(#[case] variab
 
     // Check that the match conditions also work with the CEL version of older servers.
     cluster.remove_replica().kill().await.unwrap();
-    cluster.create("default", "anyone", &json!({})).await;
+    cluster.create("default", "ordinary", &json!({})).await;
     system_services_and_metadata_do_not_wait_for_the_webhook(&cluster).await;
     strict_mode_without_replicas_rejects_requests_that_allocate(&cluster).await;
 }

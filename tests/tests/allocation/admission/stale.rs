@@ -11,14 +11,14 @@ const POOL_CRD: &str =
 async fn the_webhook_does_not_enforce_pools_while_its_cache_is_stale() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
     let client = &cluster.server.client;
-    cluster.team("gold", json!({"nodePorts": [span(31000, 31007)], "exclusive": true})).await;
-    cluster.synced().await;
-    cluster.rejects("default", "web", &node_port(31003), "exclusive").await;
+    cluster.create_team_pool("gold", json!({"nodePorts": [span(31000, 31007)], "exclusive": true})).await;
+    cluster.wait_until_synced().await;
+    cluster.assert_rejects("default", "web", &node_port(31003), "exclusive").await;
 
-    let mut binding = succeed(client, "GET", &format!("{BINDINGS}/service-webhook"), &Value::Null).await;
+    let mut binding = call_ok(client, "GET", &format!("{BINDINGS}/service-webhook"), &Value::Null).await;
     remove(client, &format!("{BINDINGS}/service-webhook")).await;
     // An open watch continues after its permission is revoked, so change the CRD, which closes the watch.
-    succeed(client, "PATCH", POOL_CRD, &json!({"spec": {"names": {"shortNames": ["renamed"]}}})).await;
+    call_ok(client, "PATCH", POOL_CRD, &json!({"spec": {"names": {"shortNames": ["renamed"]}}})).await;
     let logged = |text: &str| cluster.replicas.lock()[0].output().contains(text).then_some(());
     eventually("the failure of the watch", async || logged("missing RBAC permission")).await;
     remove(client, &format!("{OWN}/servicepools/gold")).await;
@@ -30,6 +30,6 @@ async fn the_webhook_does_not_enforce_pools_while_its_cache_is_stale() {
     assert!(chosen.headers["warning"].to_str().unwrap().contains("cache of servicepools is stale"));
 
     binding["metadata"] = json!({"name": "service-webhook"});
-    succeed(client, "POST", BINDINGS, &binding).await;
-    cluster.synced().await;
+    call_ok(client, "POST", BINDINGS, &binding).await;
+    cluster.wait_until_synced().await;
 }

@@ -1,4 +1,4 @@
-//! Serves a function of the test as an admission webhook for Services.
+//! Lets a test run one of its own functions as an admission webhook for Services.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -25,12 +25,12 @@ where
     let tls = TlsAcceptor::from(Arc::new(tls));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let is_called = Arc::new(AtomicBool::new(false));
-    let has_accepted = Arc::clone(&is_called);
+    let was_called = Arc::new(AtomicBool::new(false));
+    let was_called_in_task = Arc::clone(&was_called);
     tokio::spawn(async move {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
-            has_accepted.store(true, Ordering::Relaxed);
+            was_called_in_task.store(true, Ordering::Relaxed);
             stream.set_nodelay(true).unwrap();
             let (review, handshake) = (review.clone(), tls.accept(stream));
             tokio::spawn(async move {
@@ -52,12 +52,12 @@ where
         }],
     });
     let path = account::path(&configuration);
-    succeed(client, "POST", path.rsplit_once('/').unwrap().0, &configuration).await;
+    call_ok(client, "POST", path.rsplit_once('/').unwrap().0, &configuration).await;
     let probe = service("probe", &json!({"type": "ExternalName", "externalName": "example.com"}));
-    let dry_run = format!("{}?dryRun=All", services("default"));
+    let dry_run = format!("{}?dryRun=All", services_path("default"));
     eventually(name, async || {
         send(client, "POST", &dry_run, &probe).await;
-        is_called.load(Ordering::Relaxed).then_some(())
+        was_called.load(Ordering::Relaxed).then_some(())
     })
     .await;
     path

@@ -7,19 +7,20 @@ use serde_json::{Value, json};
 use service_controllers::webhook::CLAIM_NOT_WRITTEN;
 use service_tests::servers::account::{self, Account};
 use service_tests::{
-    cli::user::has,
+    cli::user::has as assert_contains_all,
     servers::{launch::kubeconfig_as, process::clear_settings},
 };
 use tokio::process::Command;
 
 use super::{
-    Cluster, binary, define, eventually, node_port, remove, service, services, span, succeed, test_webhook,
+    Cluster, binary, call_ok, create_object, eventually, node_port, remove, service, services_path, span,
+    test_webhook,
 };
 
 const MANUAL: &str = include_str!("../../../../docs/verify.md");
 const USER: &str = "verifier";
-/// The steps that need neither a pod nor an endpoint controller.
-const ALLOCATION: &str = "verify --pools --skip=slice-writer,endpoints-writer,mirroring";
+/// The arguments to run only the steps that need neither a pod nor an endpoint controller.
+const ALLOCATION_STEPS: &str = "verify --pools --skip=slice-writer,endpoints-writer,mirroring";
 
 fn readiness(is_ready: bool) -> Value {
     json!({"conditions": [{"type": "Ready", "status": if is_ready { "True" } else { "False" }}]})
@@ -43,7 +44,7 @@ impl Cluster {
             json!({"spec": {"user": USER, "resourceAttributes": {"verb": "list", "resource": "nodes"}}});
         eventually("the role", async || {
             let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
-            (succeed(&self.server.client, "POST", path, &review).await["status"]["allowed"] == true)
+            (call_ok(&self.server.client, "POST", path, &review).await["status"]["allowed"] == true)
                 .then_some(())
         })
         .await;
@@ -61,7 +62,7 @@ impl Cluster {
         };
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(output.status.code(), Some(status), "{text}");
-        has(&text, parts);
+        assert_contains_all(&text, parts);
     }
 
     /// Does kube-controller-manager's work for the temporary namespaces of `verify`: adds the default ServiceAccount, and completes the
@@ -107,17 +108,17 @@ impl Cluster {
             [("validatingadmissionpolicies", policy), ("validatingadmissionpolicybindings", binding)]
         {
             let path = format!("/apis/admissionregistration.k8s.io/v1/{resource}");
-            succeed(client, "POST", &path, &json!({"metadata": {"name": name}, "spec": spec})).await;
+            call_ok(client, "POST", &path, &json!({"metadata": {"name": name}, "spec": spec})).await;
         }
         let (path, sample) =
-            (format!("{}?dryRun=All", services("default")), service("sample", &node_port(0)));
+            (format!("{}?dryRun=All", services_path("default")), service("sample", &node_port(0)));
         eventually("the policy", async || {
             client.call("POST", &path, &sample).await.unwrap().1.to_string().contains(name).then_some(())
         })
         .await;
     }
 
-    /// Installs a mutating webhook that sets `PreferDualStack` where a Service has no `ipFamilyPolicy`.
+    /// Installs a mutating webhook that sets `PreferDualStack` on each Service that has no `ipFamilyPolicy`.
     async fn default_to_dual_stack(&self) {
         let review = |request: Value| async move {
             let spec = &request["object"]["spec"];
@@ -131,14 +132,14 @@ impl Cluster {
     }
 
     async fn set_status(&self, path: &str, status: Value) {
-        succeed(&self.server.client, "PATCH", &format!("{path}/status"), &json!({"status": status})).await;
+        call_ok(&self.server.client, "PATCH", &format!("{path}/status"), &json!({"status": status})).await;
     }
 
-    /// Applies a workload with one pod on each of the nodes `idle`, `second` and `off`. Returns the paths of the workload and its three
+    /// Applies a workload with one pod on each of the nodes `idle`, `second` and `down`. Returns the paths of the workload and its three
     /// pods.
     async fn add_workload(&self, workload: &Value) -> Vec<String> {
         let mut paths = vec![self.server.apply(workload).await.unwrap()];
-        for node in ["idle", "second", "off"] {
+        for node in ["idle", "second", "down"] {
             let name = format!("{}-{node}", workload["metadata"]["name"].as_str().unwrap());
             let labels = &workload["spec"]["template"]["metadata"]["labels"];
             let pod = json!({
@@ -152,7 +153,7 @@ impl Cluster {
         paths
     }
 
-    /// Makes only the first `ready` pods of a workload from `add_workload` ready.
+    /// Sets the number of ready pods in a workload, and marks the remaining pods as unready. `paths` is the result of `add_workload`.
     async fn set_ready_pods(&self, paths: &[String], ready: usize) {
         let status = if paths[0].contains("/daemonsets/") {
             json!({"desiredNumberScheduled": 3, "currentNumberScheduled": 3, "updatedNumberScheduled": 2, "numberReady": ready})
@@ -170,8 +171,8 @@ impl Cluster {
         let status = readiness(true);
         let node =
             json!({"metadata": {"name": "idle", "labels": {"kubernetes.io/os": "linux"}}, "status": status});
-        succeed(&self.server.client, "POST", "/api/v1/nodes", &node).await;
-        succeed(
+        call_ok(&self.server.client, "POST", "/api/v1/nodes", &node).await;
+        call_ok(
             &self.server.client,
             "PATCH",
             "/api/v1/nodes/idle",
@@ -187,19 +188,19 @@ impl Cluster {
 #[case("KUBE_BIN", "pass  address-records")]
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn it_passes_with_working_components_or_none_and_fails_with_stopped_ones(
+async fn verify_passes_with_working_or_uninstalled_components_and_fails_with_stopped_components(
     #[case] server: &str,
     #[case] records: &str,
 ) {
     let cluster = Cluster::start(server, 1).await;
-    let ledger = cluster.ledger(&[]).await;
+    let ledger = cluster.start_ledger(&[]).await;
     let user = Some(USER);
     cluster
         .assert_command(user, "verify", 2, &["lacks the cluster-wide permission", "create namespaces"])
         .await;
     cluster.authorize_verifier().await;
     let working = ["pass  webhook", "pass  port-records", "the webhook filled a pool", records];
-    cluster.assert_command(user, ALLOCATION, 0, &working).await;
+    cluster.assert_command(user, ALLOCATION_STEPS, 0, &working).await;
 
     cluster.remove_replica().kill().await.unwrap();
     ledger.kill().await.unwrap();
@@ -209,7 +210,7 @@ async fn it_passes_with_working_components_or_none_and_fails_with_stopped_ones(
             user,
             stopped,
             1,
-            &["handled a create without one", "no record", "values of ServicePool"],
+            &["handled a create without the webhook", "no record", "values of ServicePool"],
         )
         .await;
 
@@ -224,7 +225,7 @@ async fn it_passes_with_working_components_or_none_and_fails_with_stopped_ones(
         "the ledger is not installed",
         "pass  dual-stack",
     ];
-    cluster.assert_command(user, ALLOCATION, 0, &without_components).await;
+    cluster.assert_command(user, ALLOCATION_STEPS, 0, &without_components).await;
 }
 
 #[tokio::test]
@@ -233,7 +234,12 @@ async fn verify_passes_with_a_dual_stack_default_and_fails_if_the_webhook_cannot
     let cluster = Cluster::start("KUBE_BIN", 1).await;
     cluster.default_to_dual_stack().await;
     cluster
-        .assert_command(None, ALLOCATION, 0, &["pass  dual-stack", "pass  health-check-port", "pass  pool"])
+        .assert_command(
+            None,
+            ALLOCATION_STEPS,
+            0,
+            &["pass  dual-stack", "pass  health-check-port", "pass  pool"],
+        )
         .await;
 
     let binding = "/apis/rbac.authorization.k8s.io/v1/namespaces/kube-system/rolebindings/service-webhook";
@@ -250,8 +256,9 @@ async fn probe_and_verify_pods_are_admitted_under_restricted_pod_security_and_a_
     cluster.add_idle_node().await;
     let limits = json!([{"type": "Container", "maxLimitRequestRatio": {"cpu": "1", "memory": "1"}}]);
     let range = json!({"metadata": {"name": "ratio"}, "spec": {"limits": limits}});
-    succeed(client, "POST", "/api/v1/namespaces/default/limitranges", &range).await;
-    succeed(client, "POST", &services("default"), &service("web", &json!({"ports": [{"port": 80}]}))).await;
+    call_ok(client, "POST", "/api/v1/namespaces/default/limitranges", &range).await;
+    call_ok(client, "POST", &services_path("default"), &service("web", &json!({"ports": [{"port": 80}]})))
+        .await;
     cluster
         .assert_command(
             None,
@@ -269,7 +276,7 @@ async fn probe_and_verify_pods_are_admitted_under_restricted_pod_security_and_a_
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_cluster_wide_pool_passes_but_a_wrong_flag_and_a_stopped_strict_webhook_fail() {
+async fn verify_passes_with_a_cluster_wide_pool_and_fails_with_a_wrong_flag_or_a_stopped_strict_webhook() {
     let cluster = Cluster::start("KUBE_BIN", 1).await;
     let pool = json!({
         "addresses": ["10.96.16.0/24"],
@@ -278,9 +285,14 @@ async fn a_cluster_wide_pool_passes_but_a_wrong_flag_and_a_stopped_strict_webhoo
         "fallback": "Forbidden",
     });
     cluster.configure(&json!({"failurePolicy": "Fail"})).await;
-    define(&cluster.server.client, "ServicePool", "all", pool).await;
+    create_object(&cluster.server.client, "ServicePool", "all", pool).await;
     cluster
-        .assert_command(None, ALLOCATION, 0, &["ServicePool all: allocated by the webhook", "pass  release"])
+        .assert_command(
+            None,
+            ALLOCATION_STEPS,
+            0,
+            &["ServicePool all: allocated by the webhook", "pass  release"],
+        )
         .await;
 
     let webhook = include_str!("../../../../manifests/webhook/deployment.yaml");
@@ -304,7 +316,7 @@ async fn a_cluster_wide_pool_passes_but_a_wrong_flag_and_a_stopped_strict_webhoo
     cluster.server.apply(&replaced).await.unwrap();
     let path = cluster.server.apply(&deployment).await.unwrap();
     deployment["status"] = json!({"replicas": 2, "updatedReplicas": 2, "readyReplicas": 2});
-    succeed(&cluster.server.client, "PUT", &format!("{path}/status"), &deployment).await;
+    call_ok(&cluster.server.client, "PUT", &format!("{path}/status"), &deployment).await;
     cluster.assert_command(None, "verify --steps=components", 0, &["2 of 2 pods ready"]).await;
 
     cluster.remove_replica().kill().await.unwrap();
@@ -317,9 +329,9 @@ async fn a_cluster_wide_pool_passes_but_a_wrong_flag_and_a_stopped_strict_webhoo
 async fn verify_fails_for_unready_pods_unless_their_node_is_down() {
     let cluster = Cluster::start("KUBE_BIN", 0).await;
     cluster.authorize_verifier().await;
-    for name in ["idle", "second", "off"] {
-        let node = json!({"metadata": {"name": name}, "status": readiness(name != "off")});
-        succeed(&cluster.server.client, "POST", "/api/v1/nodes", &node).await;
+    for name in ["idle", "second", "down"] {
+        let node = json!({"metadata": {"name": name}, "status": readiness(name != "down")});
+        call_ok(&cluster.server.client, "POST", "/api/v1/nodes", &node).await;
     }
     let (user, command) = (Some(USER), "verify --steps=components --timeout=1s");
     for manifest in [
@@ -352,7 +364,7 @@ async fn verify_fails_for_unready_pods_unless_their_node_is_down() {
     cluster.set_status(proxy, json!({"desiredNumberScheduled": 4})).await;
     cluster.assert_command(user, command, 1, &["and 1 not created"]).await;
 
-    // A DaemonSet's pod that keeps failing, and two rollouts whose pods cannot be created.
+    // Simulate a DaemonSet's pod that keeps failing, and two rollouts whose pods cannot be created.
     let apps = "/apis/apps/v1/namespaces/kube-system";
     cluster.set_status("/api/v1/namespaces/kube-system/pods/service-node-proxy-second", evicted).await;
     cluster.set_status(&format!("{apps}/deployments/service-ledger"), json!({"updatedReplicas": 0})).await;
@@ -383,7 +395,7 @@ async fn admission_policies_neither_fail_a_step_nor_hide_a_broken_component() {
         "has(object.metadata.labels) && 'team' in object.metadata.labels && object.spec.type == 'ClusterIP'";
     cluster.enforce("house-rules", rule).await;
     cluster
-        .assert_command(user, ALLOCATION, 2, &["house-rules", "--labels", " 0 failed", "skip  pool"])
+        .assert_command(user, ALLOCATION_STEPS, 2, &["house-rules", "--labels", " 0 failed", "skip  pool"])
         .await;
     let passed = [
         "pass  webhook",
@@ -393,10 +405,10 @@ async fn admission_policies_neither_fail_a_step_nor_hide_a_broken_component() {
         "pass  release",
         "rejected another (node ports were not tested)",
     ];
-    cluster.assert_command(user, &format!("{ALLOCATION} --labels=team=a"), 0, &passed).await;
+    cluster.assert_command(user, &format!("{ALLOCATION_STEPS} --labels=team=a"), 0, &passed).await;
 
     let second = json!({"metadata": {"name": "second"}, "spec": {"cidrs": ["10.200.0.0/24"]}});
-    succeed(&cluster.server.client, "POST", "/apis/networking.k8s.io/v1/servicecidrs", &second).await;
+    call_ok(&cluster.server.client, "POST", "/apis/networking.k8s.io/v1/servicecidrs", &second).await;
     let pool = "verify --steps=ranges,pool --pools --labels=team=a";
     cluster.assert_command(user, pool, 0, &["skip  pool", "several ServiceCIDRs"]).await;
 
@@ -407,5 +419,5 @@ async fn admission_policies_neither_fail_a_step_nor_hide_a_broken_component() {
     let stopped = "verify --steps=load-balancer,endpoint-health --labels=team=a --timeout=1s";
     cluster.assert_command(user, stopped, 1, &["0 passed, 2 failed"]).await;
     let webhook = "verify --steps=webhook --labels=team=a --timeout=1s";
-    cluster.assert_command(user, webhook, 1, &["handled an update without one"]).await;
+    cluster.assert_command(user, webhook, 1, &["handled an update without the webhook"]).await;
 }

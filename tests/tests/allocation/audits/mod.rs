@@ -1,4 +1,5 @@
-//! Tests the audit controllers on a lab that allocates nothing. Each finding must be reported once, and repaired if a repair is safe.
+//! Tests the audit controllers on a lab (our in-process API server) that allocates nothing. Each *finding* (an inconsistency, such as a
+//! cluster IP without an IPAddress) must be reported once, and repaired if a repair is safe.
 
 mod own_deletion;
 mod reports;
@@ -20,7 +21,7 @@ use service_controllers::leadership::Leadership;
 use service_controllers::ledger::IN_USE;
 use service_controllers::readiness::Readiness;
 use service_controllers::report::metrics::Metrics;
-use service_controllers::report::reconcile::Told;
+use service_controllers::report::reconcile::Listeners;
 use service_lab_apiserver::server::Portless;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -32,20 +33,20 @@ struct Cluster {
     _lab: Portless,
     client: Client,
     services: Api<Service>,
-    work: JoinHandle<()>,
+    controllers: JoinHandle<()>,
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.work.abort();
+        self.controllers.abort();
     }
 }
 
-fn cluster(controllers: &[Controller], repair: Repair) -> Cluster {
-    cluster_with_protection(controllers, repair, false)
+fn start_cluster(controllers: &[Controller], repair: Repair) -> Cluster {
+    start_with_protection(controllers, repair, false)
 }
 
-fn cluster_with_protection(controllers: &[Controller], repair: Repair, protect: bool) -> Cluster {
+fn start_with_protection(controllers: &[Controller], repair: Repair, protect: bool) -> Cluster {
     start_with_gauges(controllers, (repair, protect), Gauges::default())
 }
 
@@ -75,7 +76,7 @@ fn start_with_gauges(controllers: &[Controller], options: (Repair, bool), gauges
     start_on(open_lab(), crate::client, controllers, options, gauges)
 }
 
-/// Starts controllers with the client that `connect` returns for the lab.
+/// Starts controllers on `lab`. `connect` creates their client.
 fn start_on(
     lab: Portless,
     connect: impl FnOnce(&Portless) -> Client,
@@ -96,11 +97,11 @@ fn start_on(
         repair,
         protect,
         gauges,
-        told: Told::default(),
+        told: Listeners::default(),
         failures: Arc::default(),
     };
-    let work = tokio::spawn(allocation::start(client.clone(), settings, CancellationToken::new()));
-    Cluster { services: Api::namespaced(client.clone(), "default"), _lab: lab, client, work }
+    let controllers = tokio::spawn(allocation::start(client.clone(), settings, CancellationToken::new()));
+    Cluster { services: Api::namespaced(client.clone(), "default"), _lab: lab, client, controllers }
 }
 
 impl Cluster {
@@ -112,9 +113,9 @@ impl Cluster {
     /// Returns the reason and the object name of every Event, sorted.
     async fn events(&self) -> Vec<(String, String)> {
         let all = Api::<Event>::all(self.client.clone()).list(&ListParams::default()).await.unwrap();
-        let of =
+        let reason_and_name =
             |event: Event| (event.reason.unwrap_or_default(), event.involved_object.name.unwrap_or_default());
-        let mut all: Vec<_> = all.items.into_iter().map(of).collect();
+        let mut all: Vec<_> = all.items.into_iter().map(reason_and_name).collect();
         all.sort();
         all
     }
@@ -138,22 +139,22 @@ impl Cluster {
     }
 }
 
-fn node_port(ip: &str, port: u16) -> Value {
+fn node_port_spec(ip: &str, port: u16) -> Value {
     json!({"type": "NodePort", "clusterIP": ip, "ports": [{"port": 80, "nodePort": port}]})
 }
 
-fn address(ip: &str) -> Value {
+fn cluster_ip_spec(ip: &str) -> Value {
     json!({"type": "ClusterIP", "clusterIP": ip, "ports": [{"port": 80}]})
 }
 
 #[tokio::test]
 async fn a_missing_ip_address_is_recreated_and_reported_once() {
-    let cluster = cluster(&[Controller::Addresses], Repair::Safe);
-    cluster.create("a", address("10.96.0.5")).await;
+    let cluster = start_cluster(&[Controller::Addresses], Repair::Safe);
+    cluster.create("a", cluster_ip_spec("10.96.0.5")).await;
     let addresses: Api<IPAddress> = Api::all(cluster.client.clone());
     let get_ip_address =
         async |client: &Client| Api::<IPAddress>::all(client.clone()).get_opt("10.96.0.5").await.unwrap();
-    let created = cluster.until("the record", get_ip_address).await;
+    let created = cluster.until("the IPAddress", get_ip_address).await;
     assert_eq!(created.spec.parent_ref.name, "a");
     assert_eq!(created.labels()["ipaddress.kubernetes.io/managed-by"], "ipallocator.k8s.io");
     let reported = async |_: &Client| {
@@ -162,20 +163,20 @@ async fn a_missing_ip_address_is_recreated_and_reported_once() {
     cluster.until("the Event", reported).await;
     // A deleted IPAddress is recreated.
     addresses.delete("10.96.0.5", &DeleteParams::default()).await.unwrap();
-    cluster.until("the recreated record", get_ip_address).await;
+    cluster.until("the recreated IPAddress", get_ip_address).await;
     cluster.services.delete("a", &DeleteParams::default()).await.unwrap();
     let events = cluster.events().await;
-    let of_a = events.iter().filter(|(_, name)| name == "a").count();
-    assert!((1..=2).contains(&of_a), "{events:?}");
+    let events_about_a = events.iter().filter(|(_, name)| name == "a").count();
+    assert!((1..=2).contains(&events_about_a), "{events:?}");
 }
 
-/// This lab does not release the address when the update is stored. That imitates a kube-apiserver whose slow update had already released
-/// the address before the audit recreated the IPAddress.
+/// This imitates a slow update on kube-apiserver. The update releases the address, the audit recreates the IPAddress, and only then is the
+/// update stored. The audit must then delete the recreated IPAddress, because nothing else will.
 #[tokio::test]
-async fn a_repaired_record_is_released_without_an_event_once_the_update_is_stored() {
-    let cluster = cluster(&[Controller::Addresses], Repair::Safe);
+async fn a_repaired_ip_address_is_released_without_an_event_once_the_update_is_stored() {
+    let cluster = start_cluster(&[Controller::Addresses], Repair::Safe);
     let exists = async || cluster.names::<IPAddress>().await.contains(&"10.96.0.5".to_owned());
-    cluster.create("a", address("10.96.0.5")).await;
+    cluster.create("a", cluster_ip_spec("10.96.0.5")).await;
     cluster.until("the repair", async |_: &Client| exists().await.then_some(())).await;
     let external = Patch::Merge(json!({"spec": {"type": "ExternalName", "externalName": "example.com"}}));
     cluster.services.patch("a", &PatchParams::default(), &external).await.unwrap();
@@ -188,31 +189,31 @@ async fn a_repaired_record_is_released_without_an_event_once_the_update_is_store
 /// create succeeded.
 async fn try_to_take_address(cluster: &Cluster, tries: usize) -> usize {
     let addresses: Api<IPAddress> = Api::all(cluster.client.clone());
-    let theirs = json!({"metadata": {"name": "10.96.0.5"},
+    let gateway_address = json!({"metadata": {"name": "10.96.0.5"},
         "spec": {"parentRef": {"group": "example.com", "resource": "gateways", "namespace": "x", "name": "y"}}});
-    let theirs: IPAddress = serde_json::from_value(theirs).unwrap();
-    let mut won = 0;
+    let gateway_address: IPAddress = serde_json::from_value(gateway_address).unwrap();
+    let mut successes = 0;
     for _ in 0..tries {
         drop(addresses.delete("10.96.0.5", &DeleteParams::default()).await);
-        won += usize::from(addresses.create(&PostParams::default(), &theirs).await.is_ok());
+        successes += usize::from(addresses.create(&PostParams::default(), &gateway_address).await.is_ok());
         tokio::task::yield_now().await;
     }
-    won
+    successes
 }
 
 #[tokio::test]
 async fn protection_keeps_an_address_while_its_service_has_it() {
-    let cluster = cluster_with_protection(&[Controller::Addresses], Repair::Safe, true);
-    cluster.create("a", address("10.96.0.5")).await;
+    let cluster = start_with_protection(&[Controller::Addresses], Repair::Safe, true);
+    cluster.create("a", cluster_ip_spec("10.96.0.5")).await;
     let find = async || Api::<IPAddress>::all(cluster.client.clone()).get_opt("10.96.0.5").await.unwrap();
     let with_finalizer = async |_: &Client| find().await.filter(|entry| entry.finalizers() == [IN_USE]);
     let created = cluster.until("the finalizer", with_finalizer).await;
-    assert_eq!(try_to_take_address(&cluster, 100).await, 0, "no other client can take the value in between");
+    assert_eq!(try_to_take_address(&cluster, 100).await, 0, "another client took the protected address");
     let current = find().await.unwrap();
     assert_eq!(
         (current.uid(), current.metadata.deletion_timestamp.is_some()),
         (created.uid(), true),
-        "the object was not recreated"
+        "the original IPAddress should still exist and be terminating"
     );
     // The IPAddress is removed with its Service, which frees the address.
     cluster.services.delete("a", &DeleteParams::default()).await.unwrap();
@@ -222,11 +223,11 @@ async fn protection_keeps_an_address_while_its_service_has_it() {
 
 #[tokio::test]
 async fn without_protection_the_finalizer_is_removed_and_a_conflict_is_reported() {
-    let cluster = cluster(&[Controller::Addresses], Repair::Safe);
+    let cluster = start_cluster(&[Controller::Addresses], Repair::Safe);
     let with_finalizer = json!({"metadata": {"name": "10.96.0.5", "finalizers": [IN_USE, "example.com/other"]},
         "spec": {"parentRef": {"resource": "services", "namespace": "default", "name": "a"}}});
     let addresses: Api<IPAddress> = Api::all(cluster.client.clone());
-    cluster.create("a", address("10.96.0.5")).await;
+    cluster.create("a", cluster_ip_spec("10.96.0.5")).await;
     // The audit would create this IPAddress only after two seconds.
     addresses.create(&PostParams::default(), &serde_json::from_value(with_finalizer).unwrap()).await.unwrap();
     let finalizer_removed = async |_: &Client| {
@@ -234,12 +235,12 @@ async fn without_protection_the_finalizer_is_removed_and_a_conflict_is_reported(
         (entry.finalizers() == ["example.com/other"]).then_some(())
     };
     cluster.until("the removal of the finalizer", finalizer_removed).await;
-    let none = Patch::Merge(json!({"metadata": {"finalizers": null}}));
-    addresses.patch("10.96.0.5", &PatchParams::default(), &none).await.unwrap();
+    let clear_finalizers = Patch::Merge(json!({"metadata": {"finalizers": null}}));
+    addresses.patch("10.96.0.5", &PatchParams::default(), &clear_finalizers).await.unwrap();
     // The first create wins. Either the audit recreates the IPAddress, or it reports the conflict.
     if try_to_take_address(&cluster, 20).await == 0 {
         let recreated = async |_: &Client| addresses.get_opt("10.96.0.5").await.unwrap();
-        assert_eq!(cluster.until("the record", recreated).await.spec.parent_ref.name, "a");
+        assert_eq!(cluster.until("the IPAddress", recreated).await.spec.parent_ref.name, "a");
     } else {
         let reported = async |_: &Client| {
             let reported = ("ClusterIPAlreadyAllocated".to_owned(), "a".to_owned());
@@ -253,10 +254,10 @@ async fn without_protection_the_finalizer_is_removed_and_a_conflict_is_reported(
 
 #[tokio::test]
 async fn a_finding_without_a_safe_repair_is_only_reported() {
-    let cluster = cluster(&[Controller::Addresses], Repair::Safe);
+    let cluster = start_cluster(&[Controller::Addresses], Repair::Safe);
     let holder = json!({"metadata": {"name": "10.96.0.9"},
         "spec": {"parentRef": {"group": "example.com", "resource": "gateways", "namespace": "x", "name": "y"}}});
-    cluster.create("a", address("10.96.0.9")).await;
+    cluster.create("a", cluster_ip_spec("10.96.0.9")).await;
     let addresses: Api<IPAddress> = Api::all(cluster.client.clone());
     addresses.create(&PostParams::default(), &serde_json::from_value(holder).unwrap()).await.unwrap();
     let reported = async |_: &Client| {
@@ -269,13 +270,13 @@ async fn a_finding_without_a_safe_repair_is_only_reported() {
 
 #[tokio::test]
 async fn repair_mode_report_writes_only_events() {
-    let lab = lab_with_stray_service(node_port("10.96.0.5", 31000)).await;
+    let lab = lab_with_stray_service(node_port_spec("10.96.0.5", 31000)).await;
     let controllers = [Controller::Addresses, Controller::NodePorts];
     let cluster = start_on(lab, crate::client, &controllers, (Repair::Report, false), Gauges::default());
     let reported = async |_: &Client| {
         let events = cluster.events().await;
-        let of = |reason: &str| events.iter().any(|(r, name)| r == reason && name == "a");
-        (of("ClusterIPNotAllocated") && of("PortOutOfRange")).then_some(())
+        let has_event = |reason: &str| events.iter().any(|(actual, name)| actual == reason && name == "a");
+        (has_event("ClusterIPNotAllocated") && has_event("PortOutOfRange")).then_some(())
     };
     cluster.until("the Events", reported).await;
     assert_eq!(cluster.names::<IPAddress>().await, [] as [&str; 0]);
@@ -284,7 +285,7 @@ async fn repair_mode_report_writes_only_events() {
 
 #[tokio::test]
 async fn node_port_objects_follow_their_services() {
-    let cluster = cluster(&[Controller::NodePorts], Repair::Safe);
+    let cluster = start_cluster(&[Controller::NodePorts], Repair::Safe);
     let ports = json!([{"name": "dns", "port": 53, "protocol": "UDP", "nodePort": 30003}]);
     cluster
         .create(
@@ -293,19 +294,20 @@ async fn node_port_objects_follow_their_services() {
             "healthCheckNodePort": 30004, "ports": ports}),
         )
         .await;
-    let entry = async |name: &str| Api::<NodePort>::all(cluster.client.clone()).get_opt(name).await.unwrap();
-    let port = cluster.until("the record", async |_: &Client| entry("30003").await).await;
+    let get_node_port =
+        async |name: &str| Api::<NodePort>::all(cluster.client.clone()).get_opt(name).await.unwrap();
+    let port = cluster.until("the NodePort", async |_: &Client| get_node_port("30003").await).await;
     assert_eq!((port.spec.protocols, port.spec.port_names), (vec!["UDP".to_owned()], vec!["dns".to_owned()]));
-    cluster.until("the health check's NodePort", async |_: &Client| entry("30004").await).await;
+    cluster.until("the health check's NodePort", async |_: &Client| get_node_port("30004").await).await;
     let renamed =
         json!({"spec": {"ports": [{"name": "d", "port": 53, "protocol": "TCP", "nodePort": 30003}]}});
     cluster.services.patch("a", &PatchParams::default(), &Patch::Merge(renamed)).await.unwrap();
     let updated = async |_: &Client| {
-        entry("30003").await.filter(|p| p.spec.port_names == ["d"] && p.spec.protocols == ["TCP"])
+        get_node_port("30003").await.filter(|p| p.spec.port_names == ["d"] && p.spec.protocols == ["TCP"])
     };
-    cluster.until("the update of the record", updated).await;
+    cluster.until("the update of the NodePort", updated).await;
     Api::<NodePort>::all(cluster.client.clone()).delete("30003", &DeleteParams::default()).await.unwrap();
-    cluster.until("the recreated record", async |_: &Client| entry("30003").await).await;
+    cluster.until("the recreated NodePort", async |_: &Client| get_node_port("30003").await).await;
     let reported = async |_: &Client| {
         let events = cluster.events().await;
         (events == [("PortNotAllocated".to_owned(), "a".to_owned())]).then_some(())
@@ -317,12 +319,12 @@ async fn node_port_objects_follow_their_services() {
             cluster.names::<NodePort>().await.is_empty().then_some(())
         })
         .await;
-    assert_eq!(cluster.events().await.len(), 1, "no other Event is emitted");
+    assert_eq!(cluster.events().await.len(), 1, "deleting the Service should cause no Event");
 }
 
 #[tokio::test]
 async fn deleting_a_range_is_blocked_while_its_ports_are_allocated() {
-    let cluster = cluster(&[Controller::PortRanges, Controller::NodePorts], Repair::Safe);
+    let cluster = start_cluster(&[Controller::PortRanges, Controller::NodePorts], Repair::Safe);
     let ranges: Api<NodePortRange> = Api::all(cluster.client.clone());
     let range = json!({"metadata": {"name": "more"}, "spec": {"firstPort": 31000, "lastPort": 31009}});
     ranges.create(&PostParams::default(), &serde_json::from_value(range).unwrap()).await.unwrap();
@@ -369,7 +371,7 @@ async fn deleting_a_range_is_blocked_while_its_ports_are_allocated() {
 
 #[tokio::test]
 async fn a_full_range_gets_one_event() {
-    let cluster = cluster(&[Controller::PortRanges], Repair::Safe);
+    let cluster = start_cluster(&[Controller::PortRanges], Repair::Safe);
     let ranges: Api<NodePortRange> = Api::all(cluster.client.clone());
     for (name, first, role) in [("more", 31000, "Dynamic"), ("fixed", 31010, "StaticOnly")] {
         let range = json!({"metadata": {"name": name},
@@ -390,12 +392,12 @@ async fn a_full_range_gets_one_event() {
         (ports.upper.free + ports.lower.free == 0).then_some(())
     };
     cluster.until("the status", full).await;
-    assert_eq!(cluster.events().await.len(), 1, "nothing is chosen from a range of static ports");
+    assert_eq!(cluster.events().await.len(), 1, "a full StaticOnly range should get no Event");
 }
 
 #[tokio::test]
 async fn overlapping_ranges_are_reported_and_invalid_ones_rejected() {
-    let cluster = cluster(&[Controller::PortRanges], Repair::Safe);
+    let cluster = start_cluster(&[Controller::PortRanges], Repair::Safe);
     let ranges: Api<NodePortRange> = Api::all(cluster.client.clone());
     let range = |name: &str, first: i32, last: i32| -> NodePortRange {
         serde_json::from_value(
@@ -415,14 +417,14 @@ async fn overlapping_ranges_are_reported_and_invalid_ones_rejected() {
         (1, 70000, "spec.lastPort"),
         (-4, 4, "spec.firstPort"),
     ] {
-        let error = ranges.create(&PostParams::default(), &range("absurd", first, last)).await.unwrap_err();
+        let error = ranges.create(&PostParams::default(), &range("invalid", first, last)).await.unwrap_err();
         assert!(error.to_string().contains(field), "{error}");
     }
 }
 
 /// A client that finds no CRDs until `crds_installed` is set.
 fn without_crds(lab: &Portless, crds_installed: &Arc<AtomicBool>) -> Client {
-    let (router, crds_installed) = (lab.trusting(), Arc::clone(crds_installed));
+    let (router, crds_installed) = (crate::unauthenticated_router(lab), Arc::clone(crds_installed));
     let service = tower::service_fn(move |mut request: http::Request<kube::client::Body>| {
         let (router, crds_installed) = (router.clone(), crds_installed.load(Ordering::Relaxed));
         async move {
@@ -440,7 +442,7 @@ fn without_crds(lab: &Portless, crds_installed: &Arc<AtomicBool>) -> Client {
 async fn audits_run_without_the_crds_and_use_them_once_installed() {
     let crds_installed = Arc::new(AtomicBool::new(false));
     let cluster = start_on(
-        lab_with_stray_service(node_port("10.96.0.5", 31000)).await,
+        lab_with_stray_service(node_port_spec("10.96.0.5", 31000)).await,
         |lab| without_crds(lab, &crds_installed),
         &[Controller::Addresses, Controller::NodePorts, Controller::Pools, Controller::PortRanges],
         (Repair::Safe, false),
@@ -451,7 +453,7 @@ async fn audits_run_without_the_crds_and_use_them_once_installed() {
     cluster.create("b", valid_spec).await;
     let created =
         async |client: &Client| Api::<IPAddress>::all(client.clone()).get_opt("10.96.0.5").await.unwrap();
-    cluster.until("the record", created).await;
+    cluster.until("the IPAddress", created).await;
     let reported = async |_: &Client| {
         cluster.events().await.contains(&("PortOutOfRange".to_owned(), "a".to_owned())).then_some(())
     };
@@ -479,24 +481,25 @@ async fn until_event_message(cluster: &Cluster, reason: &str, name: &str) -> Str
 
 #[tokio::test]
 async fn a_pool_reports_its_usage_and_largest_users() {
-    let cluster = cluster(&[Controller::Pools], Repair::Safe);
+    let cluster = start_cluster(&[Controller::Pools], Repair::Safe);
     let pools: Api<ServicePool> = Api::all(cluster.client.clone());
     let pool = json!({"metadata": {"name": "gold"}, "spec": {"addresses": ["10.96.0.128/28"]}});
     pools.create(&PostParams::default(), &serde_json::from_value(pool).unwrap()).await.unwrap();
-    let others: Api<Service> = Api::namespaced(cluster.client.clone(), "kube-system");
-    let outside = json!({"metadata": {"name": "nowhere"}, "spec": {"addresses": ["10.97.0.0/29"]}});
+    let system_services: Api<Service> = Api::namespaced(cluster.client.clone(), "kube-system");
+    let outside = json!({"metadata": {"name": "outside-ranges"}, "spec": {"addresses": ["10.97.0.0/29"]}});
     pools.create(&PostParams::default(), &serde_json::from_value(outside).unwrap()).await.unwrap();
     let condition = async |name: &str, kind: &str| {
         let status = pools.get(name).await.unwrap().status?;
         status.conditions.into_iter().find(|c| c.type_ == kind)
     };
-    let outside =
-        async |_: &Client| condition("nowhere", "Ready").await.filter(|c| c.reason == "OutsideOfRanges");
+    let outside = async |_: &Client| {
+        condition("outside-ranges", "Ready").await.filter(|c| c.reason == "OutsideOfRanges")
+    };
     cluster.until("the OutsideOfRanges condition", outside).await;
     let fill = async |numbers: std::ops::Range<usize>| {
         for i in numbers {
-            let services = if i < 3 { &others } else { &cluster.services };
-            let object = json!({"metadata": {"name": format!("s{i}")}, "spec": address(&format!("10.96.0.{}", 128 + i))});
+            let services = if i < 3 { &system_services } else { &cluster.services };
+            let object = json!({"metadata": {"name": format!("s{i}")}, "spec": cluster_ip_spec(&format!("10.96.0.{}", 128 + i))});
             services.create(&PostParams::default(), &serde_json::from_value(object).unwrap()).await.unwrap();
         }
     };
@@ -505,29 +508,22 @@ async fn a_pool_reports_its_usage_and_largest_users() {
         let ipv4 = pools.get("gold").await.unwrap().status?.v4?;
         (ipv4.upper.used + ipv4.lower.used == 12).then_some(())
     };
-    cluster.until("the usage of three quarters", used).await;
+    cluster.until("12 of 16 addresses to be used", used).await;
     assert_eq!(condition("gold", "Filling").await.unwrap().status, "False");
-    for (upto, reason, expected_message) in [
+    for (new_services, reason, expected_message) in [
         (
-            13,
+            12..13,
             "EightyPercentUsed",
             "13 of 16 IPv4 addresses are used; largest users: default (10), kube-system (3)",
         ),
         (
-            15,
+            13..15,
             "NinetyPercentUsed",
             "15 of 16 IPv4 addresses are used; largest users: default (12), kube-system (3)",
         ),
-        (16, "Full", "16 of 16 IPv4 addresses are used; largest users: default (13), kube-system (3)"),
+        (15..16, "Full", "16 of 16 IPv4 addresses are used; largest users: default (13), kube-system (3)"),
     ] {
-        fill(if upto == 13 {
-            12..13
-        } else if upto == 15 {
-            13..15
-        } else {
-            15..16
-        })
-        .await;
+        fill(new_services).await;
         assert_eq!(until_event_message(&cluster, reason, "gold").await, expected_message);
         let condition = async |_: &Client| condition("gold", "Filling").await.filter(|c| c.reason == reason);
         let condition = cluster.until(reason, condition).await;
@@ -540,6 +536,6 @@ async fn a_pool_reports_its_usage_and_largest_users() {
     let largest: Vec<(&str, i64)> =
         status.largest_users.iter().map(|user| (user.namespace.as_str(), user.values)).collect();
     assert_eq!(largest, [("default", 13), ("kube-system", 3)]);
-    let of_gold = cluster.events().await.iter().filter(|(_, name)| name == "gold").count();
-    assert_eq!(of_gold, 3, "each level is reported once");
+    let events_about_gold = cluster.events().await.iter().filter(|(_, name)| name == "gold").count();
+    assert_eq!(events_about_gold, 3, "each usage threshold should be reported once");
 }

@@ -1,4 +1,5 @@
-//! A Service takes its node port again while the ledger's deletion of the NodePort is in flight.
+//! Tests a race in the ledger (the audit controllers). A Service releases its node port, so the ledger deletes the NodePort object. While
+//! that deletion is in flight, the Service takes the same port again.
 
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
@@ -11,9 +12,10 @@ use tokio::process::Command;
 use super::*;
 use crate::{client, lab, service};
 
-/// Serves a lab, and blocks every DELETE request until `open` is cancelled.
+/// Serves a lab (our in-process API server), and blocks every DELETE request until `open` is cancelled.
 struct Gate {
     url: String,
+    /// Cancelled when the first DELETE request arrives.
     reached: CancellationToken,
     open: CancellationToken,
 }
@@ -34,7 +36,9 @@ impl Gate {
                 next.run(request).await
             }
         };
-        tokio::spawn(axum::serve(listener, lab.trusting().layer(from_fn(hold))).into_future());
+        tokio::spawn(
+            axum::serve(listener, crate::unauthenticated_router(lab).layer(from_fn(hold))).into_future(),
+        );
         gate
     }
 }
@@ -77,7 +81,7 @@ async fn a_node_port_that_the_ledger_deleted_is_recreated_without_an_event() {
     gate.open.cancel();
     eventually("a new NodePort", async || uid_of(30005).await.filter(|uid| *uid != first)).await;
 
-    // A deletion by another client is still reported. Any Event about `web` would have been emitted before the Event about this deletion.
+    // A deletion by another client still causes an Event. If the ledger had emitted an Event about `web`, that Event would arrive first.
     ports.delete("30006", &DeleteParams::default()).await.unwrap();
     let events: Api<Event> = Api::all(client(&lab));
     let reported = eventually("the marker's Event", async || {

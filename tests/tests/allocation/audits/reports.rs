@@ -1,7 +1,10 @@
-//! Tests how the audits report findings: in Events, in gauges or not at all, depending on `--repair`. Also tests what they report after the
-//! ranges change.
+//! Tests how the audit controllers report *findings*: inconsistencies such as a cluster IP without an IPAddress. A finding is counted in a
+//! gauge and, depending on `--repair`, also causes an Event. This file also tests what is reported after the ranges change.
 
-#![allow(clippy::default_trait_access, reason = "the registry's crate is none of this one's dependencies")]
+#![allow(
+    clippy::default_trait_access,
+    reason = "this crate does not depend on the crate that defines the registry type"
+)]
 
 use std::collections::BTreeSet;
 
@@ -22,9 +25,9 @@ async fn repair_mode_off_counts_findings_without_events_or_writes() {
     let mut registry = Default::default();
     let gauges = Gauges::register(&mut registry);
     let controllers = [Controller::Addresses, Controller::NodePorts];
-    let lab = lab_with_stray_service(node_port("10.96.0.5", 31000)).await;
+    let lab = lab_with_stray_service(node_port_spec("10.96.0.5", 31000)).await;
     let cluster = start_on(lab, crate::client, &controllers, (Repair::Off, false), gauges);
-    cluster.create("b", node_port("10.96.0.6", 30005)).await;
+    cluster.create("b", node_port_spec("10.96.0.6", 30005)).await;
     let counted = async |_: &Client| {
         let for_reason = |reason: &str| {
             series_value(
@@ -81,7 +84,7 @@ async fn every_documented_series_is_exported() {
         let text = exposition(&registry).unwrap();
         documented.iter().all(|name| text.contains(&format!("# HELP {name} "))).then_some(())
     };
-    cluster.until("all of them", all_exported).await;
+    cluster.until("all documented series", all_exported).await;
 }
 
 /// A valid Service is left outside the ranges if its range is deleted without the finalizer.
@@ -98,12 +101,12 @@ async fn deleting_a_range_reports_the_services_left_outside() {
     let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True", "reason": "", "message": "",
         "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
     cidrs.patch_status("more", &PatchParams::default(), &Patch::Merge(ready)).await.unwrap();
-    cluster.create("a", node_port("10.97.0.5", 31004)).await;
+    cluster.create("a", node_port_spec("10.97.0.5", 31004)).await;
     let node_port_exists = async |_: &Client| (cluster.names::<NodePort>().await == ["31004"]).then_some(());
-    cluster.until("the record", node_port_exists).await;
+    cluster.until("the NodePort", node_port_exists).await;
     let ip_address_exists =
         async |_: &Client| Api::<IPAddress>::all(cluster.client.clone()).get_opt("10.97.0.5").await.unwrap();
-    cluster.until("the other record", ip_address_exists).await;
+    cluster.until("the IPAddress", ip_address_exists).await;
     ranges.delete("more", &DeleteParams::default()).await.unwrap();
     cidrs.delete("more", &DeleteParams::default()).await.unwrap();
     let reported = async |_: &Client| {
@@ -125,7 +128,7 @@ async fn deleting_a_range_reports_the_services_left_outside() {
 #[tokio::test]
 async fn a_problem_that_two_controllers_find_gets_one_event() {
     let controllers = [Controller::Allocation, Controller::Addresses];
-    let lab = lab_with_stray_service(address("10.97.0.5")).await;
+    let lab = lab_with_stray_service(cluster_ip_spec("10.97.0.5")).await;
     let cluster = start_on(lab, crate::client, &controllers, (Repair::Safe, false), Gauges::default());
     let reported = async |_: &Client| {
         let events = cluster.events().await;
@@ -139,7 +142,7 @@ async fn a_problem_that_two_controllers_find_gets_one_event() {
 }
 
 #[tokio::test]
-async fn values_are_not_free_until_their_reservation_or_cool_down_expires() {
+async fn addresses_are_not_free_until_their_reservation_or_cool_down_expires() {
     let mut registry = Default::default();
     let cluster =
         start_with_gauges(&[Controller::Pools], (Repair::Safe, false), Gauges::register(&mut registry));
@@ -148,15 +151,16 @@ async fn values_are_not_free_until_their_reservation_or_cool_down_expires() {
     let pool = json!({"metadata": {"name": "gold"},
         "spec": {"addresses": ["10.96.0.128/31"], "coolDownSeconds": 600, "reservations": [reservation]}});
     pools.create(&PostParams::default(), &serde_json::from_value(pool).unwrap()).await.unwrap();
-    let filling_with = async |used: i64, free: i64| {
+    let filling_condition_if_usage_is = async |used: i64, free: i64| {
         let status = pools.get("gold").await.unwrap().status?;
         status.v4.filter(|bands| (bands.upper.used, bands.upper.free) == (used, free))?;
         status.conditions.into_iter().find(|condition| condition.type_ == "Filling")
     };
-    cluster.create("a", address("10.96.0.129")).await;
-    cluster.until("the allocation", async |_: &Client| filling_with(1, 0).await).await;
+    cluster.create("a", cluster_ip_spec("10.96.0.129")).await;
+    cluster.until("the allocation", async |_: &Client| filling_condition_if_usage_is(1, 0).await).await;
     cluster.services.delete("a", &DeleteParams::default()).await.unwrap();
-    let full = cluster.until("the cool-down", async |_: &Client| filling_with(0, 0).await).await;
+    let full =
+        cluster.until("the cool-down", async |_: &Client| filling_condition_if_usage_is(0, 0).await).await;
     assert_eq!(full.reason, "Full");
     assert!(full.message.contains("with 1 reserved and 1 cooling down"), "{}", full.message);
     for (state, count) in [("used", 0), ("free", 0), ("reserved", 1), ("cooling", 1)] {
@@ -169,6 +173,10 @@ async fn values_are_not_free_until_their_reservation_or_cool_down_expires() {
     reservation["until"] = json!(format!("{soon:.0}"));
     let shorter = Patch::Merge(json!({"spec": {"coolDownSeconds": 5, "reservations": [reservation]}}));
     pools.patch("gold", &PatchParams::default(), &shorter).await.unwrap();
-    let empty = cluster.until("both ends", async |_: &Client| filling_with(0, 2).await).await;
+    let empty = cluster
+        .until("the end of the reservation and the cool-down", async |_: &Client| {
+            filling_condition_if_usage_is(0, 2).await
+        })
+        .await;
     assert_eq!(empty.reason, "EnoughLeft");
 }

@@ -1,5 +1,6 @@
-//! Sends one seeded sequence of requests to a lab in each allocation mode, and compares the rejections, the settled Services
-//! and their IPAddress and NodePort objects. `MODE_SEEDS` selects the seeds, as a count or a range.
+//! Sends the same random requests to two *labs* (instances of our own API server). The `transaction` lab allocates when it stores a
+//! Service, and the `reconcile` lab leaves the allocation to a controller. The test compares the rejections, the final Services and their
+//! IPAddress and NodePort objects. `MODE_SEEDS` selects the seeds, as a count or a range.
 //!
 //! The controller is paused for a few requests at a time. Those requests therefore run into Services that still wait for an address or a
 //! node port (a "value"), and into values that the controller has not released yet.
@@ -37,7 +38,7 @@ static VALUE: LazyLock<Regex> =
 
 /// Returns a placeholder for the range or pool from which an address or port was chosen at random.
 ///
-/// Returns `None` for a value outside the upper bands, because a client must have requested that value explicitly.
+/// Random choices come only from the upper part of a range. Any other value was requested explicitly, so this function returns `None`.
 fn range_placeholder(value: &str) -> Option<&'static str> {
     match pools::Value::parse(value)? {
         pools::Value::Address(IpAddr::V4(address)) => match address.octets()[3] {
@@ -52,7 +53,7 @@ fn range_placeholder(value: &str) -> Option<&'static str> {
     }
 }
 
-/// Returns the JSON text with each randomly chosen address or port replaced by the placeholder that `range_placeholder` returns for it.
+/// Converts `json` to text, and replaces each randomly chosen address or port with its `range_placeholder`.
 fn masked(json: &Value) -> String {
     let replace = |found: &Captures<'_>| range_placeholder(&found[0]).unwrap_or(&found[0]).to_owned();
     VALUE.replace_all(&json.to_string(), replace).into_owned()
@@ -102,9 +103,9 @@ struct Labs {
     controller: JoinHandle<()>,
     /// The controller's requests wait while this is false.
     may_run: watch::Sender<bool>,
-    /// The Services of the lab `transaction`.
+    /// The Services of the `transaction` lab.
     stored: BTreeMap<String, Value>,
-    /// The Services that are waiting for a value in the lab `reconcile`.
+    /// The Services that are waiting for a value in the `reconcile` lab.
     pending: BTreeSet<&'static str>,
     /// The Services that have released an address since the controller last ran.
     releasing: BTreeSet<&'static str>,
@@ -118,7 +119,7 @@ struct Tally {
     accepted: usize,
     accepted_while_pending: usize,
     same_rejection: usize,
-    /// Rejections whose message could not be compared.
+    /// Rejections that have the same status code in both labs, but different messages.
     same_code: usize,
 }
 
@@ -132,7 +133,7 @@ impl Labs {
         define_rules(&reconcile).await;
 
         let (may_run, gate) = watch::channel(true);
-        let router = reconcile.server.trusting();
+        let router = crate::unauthenticated_router(&reconcile.server);
         let gated = tower::service_fn(move |request: http::Request<Body>| {
             let (mut gate, router) = (gate.clone(), router.clone());
             async move {
@@ -181,14 +182,15 @@ impl Labs {
         self.releasing.clear();
     }
 
-    /// Whether the result of an update is documented to depend on whether the controller has run.
+    /// Whether this update has a different result before and after the controller has run. These cases are documented.
     fn depends_on_timing(&self, request: &Request) -> bool {
         let sets = |field: &str| request.spec.get(field).is_some();
-        // A pending Service can still request a value that would be immutable once allocated. It also has no node ports to keep when an
-        // update turns off `allocateLoadBalancerNodePorts`.
-        let needs_values =
+        // While a Service waits for its values, an update can still set fields that become immutable after the allocation. And if the
+        // update turns off `allocateLoadBalancerNodePorts`, the waiting Service has no node ports that it could keep.
+        let value_dependent_fields =
             ["clusterIP", "clusterIPs", "healthCheckNodePort", "allocateLoadBalancerNodePorts"];
-        let affects_pending = self.pending.contains(request.name) && needs_values.into_iter().any(sets);
+        let affects_pending =
+            self.pending.contains(request.name) && value_dependent_fields.into_iter().any(sets);
         // If a Service needs an address again, it gets its previous address back as long as the controller has not released that address.
         let affects_releasing = self.releasing.contains(request.name);
         !matches!(request.verb, Verb::Create | Verb::Delete) && (affects_pending || affects_releasing)
@@ -213,14 +215,14 @@ impl Labs {
         } else if masked(&expected) == masked(&actual) {
             tally.same_rejection += 1;
         } else {
-            // The messages may differ only because the lab `reconcile` cannot quote an address or port that it has not allocated yet.
+            // The messages may differ only because the `reconcile` lab cannot quote an address or port that it has not allocated yet.
             let quotes_missing_value = was_pending || self.quotes_new_choice(name, &expected);
             assert!(code == StatusCode::UNPROCESSABLE_ENTITY && quotes_missing_value, "{}", report());
             tally.same_code += 1;
         }
     }
 
-    /// Whether a rejection quotes an address or port that the lab `transaction` chose while it handled the rejected request.
+    /// Whether a rejection quotes an address or port that the `transaction` lab chose while it handled the rejected request.
     fn quotes_new_choice(&self, name: &str, status: &Value) -> bool {
         let stored = self.stored.get(name).map(values).unwrap_or_default();
         let quoted = VALUE.find_iter(status["message"].as_str().unwrap());
@@ -229,7 +231,7 @@ impl Labs {
             .any(|value| range_placeholder(&value).is_some() && !stored.contains(&value))
     }
 
-    /// Records an accepted write, given the responses of both labs.
+    /// Records an accepted write. `allocated` is the `transaction` lab's response, and `deferred` is the `reconcile` lab's response.
     fn record(&mut self, request: &Request, allocated: Value, deferred: &Value) {
         let name = request.name;
         self.pending.remove(name);

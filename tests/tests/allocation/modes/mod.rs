@@ -1,5 +1,5 @@
-//! Tests that a lab with `--allocation=reconcile` and the allocation controller gives the same responses as a lab that allocates in the
-//! transaction that stores the Service.
+//! Tests that the lab (our own API server) gives the same responses in both allocation modes. In the mode `transaction`, the lab allocates
+//! in the transaction that stores the Service. In the mode `reconcile`, the allocation controller allocates afterwards.
 
 mod comparison;
 mod pending;
@@ -51,14 +51,14 @@ impl Lab {
     }
 
     /// Sends a JSON request that must succeed.
-    async fn succeed(&self, method: &str, path: &str, body: &Value) -> Value {
+    async fn call_ok(&self, method: &str, path: &str, body: &Value) -> Value {
         let (code, response) = self.call(method, path, "application/json", body).await;
         assert!(code.is_success(), "{method} {path}: {response}");
         response
     }
 
     async fn list(&self, path: &str) -> Vec<Value> {
-        self.succeed("GET", path, &Value::Null).await["items"].as_array().unwrap().clone()
+        self.call_ok("GET", path, &Value::Null).await["items"].as_array().unwrap().clone()
     }
 
     /// Sends a request for a Service. Each verb has its own field manager.

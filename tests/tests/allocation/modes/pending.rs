@@ -1,4 +1,7 @@
-//! Single requests to a lab with `--allocation=reconcile`, before and after the controller has run.
+//! Tests single requests to a lab (our own API server) with `--allocation=reconcile`, before and after the allocation controller has run.
+//!
+//! A *value* is a cluster IP or a node port, and its *record* is an IPAddress or NodePort object. A Service is *pending* until the
+//! controller has allocated its values.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -7,7 +10,7 @@ use service_lab_apiserver::registry::Allocation;
 
 use super::requests::{Request, Verb, define_rules};
 use super::{CRDS, DUAL_STACK, Lab, SERVICES};
-use crate::stored::settled;
+use crate::stored::wait_until_consistent;
 
 fn lab(allocation: Allocation) -> Lab {
     Lab::new(allocation, &DUAL_STACK, PortSharing::WithinService)
@@ -15,8 +18,8 @@ fn lab(allocation: Allocation) -> Lab {
 
 /// Runs the controller until every Service has its cluster IPs and node ports.
 async fn allocate(lab: &Lab) {
-    let controller = crate::lead(lab.client.clone());
-    settled(&lab.client).await;
+    let controller = crate::start_leader(lab.client.clone());
+    wait_until_consistent(&lab.client).await;
     controller.abort();
 }
 
@@ -58,7 +61,7 @@ fn local_load_balancer(number: i32, health_check: i32) -> Value {
 #[case::port_of_a_gateway(node_port(30012), "spec.ports[0].nodePort")]
 #[case::health_check_out_of_range(local_load_balancer(0, 80), "spec.healthCheckNodePort")]
 #[case::health_check_on_its_node_port(local_load_balancer(30001, 30001), "spec.healthCheckNodePort")]
-#[case::one_port_for_two_numbers(
+#[case::one_node_port_for_two_service_ports(
     json!({"type": "NodePort", "ports": [
         {"name": "a", "port": 80, "nodePort": 30001}, {"name": "b", "port": 81, "protocol": "UDP", "nodePort": 30001},
     ]}),
@@ -70,7 +73,10 @@ fn local_load_balancer(number: i32, health_check: i32) -> Value {
 #[case::terminating_range(json!({"clusterIP": "10.200.0.5"}), "spec.clusterIPs")]
 #[case::reserved_address(json!({"clusterIP": "10.96.0.9"}), "spec.clusterIPs")]
 #[tokio::test]
-async fn create_rejects_a_bad_request_as_a_transaction_does(#[case] spec: Value, #[case] field: &str) {
+async fn create_rejects_a_bad_request_with_the_same_message_in_both_modes(
+    #[case] spec: Value,
+    #[case] field: &str,
+) {
     let mut messages = Vec::new();
     for lab in [lab(Allocation::Transaction), lab(Allocation::Reconcile)] {
         define_rules(&lab).await;
@@ -84,7 +90,7 @@ async fn create_rejects_a_bad_request_as_a_transaction_does(#[case] spec: Value,
 async fn create_is_accepted_although_no_port_is_free() {
     let lab = lab(Allocation::Reconcile);
     let spec = json!({"firstPort": 30000, "lastPort": 30199, "role": "Excluded"});
-    lab.succeed(
+    lab.call_ok(
         "POST",
         &format!("{CRDS}/nodeportranges"),
         &json!({"metadata": {"name": "all"}, "spec": spec}),
@@ -113,7 +119,7 @@ async fn create_can_request_released_values_whose_records_still_exist(#[case] re
     }
     accept(&lab, Verb::Create, "b", spec).await;
     allocate(&lab).await;
-    let record = lab.succeed("GET", &format!("{CRDS}/nodeports/30002"), &Value::Null).await;
+    let record = lab.call_ok("GET", &format!("{CRDS}/nodeports/30002"), &Value::Null).await;
     assert_eq!(record["spec"]["parentRef"]["name"], "b");
 }
 
@@ -153,29 +159,29 @@ async fn update_of_a_pending_service_may_request_only_valid_values() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn apply_pins_a_node_port_that_the_controller_chose() {
+async fn apply_can_replace_a_node_port_that_the_controller_chose() {
     let lab = lab(Allocation::Reconcile);
     let spec = json!({"type": "NodePort", "ipFamilyPolicy": "RequireDualStack", "clusterIP": ""});
     let pending = accept(&lab, Verb::Apply, "a", spec.clone()).await;
     allocate(&lab).await;
-    let allocated = lab.succeed("GET", &format!("{SERVICES}/a"), &Value::Null).await;
+    let allocated = lab.call_ok("GET", &format!("{SERVICES}/a"), &Value::Null).await;
     assert_eq!(allocated["metadata"]["managedFields"], pending["metadata"]["managedFields"]);
-    let pinned = accept(&lab, Verb::Apply, "a", node_port(30011)).await;
-    assert_eq!(pinned["spec"]["ports"][0]["nodePort"], 30011);
+    let replaced = accept(&lab, Verb::Apply, "a", node_port(30011)).await;
+    assert_eq!(replaced["spec"]["ports"][0]["nodePort"], 30011);
 }
 
-/// Release 0.5.0 stored the controller in `managedFields` as the owner of the addresses and ports that it chose.
+/// In a Service that was stored by release 0.5.0, `managedFields` lists the controller as the owner of the allocated addresses and ports.
 #[tokio::test(start_paused = true)]
 async fn apply_does_not_conflict_with_an_old_managed_fields_entry_of_the_controller() {
     let (lab, path) = (lab(Allocation::Reconcile), format!("{SERVICES}/a"));
     accept(&lab, Verb::Apply, "a", json!({"type": "NodePort"})).await;
     allocate(&lab).await;
-    let mut service = lab.succeed("GET", &path, &Value::Null).await;
+    let mut service = lab.call_ok("GET", &path, &Value::Null).await;
     service["metadata"]["managedFields"].as_array_mut().unwrap().push(json!({
         "manager": "service-allocation-controller", "operation": "Update", "apiVersion": "v1", "fieldsType": "FieldsV1",
         "fieldsV1": {"f:spec": {"f:ports": {r#"k:{"port":80,"protocol":"TCP"}"#: {"f:nodePort": {}}}}},
     }));
     let managers = |service: Value| service["metadata"]["managedFields"].as_array().unwrap().len();
-    assert_eq!(managers(lab.succeed("PUT", &path, &service).await), 2);
+    assert_eq!(managers(lab.call_ok("PUT", &path, &service).await), 2);
     assert_eq!(managers(accept(&lab, Verb::Apply, "a", node_port(30011)).await), 1);
 }

@@ -1,6 +1,7 @@
 //! Generates valid and invalid requests for a few Services, and defines the ranges and pools that restrict those requests.
 //!
-//! Requested values are never in an upper band or in the free part of a pool, so they cannot collide with a random choice.
+//! The allocator chooses at random from the upper part of a range or from the free part of a pool. No request specifies an address or port
+//! from those parts, so a request cannot collide with a random choice.
 
 use rand::RngExt as _;
 use rand::rngs::StdRng;
@@ -9,12 +10,12 @@ use serde_json::{Value, json};
 
 use super::{CRDS, Lab, NETWORKING};
 
-/// The only member of the ServicePool `gold`.
+/// The only Service that the ServicePool `gold` selects.
 const POOL_MEMBER: &str = "gold";
-/// The only Service that uses one port number for two protocols. It is never updated, because the two modes would differ.
+/// The only Service that uses one port number for two protocols. It is never updated, because the two allocation modes would differ.
 ///
-/// If an update adds such a pair of ports, a transaction allocates two node ports. The controller cannot distinguish that update from a
-/// create, so it allocates one node port for both.
+/// If an update adds such a pair of ports, the mode `transaction` allocates two node ports. In the mode `reconcile`, the controller cannot
+/// distinguish that update from a create, so it allocates one node port for both.
 const DNS: &str = "dns";
 const NAMES: [&str; 6] = ["a", "b", "c", "d", POOL_MEMBER, DNS];
 
@@ -42,17 +43,17 @@ const INVALID_PORTS: [i32; 7] = [
     22, 70000, -1,
 ];
 
-/// Creates the ranges, pools and allocations that make the entries of `INVALID_ADDRESSES` and `INVALID_PORTS` invalid.
+/// Creates ranges, pools and allocations, so that a request for an entry of `INVALID_ADDRESSES` or `INVALID_PORTS` is rejected.
 pub(super) async fn define_rules(lab: &Lab) {
     let create = async |prefix: &str, resource: &str, name: &str, spec: Value| {
         let mut object = json!({"metadata": {"name": name}, "spec": spec});
         if resource == "servicecidrs" {
             object["metadata"]["finalizers"] = json!(["example.com/keep"]);
         }
-        lab.succeed("POST", &format!("{prefix}/{resource}"), &object).await;
+        lab.call_ok("POST", &format!("{prefix}/{resource}"), &object).await;
     };
     create(NETWORKING, "servicecidrs", "old", json!({"cidrs": ["10.200.0.0/24"]})).await;
-    lab.succeed("DELETE", &format!("{NETWORKING}/servicecidrs/old"), &Value::Null).await;
+    lab.call_ok("DELETE", &format!("{NETWORKING}/servicecidrs/old"), &Value::Null).await;
 
     let range =
         |first: i32, last: i32, role: &str| json!({"firstPort": first, "lastPort": last, "role": role});

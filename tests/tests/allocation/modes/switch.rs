@@ -1,4 +1,6 @@
-//! Tests a data directory that is opened in one allocation mode, and then in the other mode.
+//! Tests a lab (our own API server) that is restarted on the same data directory with a different allocation mode.
+//!
+//! A *record* is an IPAddress or NodePort object.
 
 use std::path::Path;
 
@@ -8,7 +10,7 @@ use service_lab_apiserver::server::{LabConfig, Portless};
 
 use super::requests::{Request, Verb};
 use super::{CRDS, Lab, NETWORKING, SERVICES};
-use crate::stored::settled;
+use crate::stored::wait_until_consistent;
 
 fn open(directory: &Path, allocation: Allocation) -> Lab {
     let config = LabConfig {
@@ -73,8 +75,8 @@ fn transaction_mode_finishes_the_pending_work_of_the_controller() {
     with_lab(directory.path(), Allocation::Reconcile, async |lab| {
         accept(lab, Verb::Create, "deleted", spec_with_fixed_ip_and_port(2)).await;
         accept(lab, Verb::Create, "kept", spec_with_fixed_ip_and_port(3)).await;
-        let controller = crate::lead(lab.client.clone());
-        settled(&lab.client).await;
+        let controller = crate::start_leader(lab.client.clone());
+        wait_until_consistent(&lab.client).await;
         controller.abort();
     });
     with_lab(directory.path(), Allocation::Reconcile, async |lab| {
@@ -88,7 +90,7 @@ fn transaction_mode_finishes_the_pending_work_of_the_controller() {
     });
     with_lab(directory.path(), Allocation::Transaction, async |lab| {
         assert_eq!(holders(lab).await, [["kept", "kubernetes", "pending"], ["kept", "pending", "pending"]]);
-        let spec = &lab.succeed("GET", &format!("{SERVICES}/pending"), &Value::Null).await["spec"];
+        let spec = &lab.call_ok("GET", &format!("{SERVICES}/pending"), &Value::Null).await["spec"];
         assert!(spec["clusterIP"].is_string() && spec["healthCheckNodePort"].is_number(), "{spec}");
         accept(lab, Verb::Patch, "pending", json!({"selector": {"app": "web"}})).await;
         accept(lab, Verb::Create, "new", spec_with_fixed_ip_and_port(2)).await;

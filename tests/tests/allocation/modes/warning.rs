@@ -1,4 +1,4 @@
-//! The lab's warning that no allocation controller is running.
+//! Tests that the lab (our own API server) warns if Services wait for an allocation controller that is not running.
 
 use serde_json::json;
 use service_tests::eventually::eventually;
@@ -12,7 +12,8 @@ async fn pending_services_cause_one_warning_that_names_the_flag() {
     let flags = ["--allocation=reconcile", "--controllers=none"];
     let lab = Lab::start_with(BINARY, &["10.96.0.0/24"], "30000-30001", &flags).await.unwrap();
     let ports = json!([{"name": "a", "port": 1}, {"name": "b", "port": 2}, {"name": "c", "port": 3}]);
-    // The first two Services must not cause the warning, because an allocator would have nothing to allocate to them.
+    // The first two Services must not cause the warning, because a controller would not help them: `headless` needs no address, and
+    // `too-many-ports` needs more node ports than the range has.
     for (name, spec) in [
         ("headless", json!({"clusterIP": "None"})),
         ("too-many-ports", json!({"type": "NodePort", "ports": ports})),

@@ -1,4 +1,4 @@
-//! A request that the code under test sends, and the responses that injected faults return for such requests.
+//! Parses the requests of the code under test, and builds the error responses with which the simulation injects faults.
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -38,12 +38,12 @@ impl Call {
         self.parts.uri.query()?.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
     }
 
-    pub(super) fn writes(&self) -> bool {
+    pub(super) fn is_write(&self) -> bool {
         self.parts.method != Method::GET
     }
 
     pub(super) fn writes_endpoints(&self) -> bool {
-        self.writes() && matches!(&*self.resource, "endpoints" | "endpointslices")
+        self.is_write() && matches!(&*self.resource, "endpoints" | "endpointslices")
     }
 
     pub(super) fn is_about_lease(&self) -> bool {
@@ -56,20 +56,21 @@ impl Call {
 
     /// Whether this request starts to fill a watcher's cache.
     ///
-    /// In any encoding, a watcher requests its first page with the page size of the listed kind, which distinguishes it from other lists.
+    /// A watcher always requests its first page with the page size of the listed kind, whatever the encoding. That page size distinguishes
+    /// a watcher's list from other lists.
     pub(super) fn is_list(&self) -> bool {
         let kinds = [ObjectKind::Pods, ObjectKind::Slices, ObjectKind::Endpoints];
         // All other kinds have the page size of Services.
         let kind =
             kinds.into_iter().find(|kind| kind.resource() == self.resource).unwrap_or(ObjectKind::Services);
-        let lists = if self.is_watch() {
+        let is_initial_list = if self.is_watch() {
             self.parameter("sendInitialEvents") == Some("true")
         } else if let Some(limit) = self.parameter("limit") {
             limit.parse() == Ok(kind.page_size()) && self.parameter("continue").is_none()
         } else {
             self.parameter("labelSelector").or(self.parameter("fieldSelector")).is_none()
         };
-        lists && !self.writes() && self.key.is_none()
+        is_initial_list && !self.is_write() && self.key.is_none()
     }
 
     pub(super) fn json(&self) -> Value {
@@ -81,7 +82,7 @@ fn status(code: u16, reason: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": "injected"})
 }
 
-/// The watch event that reports that the watch's resource version has expired.
+/// Returns the error event that a watch receives when its resource version has expired.
 pub(super) fn expired_event() -> Bytes {
     format!("{}\n", json!({"type": "ERROR", "object": status(410, "Expired")})).into()
 }

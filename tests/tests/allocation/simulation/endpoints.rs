@@ -1,4 +1,5 @@
-//! The scenario of the EndpointSlice, Endpoints and mirroring controllers.
+//! The fault simulation's scenario for the EndpointSlice, Endpoints and mirroring controllers. It changes pods, Nodes and Services at
+//! random.
 
 use futures::FutureExt as _;
 use http::Method;
@@ -10,13 +11,15 @@ use service_lab_apiserver::server::LabConfig;
 use service_tests::servers::lab::{SERVICES, service};
 
 use super::faults::Fault;
-use super::published::{ANCHOR, MANAGED_BY, Published, SCRATCH, SERVICE_NAME, ZONE, is_ready, listed};
+use super::published::{
+    ANCHOR, MANAGED_BY, Published, SCRATCH, SERVICE_NAME, ZONE, is_ready, listed_addresses,
+};
 use super::run::{Run, Scenario, Start};
 use super::server::SLOW_NAMESPACE;
 
 const STEPS: usize = 24;
 pub(super) const NAMESPACES: [&str; 2] = ["default", SLOW_NAMESPACE];
-/// The Node of the anchor pods, which stay ready for the whole run. Only the zone of this Node changes.
+/// The Node of the *anchor* pods, which stay ready for the whole run. This Node changes its zone, but is never deleted.
 const NODE: &str = "node";
 /// A Node that changes its zone, and that is also deleted and recreated.
 const SPARE_NODE: &str = "spare";
@@ -29,14 +32,15 @@ pub(super) struct Cluster {
 
 pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     let (mut rng, mut faults) = Run::seeded(seed, faults);
-    let [backlog_at, bulk_change_at, conflicting_writer_at] = [Fault::Backlog, Fault::Workload, Fault::Rival]
-        .map(|fault| faults.contains(&fault).then(|| rng.random_range(0..STEPS)));
+    let [backlog_at, bulk_change_at, conflicting_writer_at] =
+        [Fault::Backlog, Fault::BulkChange, Fault::ConflictingWriter]
+            .map(|fault| faults.contains(&fault).then(|| rng.random_range(0..STEPS)));
     // A backlog runs with one worker, so a slow write in one namespace would inevitably delay the other namespace.
     if backlog_at.is_some() {
         faults.retain(|fault| *fault != Fault::SlowNamespace);
     }
-    let is_serial = backlog_at.is_some() || (!faults.contains(&Fault::SlowNamespace) && rng.random());
-    let concurrency = if is_serial { 1 } else { 8 };
+    let has_one_worker = backlog_at.is_some() || (!faults.contains(&Fault::SlowNamespace) && rng.random());
+    let concurrency = if has_one_worker { 1 } else { 8 };
     let max_endpoints_per_slice = if rng.random() { 2 } else { 100 };
     let program = move |start: Start| {
         let settings = Settings {
@@ -56,8 +60,9 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
         },
         invariants: || Box::<Published>::default(),
         program: Box::new(program),
-        others: &[],
-        watched: &[
+        other_processes: &[],
+        // A resource that is listed several times is picked more often for a fault.
+        may_lag: &[
             "pods",
             "pods",
             "pods",
@@ -67,8 +72,8 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
             "endpointslices",
             "nodes",
         ],
-        read: &["nodes", "nodes", "services", "pods", "endpoints", "endpointslices"],
-        created: &["endpointslices", "endpointslices", "endpoints"],
+        may_be_unreadable: &["nodes", "nodes", "services", "pods", "endpoints", "endpointslices"],
+        may_reject_creates: &["endpointslices", "endpointslices", "endpoints"],
     };
     let mut cluster = Cluster { run: Run::new(rng, faults, scenario), serial: 1 };
     cluster.populate().await;
@@ -106,7 +111,7 @@ impl Cluster {
         if self.run.faults.contains(&Fault::Mutate) {
             let mut state = self.run.server.state();
             state.trace("fault Mutate");
-            (state.mutates, state.protects) = (true, self.run.rng.random());
+            (state.adds_metadata, state.protects_annotation) = (true, self.run.rng.random());
         }
         self.add_node(NODE);
         self.add_node(SPARE_NODE);
@@ -178,7 +183,7 @@ impl Cluster {
         }
     }
 
-    /// The key of a random object whose key contains `part`.
+    /// Returns a random key among the keys of `resource` that contain `part`.
     pub(super) fn pick(&mut self, resource: &str, part: &str) -> Option<String> {
         let state = self.run.server.state();
         let keys: Vec<_> = state
@@ -239,15 +244,16 @@ impl Cluster {
     async fn remove_selector(&mut self) {
         let Some(key) = self.pick("services", "/restored-") else { return };
         let endpoints = self.run.server.state().objects.get("endpoints", &key).cloned();
-        // Once a Service has no selector, a slice that it does not own counts as the user's and is never deleted. So the controller must
-        // have replaced the restored slice first.
+        // The restored slice has no owner. Without a selector, the controller would treat that slice as the user's and never delete it.
+        // So the selector is removed only after the controller has replaced the slice.
         let replaced = self.run.server.state().objects.get("endpointslices", &format!("{key}-old")).is_none();
-        if replaced && endpoints.is_some_and(|endpoints| listed(&endpoints).contains_key(ANCHOR)) {
+        if replaced && endpoints.is_some_and(|endpoints| listed_addresses(&endpoints).contains_key(ANCHOR)) {
             let (path, patch) = (key.replace("default", SERVICES), json!({"spec": {"selector": null}}));
             assert_eq!(self.run.server.send(Method::PATCH, &path, &patch).await.0, 200);
         }
     }
 
+    /// Edits, deletes or creates [`SCRATCH`], the Service that comes and goes during a run.
     async fn change_scratch(&mut self) {
         let (server, path) = (self.run.server.clone(), SCRATCH.replace("default", SERVICES));
         let exists = server.state().objects.get("services", SCRATCH).is_some();

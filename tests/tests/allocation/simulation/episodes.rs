@@ -13,12 +13,13 @@ use super::endpoints::{Cluster, NAMESPACES};
 use super::published::SERVICE_NAME;
 use super::server::TimedFault;
 
-/// The number of Services in a bulk change. They select the same pod, and a change of that pod takes two writes for each Service.
+/// The number of Services in a bulk change. They all select one pod. A change of that pod causes two writes for each Service: one for its
+/// EndpointSlice and one for its Endpoints.
 const SERVICES_IN_BULK_CHANGE: usize = 40;
 
 impl Cluster {
-    /// Changes three Services faster than the controllers can write their endpoints, for longer than any deadline allows work to wait.
-    /// Meanwhile another Service needs a write, and that write fails once.
+    /// Changes three Services faster than the controllers can write their endpoints. This backlog lasts longer than any deadline.
+    /// Meanwhile a fourth Service needs a write, and that write fails once.
     pub(super) async fn backlog(&mut self) {
         let server = self.run.server.clone();
         let namespace = self.run.pick(&NAMESPACES).unwrap();
@@ -44,11 +45,11 @@ impl Cluster {
         }
     }
 
-    /// Changes many Services together. Checks that neither the retries under throttling nor the reads of a new leader grow with the number
-    /// of Services.
+    /// Changes many Services together, first while writes are throttled and then while a new leader takes over. Apart from the necessary
+    /// writes, the number of requests must be independent of the number of Services.
     pub(super) async fn bulk_change(&mut self) {
         self.run.wait_until_idle().await;
-        self.run.server.state().trace("fault Workload");
+        self.run.server.state().trace("fault BulkChange");
         let pod = self.add_pod("default", "crowd");
         for number in 0..SERVICES_IN_BULK_CHANGE {
             self.add_service("default", &format!("crowd-{number:02}"), "crowd").await;
@@ -61,7 +62,11 @@ impl Cluster {
         self.run.overload(Duration::from_secs(seconds as u64));
         self.toggle_readiness(&pod);
         self.run.wait_until_idle().await;
-        self.assert_requests("a throttled crowd", before, 2 * SERVICES_IN_BULK_CHANGE + 25 * seconds);
+        self.assert_requests(
+            "a bulk change under throttling",
+            before,
+            2 * SERVICES_IN_BULK_CHANGE + 25 * seconds,
+        );
 
         // The budget leaves room for the lists of the restarted process and of the new leader.
         let before = self.run.server.state().requests;
@@ -77,15 +82,15 @@ impl Cluster {
         self.run.wait(Duration::from_secs(5)).await;
     }
 
-    /// Acts as another client that restores a label whenever a controller removes it. The controller must slow down its repairs, and still
-    /// publish a change of a pod in time.
+    /// Acts as another client that adds a label back whenever a controller removes it. The controller must slow down these removals, but
+    /// must still update the endpoints in time when a pod changes.
     pub(super) async fn conflicting_writer(&mut self) {
         let pod = self.add_pod("default", "web");
         self.run.wait_until_idle().await;
         let resource = self.run.pick(&["endpoints", "endpointslices"]).unwrap();
         let key = self.pick(resource, "default/web").unwrap();
         let server = self.run.server.clone();
-        server.state().trace(format_args!("fault Rival {resource} {key}"));
+        server.state().trace(format_args!("fault ConflictingWriter {resource} {key}"));
         let before = server.state().requests;
         for round in 0..150 {
             let object = server.state().objects.get(resource, &key).cloned();
@@ -99,7 +104,7 @@ impl Cluster {
             }
             self.run.wait(Duration::from_millis(100)).await;
         }
-        // The budget allows one repair a second, which is upstream's rate for a slice. The pod's change also takes two writes for each
+        // The budget allows one removal a second, which is upstream's rate for a slice. The pod's change also takes two writes for each
         // Service that selects the pod.
         let services = server.state().objects.all("services").count();
         self.assert_requests("a rival writer", before, 20 + 2 * services);
@@ -107,6 +112,9 @@ impl Cluster {
 
     fn assert_requests(&self, cause: &str, before: usize, budget: usize) {
         let sent = self.run.server.state().requests - before;
-        assert!(sent <= budget, "too many requests: {cause} caused {sent}, and the budget is {budget}");
+        assert!(
+            sent <= budget,
+            "too many requests: {cause} caused {sent} requests, and the budget is {budget}"
+        );
     }
 }

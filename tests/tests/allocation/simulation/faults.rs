@@ -1,4 +1,4 @@
-//! The faults that a seed can choose, how each fault is injected, and which delays of the controllers' work it permits.
+//! Defines and injects the faults of the simulation. Each fault also specifies which of the controllers' work may be late because of it.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use rand::seq::IndexedRandom as _;
 use tokio::time::Instant;
 
 use super::progress::Scope;
-use super::run::{LEASE, RETRY_PERIOD, Run};
+use super::run::{LEASE_DURATION, RETRY_PERIOD, Run};
 use super::server::{RECOVERY, SLOW_NAMESPACE, TimedFault};
 
 /// How long the Lease may be without a working holder: the time for the Lease to expire, and for a standby to notice the expiry.
-const TAKEOVER: Duration = LEASE.saturating_add(RETRY_PERIOD.saturating_mul(3));
+const TAKEOVER: Duration = LEASE_DURATION.saturating_add(RETRY_PERIOD.saturating_mul(3));
 /// The server's `Retry-After`, with jitter.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// The longest backoff before a relist, with jitter.
@@ -20,7 +20,7 @@ const RELIST_BACKOFF: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// For one resource, the API server that one process uses serves outdated data.
+    /// One process gets outdated data about one resource from the API server.
     Lag,
     /// etcd is restored from a snapshot, with or without a revision bump.
     Restore,
@@ -31,10 +31,10 @@ pub(super) enum Fault {
     /// Admission is slow while other Services keep changing.
     Backlog,
     /// Writes are stored, but their responses are lost.
-    Lost,
+    LostResponse,
     /// Another client changes an object just before the code under test writes it.
     Conflict,
-    /// Half of all requests, or all writes, get 429.
+    /// The server responds with 429, either to half of the requests or to every write.
     Throttle,
     /// A process is killed.
     Restart,
@@ -47,9 +47,9 @@ pub(super) enum Fault {
     /// Lease requests are slow, or fail for less than the renew deadline. client-go keeps its Lease in both cases.
     LeaseTrouble,
     /// Many Services change together, first while writes are throttled and then during a takeover.
-    Workload,
+    BulkChange,
     /// Another client keeps undoing a write.
-    Rival,
+    ConflictingWriter,
 }
 
 impl Fault {
@@ -59,7 +59,7 @@ impl Fault {
         Self::Mutate,
         Self::Reject,
         Self::Backlog,
-        Self::Lost,
+        Self::LostResponse,
         Self::Conflict,
         Self::Throttle,
         Self::Restart,
@@ -67,8 +67,8 @@ impl Fault {
         Self::Unreadable,
         Self::SlowNamespace,
         Self::LeaseTrouble,
-        Self::Workload,
-        Self::Rival,
+        Self::BulkChange,
+        Self::ConflictingWriter,
     ];
 
     pub(super) fn named(name: &str) -> Self {
@@ -80,8 +80,8 @@ impl Fault {
     /// them.
     pub(super) fn choose(rng: &mut StdRng) -> Vec<Self> {
         let probability = |fault| match fault {
-            Self::Workload => 0.04,
-            Self::Backlog | Self::Rival => 0.1,
+            Self::BulkChange => 0.04,
+            Self::Backlog | Self::ConflictingWriter => 0.1,
             Self::Unreadable | Self::SlowNamespace | Self::LeaseTrouble => 0.25,
             _ => 0.35,
         };
@@ -89,7 +89,7 @@ impl Fault {
     }
 
     pub(super) const fn needs_election(self) -> bool {
-        matches!(self, Self::LeaderChange | Self::LeaseTrouble | Self::Workload)
+        matches!(self, Self::LeaderChange | Self::LeaseTrouble | Self::BulkChange)
     }
 }
 
@@ -98,15 +98,17 @@ impl Run {
         let length = Duration::from_secs(self.rng.random_range(1..9));
         match fault {
             // The scenario injects these faults itself.
-            Fault::Mutate | Fault::Backlog | Fault::Workload | Fault::Rival => {}
+            Fault::Mutate | Fault::Backlog | Fault::BulkChange | Fault::ConflictingWriter => {}
             Fault::Lag => self.lag(process, length * 4),
             Fault::Restore => self.restore(length / 4).await,
-            // The next three faults permit no general delay. Only a key whose write they fail may wait, for the length of its backoff.
+            // The next three faults may delay only the objects whose writes have failed, and only until their backoff ends.
             Fault::Reject => {
-                let resource = self.pick(self.scenario.created).unwrap();
+                let resource = self.pick(self.scenario.may_reject_creates).unwrap();
                 self.activate(fault, TimedFault::Reject(resource), length, Scope::Nothing, Duration::ZERO);
             }
-            Fault::Lost => self.activate(fault, TimedFault::Lost, length, Scope::Nothing, Duration::ZERO),
+            Fault::LostResponse => {
+                self.activate(fault, TimedFault::LostResponse, length, Scope::Nothing, Duration::ZERO);
+            }
             Fault::Conflict => {
                 self.activate(fault, TimedFault::Conflict, length, Scope::Nothing, Duration::ZERO);
             }
@@ -115,7 +117,7 @@ impl Run {
                 self.activate(fault, TimedFault::Throttle, length, Scope::Everything, RETRY_AFTER);
             }
             Fault::Restart => self.kill(process),
-            Fault::LeaderChange => self.change_leader(LEASE + length),
+            Fault::LeaderChange => self.change_leader(LEASE_DURATION + length),
             Fault::Unreadable => self.make_unreadable(length * 10),
             Fault::SlowNamespace => {
                 let delay = Duration::from_secs(self.pick(&[8, 8, 32]).unwrap());
@@ -138,7 +140,7 @@ impl Run {
     }
 
     fn lag(&mut self, process: &'static str, length: Duration) {
-        let resource = self.pick(self.scenario.watched).unwrap();
+        let resource = self.pick(self.scenario.may_lag).unwrap();
         self.trace_fault(Fault::Lag, &(process, resource), length);
         self.allow_delay(Scope::Everything, length);
         // A lag matters most when the lagging process starts or becomes the leader, so schedule a fault that causes this.
@@ -156,10 +158,10 @@ impl Run {
     async fn restore(&mut self, downtime: Duration) {
         let recent = &self.snapshots[self.snapshots.len().saturating_sub(8)..];
         let snapshot = *recent.choose(&mut self.rng).unwrap();
-        let bump = self.rng.random_bool(0.6);
+        let bumps_revision = self.rng.random_bool(0.6);
         self.snapshots.retain(|revision| *revision <= snapshot);
         self.server.state().recovered_at = Instant::now() + RECOVERY;
-        self.trace_fault(Fault::Restore, &format_args!("to r{snapshot}, bump {bump}"), downtime);
+        self.trace_fault(Fault::Restore, &format_args!("to r{snapshot}, bump {bumps_revision}"), downtime);
         self.server.state().activate(TimedFault::Down, downtime);
         self.interrupt(downtime);
         // The restored Lease may name another holder.
@@ -168,9 +170,9 @@ impl Run {
                 self.allow_exit(replica, downtime + RECOVERY);
             }
         }
-        self.server.state().restore(snapshot, bump, (self.scenario.invariants)());
+        self.server.state().restore(snapshot, bumps_revision, (self.scenario.invariants)());
         if self.rng.random() {
-            self.wait(LEASE + RECOVERY).await;
+            self.wait(LEASE_DURATION + RECOVERY).await;
         }
     }
 
@@ -180,7 +182,7 @@ impl Run {
             self.trace_fault(Fault::LeaderChange, &TimedFault::Partition(leader), partition);
             self.server.state().activate(TimedFault::Partition(leader), partition);
             self.interrupt(partition);
-            self.allow_exit(leader, partition + LEASE);
+            self.allow_exit(leader, partition + LEASE_DURATION);
         } else {
             self.trace_fault(Fault::LeaderChange, &leader, Duration::ZERO);
             self.interrupt(Duration::ZERO);
@@ -188,9 +190,9 @@ impl Run {
         }
     }
 
-    /// Expires the watches of a resource, and fails its lists and new watches.
+    /// Picks a resource, ends its open watches as expired, and makes every new list or watch of that resource fail.
     fn make_unreadable(&mut self, length: Duration) {
-        let resource = self.pick(self.scenario.read).unwrap();
+        let resource = self.pick(self.scenario.may_be_unreadable).unwrap();
         let code = self.pick(&[403, 429, 500]).unwrap();
         // A process that is starting or taking over cannot work without its first list.
         let is_interrupted = Instant::now() < self.interrupted_until;
@@ -206,7 +208,7 @@ impl Run {
     }
 
     fn disrupt_lease(&mut self, length: Duration) {
-        // If Lease requests have already failed, further failures would make any client lose its Lease.
+        // Skip the fault if Lease requests have already failed. With further failures, even a correct client would lose its Lease.
         if !self.server.state().lease_is_healthy() {
             return;
         }
@@ -234,8 +236,8 @@ impl Run {
         self.server.state().trace(format_args!("fault {fault:?} {detail:?} for {length:?}"));
     }
 
-    /// Records that the controllers have to restart or change their leader, which they can do after `length` at the earliest. Every fault
-    /// that is in effect until then can delay the restart or takeover further.
+    /// Records an *interruption*: the controllers have to restart or change their leader. They can resume after `length` at the earliest,
+    /// or later if another fault is still in effect.
     fn interrupt(&mut self, length: Duration) {
         let faults_end = self.server.state().progress.delay_allowed_until(Instant::now() + length, |_| true);
         self.resume_after(faults_end);

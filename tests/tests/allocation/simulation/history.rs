@@ -1,4 +1,4 @@
-//! The lab, a record of every revision that it has stored, and the ability to restore any of those revisions.
+//! Wraps the lab (our in-process API server) and records every revision that it stores, so that the simulation can restore any revision.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl Objects {
     }
 }
 
-pub(super) fn each(list: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn array_items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
@@ -69,6 +69,7 @@ pub(super) struct History {
     ids: BTreeMap<&'static str, ResourceId>,
     watches: Vec<(&'static str, Watch<LabIndex>)>,
     latest: Objects,
+    /// The newest revision that has been recorded.
     recorded: u64,
     _collector: DropGuard,
 }
@@ -88,7 +89,8 @@ impl History {
         history
     }
 
-    /// Returns a new lab with the objects and resource versions of the revision `snapshot`. Its revision counter continues from `revision`.
+    /// Returns a new lab whose objects and resource versions are as they were at the revision `snapshot`. The new lab's revision counter
+    /// continues from `revision`.
     pub(super) fn restored(&self, snapshot: u64, revision: u64) -> Self {
         let kept = self.changes.partition_point(|change| change.revision <= snapshot);
         Self::open(self.config.clone(), &self.changes[..kept], revision)
@@ -100,6 +102,7 @@ impl History {
         let id = |group, resource| api.registry.id(group, resource).unwrap();
         let names = RESOURCES.iter().flat_map(|&(group, names)| names.iter().map(move |&name| (group, name)));
         let ids: BTreeMap<_, _> = names.map(|(group, name)| (name, id(group, name))).collect();
+        // Writes a filler object repeatedly until the store has reached `revision`.
         let advance = |tx: &mut Tx<'_>, revision| {
             let metadata = json!({"namespace": "default", "name": "filler"});
             let filler = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata});
@@ -123,7 +126,8 @@ impl History {
         let (recorded, stop) = (api.store.revision(), CancellationToken::new());
         let watches = ids.iter().map(|(&name, &id)| (name, api.store.watch(id, recorded).unwrap())).collect();
         tokio::spawn(gc::run(Arc::clone(&api), stop.clone()));
-        let (router, changes, collector) = (lab.trusting(), changes.to_vec(), stop.drop_guard());
+        let (router, changes, collector) =
+            (crate::unauthenticated_router(&lab), changes.to_vec(), stop.drop_guard());
         Self { router, changes, config, api, ids, watches, latest, recorded, _collector: collector }
     }
 

@@ -1,7 +1,8 @@
-//! The scenario and the invariants of allocation.
+//! The fault simulation's scenario and invariants for the allocation of cluster IPs and node ports. The *ledger* is the set of IPAddress
+//! and NodePort objects that record those allocations.
 //!
-//! A run uses one of two setups. Either the allocation controller allocates and the API server does not, or the API server allocates the
-//! addresses and node ports that two replicas of the webhook choose.
+//! A run uses one of two setups. In the first, only the allocation controller allocates. In the second, two replicas of the webhook choose
+//! the addresses and node ports, and the API server allocates them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -30,7 +31,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::faults::Fault;
-use super::history::{Change, Objects, each};
+use super::history::{Change, Objects, array_items};
 use super::progress::{Work, WorkKind};
 use super::registry::Registry;
 use super::run::{Run, Scenario, Start};
@@ -46,8 +47,8 @@ const POOL_SIZE: usize = 4;
 const NESTED: [(&str, &str); 2] = [("outer", "10.97.0.0/26"), ("inner", "10.97.0.0/28")];
 /// The address of the Service `pinned`. It is inside both nested ServiceCIDRs from the start of the run.
 const PINNED: &str = "10.97.0.9";
-/// The resources that allocation needs to read.
-const READ: &[&str] =
+/// The resources that a controller must read before it can allocate.
+const READ_RESOURCES: &[&str] =
     &["services", "ipaddresses", "nodeports", "servicecidrs", "nodeportranges", "servicepools"];
 
 /// The running replicas of the webhook, by process.
@@ -56,7 +57,7 @@ type Replicas = Arc<Mutex<BTreeMap<&'static str, Replica>>>;
 pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     let (mut rng, mut faults) = Run::seeded(seed, faults);
     let endpoint_faults =
-        [Fault::Mutate, Fault::Backlog, Fault::SlowNamespace, Fault::Workload, Fault::Rival];
+        [Fault::Mutate, Fault::Backlog, Fault::SlowNamespace, Fault::BulkChange, Fault::ConflictingWriter];
     faults.retain(|fault| !endpoint_faults.contains(fault));
     let (with_webhook, replicas) = (rng.random::<bool>(), Replicas::default());
     let running = Arc::clone(&replicas);
@@ -68,9 +69,9 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
             ..LabConfig::local()
         },
         invariants: if with_webhook {
-            || Box::new(Owners { ports_are_mirrored: true })
+            || Box::new(AllocationInvariants { node_port_objects_may_lag: true })
         } else {
-            || Box::new(Owners { ports_are_mirrored: false })
+            || Box::new(AllocationInvariants { node_port_objects_may_lag: false })
         },
         program: Box::new(move |start| {
             if WEBHOOKS.contains(&start.name) {
@@ -79,10 +80,10 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
                 run_controllers(start, !with_webhook).boxed()
             }
         }),
-        others: if with_webhook { &WEBHOOKS } else { &[] },
-        watched: &["services", "services", "ipaddresses", "nodeports", "servicecidrs"],
-        read: READ,
-        created: &["ipaddresses", "nodeports"],
+        other_processes: if with_webhook { &WEBHOOKS } else { &[] },
+        may_lag: &["services", "services", "ipaddresses", "nodeports", "servicecidrs"],
+        may_be_unreadable: READ_RESOURCES,
+        may_reject_creates: &["ipaddresses", "nodeports"],
     };
     let mut run = Run::new(rng, faults, scenario);
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "gold"},
@@ -102,7 +103,7 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
             server: run.server.clone(),
             registry: registry.clone(),
             webhook: replicas.lock().get(run.pick(&WEBHOOKS).unwrap()).cloned(),
-            delay: run.pick(&[0, 0, 10, 1000]).unwrap(),
+            delay_ms: run.pick(&[0, 0, 10, 1000]).unwrap(),
             hits_conflict: run.rng.random_bool(0.25),
         };
         // The pool selects at most `POOL_SIZE` Services, so it has an address and a node port for each of them.
@@ -112,14 +113,18 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     }
     run.settle().await;
     assert!(std::iter::from_fn(|| requests.try_join_next()).count() == STEPS, "a request hangs");
-    assert_eq!(Stored::read(&run.server.client()).await.violations(), [""; 0], "the settled ledger is wrong");
+    assert_eq!(
+        Stored::read(&run.server.client()).await.violations(),
+        [""; 0],
+        "the final ledger does not match the Services"
+    );
     if let Some(registry) = &registry {
         fill_the_pool(&mut run, registry, &replicas).await;
     }
     run.compare_with_a_fresh_process().await;
 }
 
-/// Creates the nested ServiceCIDRs and the Service `pinned`. Returns, for each object, the step at which to delete it and its path.
+/// Creates the nested ServiceCIDRs and the Service `pinned`. Returns each object's path, paired with the step that deletes it.
 ///
 /// The step may be beyond the end of the run, in which case the object is never deleted.
 async fn add_nested_ranges(run: &mut Run) -> Vec<(usize, String)> {
@@ -147,14 +152,14 @@ async fn fill_the_pool(run: &mut Run, registry: &Registry, replicas: &Replicas) 
                 server: run.server.clone(),
                 registry: Some(registry.clone()),
                 webhook,
-                delay: 10,
+                delay_ms: 10,
                 hits_conflict: false,
             };
             requests.spawn(async move { user.write(number, old, "NodePort").await });
         }
     }
     for outcome in requests.join_all().await {
-        assert_eq!(outcome, Ok(true), "the settled webhook differs from a fresh one");
+        assert_eq!(outcome, Ok(true), "the webhook did not choose from the pool, although the pool has room");
     }
     run.settle().await;
 }
@@ -183,9 +188,9 @@ async fn run_webhook(start: Start, replicas: Replicas) {
     let mut registry = prometheus_client::registry::Registry::default();
     let (metrics, watches) = (WebhookMetrics::register(&mut registry), WatchMetrics::register(&mut registry));
     let settings = webhook::Settings { node_ports: NODE_PORTS.parse().unwrap(), share: Share::WHOLE };
-    let (webhook, wanted) = (Webhook::new(&settings, metrics), WatchOptions { pools: true });
+    let (webhook, watch_options) = (Webhook::new(&settings, metrics), WatchOptions { pools: true });
     let (_, watching) =
-        ledger::watch_cluster(&client, webhook.ledger(), wanted, watches, Arc::default(), shutdown);
+        ledger::watch_cluster(&client, webhook.ledger(), watch_options, watches, Arc::default(), shutdown);
     let (replica, serving_reviews) = Replica::new(webhook, client, "default", "webhook");
     replicas.lock().insert(name, replica);
     tokio::join!(watching, serving_reviews);
@@ -217,17 +222,18 @@ fn with_type(mut service: Value, kind: &str) -> Value {
 /// A client that changes Services, together with the admission chain that its requests pass through.
 struct User {
     server: Server,
-    /// Absent if the controller allocates.
+    /// The simulation of kube-apiserver's Service registry. Absent if the controller allocates.
     registry: Option<Registry>,
     webhook: Option<Replica>,
     /// Milliseconds between the webhook's choice and the write.
-    delay: u64,
+    delay_ms: u64,
     /// Whether another client changes the Service during the first attempt of an update.
     hits_conflict: bool,
 }
 
 impl User {
-    /// Creates, deletes or recreates a Service, or changes its type. Under faults, any of these requests may be rejected.
+    /// Creates, deletes or recreates a Service, or changes its type. The random number `choice` selects the operation. Under faults, any of
+    /// these requests may be rejected.
     async fn change(self, number: usize, choice: u8) {
         let old = self.server.state().objects.get("services", &format!("default/s{number}")).cloned();
         let outcome = match old {
@@ -272,20 +278,20 @@ impl User {
             let Some(registry) = &self.registry else {
                 return self.write_to_lab(old.is_some(), &new).await.map(|()| false);
             };
-            let chose = self.review(Stage::Mutate, old.as_deref(), &mut new).await?;
+            let webhook_chose = self.review(Stage::Mutate, old.as_deref(), &mut new).await?;
             // Other webhooks run both before and after the allocation.
-            sleep(Duration::from_millis(self.delay / 2)).await;
+            sleep(Duration::from_millis(self.delay_ms / 2)).await;
             let allocated = registry.allocate(old.as_deref(), &mut new)?;
             self.review(Stage::Validate, old.as_deref(), &mut new)
                 .await
                 .inspect_err(|_| registry.undo(&allocated))?;
-            sleep(Duration::from_millis(self.delay / 2)).await;
-            let Some(base) = &old else { return registry.create(new, &allocated).map(|()| chose) };
+            sleep(Duration::from_millis(self.delay_ms / 2)).await;
+            let Some(base) = &old else { return registry.create(new, &allocated).map(|()| webhook_chose) };
             if std::mem::take(&mut hits_conflict) {
                 self.server.state().annotate("services", &key);
             }
             if registry.update(base, new, &allocated).await {
-                return Ok(chose);
+                return Ok(webhook_chose);
             }
             old = Some(
                 self.server.state().objects.get("services", &key).cloned().ok_or("the Service is gone")?,
@@ -294,7 +300,7 @@ impl User {
     }
 
     async fn write_to_lab(&self, exists: bool, service: &Value) -> Result<(), Value> {
-        sleep(Duration::from_millis(self.delay)).await;
+        sleep(Duration::from_millis(self.delay_ms)).await;
         let (method, path) =
             if exists { (Method::PUT, path_of(service)) } else { (Method::POST, SERVICES.to_owned()) };
         let (code, body) = self.server.send(method, &path, service).await;
@@ -327,29 +333,33 @@ impl User {
     }
 }
 
-/// The invariants of allocation: no address or port has two owners, according to either the Services or the IPAddress and NodePort objects,
-/// and a ServiceCIDR is not removed while an address needs it.
-struct Owners {
+/// The invariants of allocation:
+///
+/// - No two Services have the same address or port.
+/// - The IPAddress or NodePort object names the Service that has the address or port.
+/// - A ServiceCIDR is not removed while an address needs it.
+struct AllocationInvariants {
     /// Whether NodePort objects only record the ports that the API server has allocated. If so, they lag behind the Services, and have to
     /// be correct only at the end of the run.
-    ports_are_mirrored: bool,
+    node_port_objects_may_lag: bool,
 }
 
-/// The addresses and node ports of a Service, each as the resource and the name of the IPAddress or NodePort object that records it.
+/// Returns a pair of resource and name for each address and node port of a Service, such as `("nodeports", "30001")`. The pair identifies
+/// the IPAddress or NodePort object that records the allocation.
 fn allocations(service: &Value) -> Vec<(&'static str, String)> {
-    let addresses =
-        each(&service["spec"]["clusterIPs"]).map(|ip| ("ipaddresses", ip.as_str().unwrap().to_owned()));
-    let ports = each(&service["spec"]["ports"]).filter_map(|port| port["nodePort"].as_u64());
+    let addresses = array_items(&service["spec"]["clusterIPs"])
+        .map(|ip| ("ipaddresses", ip.as_str().unwrap().to_owned()));
+    let ports = array_items(&service["spec"]["ports"]).filter_map(|port| port["nodePort"].as_u64());
     addresses.chain(ports.map(|port| ("nodeports", port.to_string()))).collect()
 }
 
-fn parent(entry: &Value) -> String {
+fn parent_key(entry: &Value) -> String {
     format!("default/{}", entry["spec"]["parentRef"]["name"].as_str().unwrap())
 }
 
 fn contains(range: &Value, address: &str) -> bool {
     let address: IpAddr = address.parse().unwrap();
-    each(&range["spec"]["cidrs"])
+    array_items(&range["spec"]["cidrs"])
         .any(|cidr| cidr.as_str().unwrap().parse::<IpNet>().unwrap().contains(&address))
 }
 
@@ -364,7 +374,7 @@ fn check_pinned_address_has_a_range(objects: &Objects) -> Result<(), String> {
     Err(format!("an address lost its range: no ServiceCIDR has {PINNED}"))
 }
 
-impl Invariants for Owners {
+impl Invariants for AllocationInvariants {
     fn check(&mut self, objects: &Objects, change: &Change) -> Result<(), String> {
         if change.resource == "servicecidrs" && change.new.is_none() {
             check_pinned_address_has_a_range(objects)?;
@@ -379,7 +389,7 @@ impl Invariants for Owners {
         }
         // The lab changes a Service and its IPAddress and NodePort objects in one transaction of several revisions, so they may disagree in
         // the middle of that transaction.
-        if !change.by_code_under_test || (self.ports_are_mirrored && change.resource == "nodeports") {
+        if !change.by_code_under_test || (self.node_port_objects_may_lag && change.resource == "nodeports") {
             return Ok(());
         }
         let changed = match (change.resource, &change.new) {
@@ -392,9 +402,9 @@ impl Invariants for Owners {
         for allocation in changed {
             let recorded = objects.get(allocation.0, &allocation.1);
             if let Some(owner) = owners.get(&allocation)
-                && recorded.is_none_or(|entry| parent(entry) != **owner)
+                && recorded.is_none_or(|entry| parent_key(entry) != **owner)
             {
-                let recorded = recorded.map(|entry| parent(entry));
+                let recorded = recorded.map(|entry| parent_key(entry));
                 return Err(format!(
                     "two owners: {owner} has {}, but the ledger has {recorded:?}",
                     allocation.1
@@ -418,7 +428,7 @@ impl Invariants for Owners {
             resource: "services",
             key: key.clone(),
             goal: format!("{} lacks an allocation", service["metadata"]["uid"]),
-            inputs: READ,
+            inputs: READ_RESOURCES,
         });
         let unused = objects.all("servicecidrs").filter(|(_, range)| {
             range["metadata"]["deletionTimestamp"].is_string()
@@ -429,7 +439,7 @@ impl Invariants for Owners {
             resource: "servicecidrs",
             key: name.clone(),
             goal: "the finalizer remains".to_owned(),
-            inputs: READ,
+            inputs: READ_RESOURCES,
         });
         allocations.chain(removals).collect()
     }
@@ -437,7 +447,7 @@ impl Invariants for Owners {
     fn describe(&self, resource: &str, object: &Value) -> String {
         match resource {
             "services" => format!("{} {:?}", object["spec"]["type"], allocations(object)),
-            "ipaddresses" | "nodeports" => parent(object),
+            "ipaddresses" | "nodeports" => parent_key(object),
             _ => String::new(),
         }
     }

@@ -1,4 +1,4 @@
-//! A deterministic fault simulation of the controllers and the webhook, on the in-process lab under paused time.
+//! A deterministic fault simulation of the controllers and the webhook, on the lab (our in-process API server) under paused time.
 //!
 //! ```text
 //! scenario (churn) ------------------------+
@@ -6,17 +6,21 @@
 //! run (processes, faults) --> server --> history (the lab) --> invariants, progress
 //! ```
 //!
-//! Each seed runs in a child process without address space randomization, and with `deterministic.c` in place of the clocks and the entropy
-//! source. An exact replay needs all of this, because kube-runtime and tokio randomize the order of their own work.
+//! Each seed runs in a child process without address space randomization. The preloaded library `deterministic.c` replaces the clocks and
+//! the entropy source. An exact replay needs all of this, because kube-runtime and tokio randomize the order of their own work.
 //!
 //! The simulation checks that:
 //!
-//! * At every revision, ready pods stay published, no pod's published state goes back in time, metadata that other clients added survives,
-//!   and no address or port has two owners. After a restore, the controllers have 30 s to recover.
-//! * Each change is published within a deadline. A fault delays only the work that depends on the part that the fault breaks.
-//! * The leader exits only if it is cut off from its Lease or the server is restored, and it abandons no write that is still
-//!   being admitted.
-//! * Throttling, a takeover and a client that undoes writes each stay within a budget of requests.
+//! * These invariants hold at every revision, except in the 30 s after a restore of etcd:
+//!   * Ready pods stay *published*, which means listed in their Service's endpoints.
+//!   * The published state of a pod never reverts to an older state.
+//!   * The controllers keep the metadata that other clients have added.
+//!   * No address or port has two owners.
+//! * Each change is published within a deadline. A fault may delay only the work that it directly affects.
+//! * The leader exits only if it is cut off from its Lease or the server is restored.
+//! * The leader never abandons a write that is still in admission.
+//! * The controllers stay within a budget of requests when they are throttled, when a new leader takes over, and when another client undoes
+//!   their writes.
 //! * In the end, a freshly started controller has nothing to write, and the webhook can allocate every free address and port of its pool.
 //!
 //! A failure prints the command that replays it. The simulation needs Linux 5.6, `cc`, `setarch`, `unshare`, and either root or
@@ -78,9 +82,9 @@ impl Simulator {
         let mut child = Command::new("timeout");
         // This timeout ends a busy loop, during which virtual time stands still.
         child.arg("300");
-        // Leader election reads the kernel's boot clock and monotonic clock without libc. If the boot clock is ahead, it counts the
-        // difference as time spent in suspend. A preemption between the two reads would therefore add real time to the simulation. In this
-        // time namespace, the boot clock is never ahead.
+        // Leader election reads the kernel's boot clock and monotonic clock without libc. If the boot clock is ahead, the election
+        // counts the difference as time spent in suspend. A preemption between the two reads would therefore add real time to the
+        // simulation. In this time namespace, the boot clock is never ahead.
         child.args(["unshare", "--time", "--monotonic=1000000000", "--kill-child"]);
         if !rustix::process::geteuid().is_root() {
             child.arg("--user");
@@ -144,7 +148,7 @@ fn no_seed_breaks_an_invariant() {
         ["-> 403", "-> 409", "-> 410", "-> 429", "-> 500", "-> lost", "meets a conflict"].map(str::to_owned);
     let unseen = Mutex::new(faults.into_iter().chain(effects).collect::<BTreeSet<_>>());
     let failures = Mutex::new(BTreeMap::new());
-    let work = || {
+    let run_seeds = || {
         while let Some(seed) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| seeds.contains(seed))
         {
             let Outcome { trace, failure } = simulator.run(seed);
@@ -158,7 +162,7 @@ fn no_seed_breaks_an_invariant() {
     };
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().unwrap().get() {
-            scope.spawn(work);
+            scope.spawn(run_seeds);
         }
     });
     let failures = failures.into_inner();
@@ -171,7 +175,11 @@ fn no_seed_breaks_an_invariant() {
     }
     assert!(failures.is_empty(), "{} of {} seeds failed", failures.len(), seeds.end - seeds.start);
     if faults_assignment.is_empty() && seeds.end - seeds.start >= SEEDS {
-        assert_eq!(unseen.into_inner(), BTreeSet::new(), "no seed had these");
+        assert_eq!(
+            unseen.into_inner(),
+            BTreeSet::new(),
+            "these faults and responses occurred in no seed's trace"
+        );
     }
 }
 
@@ -184,6 +192,6 @@ fn a_seed_replays_exactly() {
         assert!(first.contains("watch=true"), "seed {seed} has no requests: {first}");
         let difference = first.lines().zip(second.lines()).find(|(first, second)| first != second);
         assert!(first == second, "seed {seed}: {difference:#?}");
-        assert!(traces.insert(first), "seed {seed} repeats another");
+        assert!(traces.insert(first), "seed {seed} has the same trace as an earlier seed");
     }
 }

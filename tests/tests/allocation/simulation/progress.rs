@@ -1,7 +1,7 @@
 //! How soon the controllers must do their work, and which work each fault may hold up.
 //!
-//! Each piece of work has its own deadline, which applies until that work is complete. A fault postpones that deadline, but only for
-//! the work that depends on the part that the fault breaks.
+//! Each piece of work has its own deadline, which applies until that work is complete. A fault postpones only the deadlines of the
+//! work that it directly affects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,6 +23,7 @@ pub(super) struct Work {
     pub(super) resource: &'static str,
     /// The key of the Service or ServiceCIDR.
     pub(super) key: String,
+    /// What is still wrong, for the failure message.
     pub(super) goal: String,
     /// The resources that a controller must be able to read to do this work.
     pub(super) inputs: &'static [&'static str],
@@ -32,9 +33,10 @@ pub(super) struct Work {
 pub(super) enum WorkKind {
     /// An endpoint is published as ready, but its pod is unready or gone.
     Removal,
-    /// A deleted ServiceCIDR has no addresses, but still exists. Its removal waits for its own grace period and for the grace period of a
-    /// nested ServiceCIDR.
+    /// A terminating ServiceCIDR still exists, although none of its addresses are allocated. Its removal waits for its own grace period and
+    /// for the grace period of a nested ServiceCIDR.
     RangeRemoval,
+    /// Any other update, such as publishing a new pod or allocating a cluster IP.
     Change,
 }
 
@@ -70,14 +72,14 @@ impl Scope {
     }
 }
 
-/// The failed writes of one key whose responses had no `Retry-After`.
+/// The failed writes of one object. Failures with a `Retry-After` header are not counted.
 struct Failures {
     count: u32,
     last: Instant,
 }
 
 impl Failures {
-    /// When the next attempt is due at the latest, if the delay starts at 100 ms and doubles.
+    /// Returns the latest time for the next attempt, assuming that the retry delay starts at 100 ms and doubles with each failure.
     fn retry_by(&self) -> Instant {
         self.last + (Duration::from_millis(50) * (1 << self.count.min(11))).min(LONGEST_BACKOFF)
     }
@@ -117,12 +119,11 @@ impl Progress {
         matching.map(|(_, until)| *until).fold(now, Instant::max)
     }
 
-    /// Records a failed write that had no `Retry-After`, so that its key may back off.
+    /// Records that a write of the object `key` failed without a `Retry-After` header. The work on that object may then wait for a backoff.
     pub(super) fn write_failed(&mut self, resource: &str, key: String, now: Instant) {
         let first = Failures { count: 0, last: now };
         let failures = self.failures.entry((resource.to_owned(), key)).or_insert(first);
-        // Start a new count after a long gap. If the key's writes were still failing, another write would have failed by now, unless
-        // another fault delayed it.
+        // Start a new count if the last failure was long ago. Its retry was due well before now, so that retry has probably succeeded.
         if now > failures.retry_by() + LONGEST_BACKOFF {
             failures.count = 0;
         }
@@ -138,7 +139,7 @@ impl Progress {
             return Ok(());
         };
         let Work { kind, resource, key, goal, .. } = work;
-        Err(format!("{kind:?} is overdue: after {:?}, in {resource} of {key}, {goal}", now - *since))
+        Err(format!("{kind:?} is overdue in the {resource} of {key} after {:?}: {goal}", now - *since))
     }
 
     fn deadline(&self, work: &Work, since: Instant) -> Instant {

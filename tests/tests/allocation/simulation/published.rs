@@ -1,10 +1,10 @@
-//! The invariants of EndpointSlices and Endpoints.
+//! The invariants that the fault simulation checks for EndpointSlices and Endpoints. An address is *published* if such an object lists it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::history::{Change, Objects, each};
+use super::history::{Change, Objects, array_items};
 use super::progress::{Work, WorkKind};
 use super::server::Invariants;
 
@@ -22,17 +22,18 @@ type Addresses = BTreeMap<String, bool>;
 
 #[derive(Default)]
 pub(super) struct Published {
-    /// For each address, every readiness that its pod has had, in order. `None` is appended once the pod is deleted.
-    pods: BTreeMap<String, Vec<Option<bool>>>,
+    /// For each address, the history of its pod's readiness, oldest first. `None` is appended once the pod is deleted.
+    pod_states: BTreeMap<String, Vec<Option<bool>>>,
     /// For each address, the Node of its pod.
     nodes: BTreeMap<String, String>,
-    /// The addresses whose Node has been deleted. The removal of such an address does not prove that the controller has seen the deletion
-    /// of its pod.
-    orphans: BTreeSet<String>,
-    /// For each resource, Service and address, the index of the earliest state in `pods` that explains the published endpoint.
+    /// The addresses whose Node has been deleted. The controller may remove such an address because of the missing Node. So the removal
+    /// does not prove that the controller has seen the pod's deletion.
+    on_deleted_nodes: BTreeSet<String>,
+    /// For each resource, Service and address, an index into `pod_states`. The controller has already published that state,
+    /// so it must not publish an earlier state.
     earliest_state_index: BTreeMap<(&'static str, String, String), usize>,
-    /// The combinations of resource, Service and anchor pod address that have been published as ready.
-    serving: BTreeSet<(&'static str, String, &'static str)>,
+    /// The anchor pod addresses that have been published as ready. Each entry has the resource, the Service and the address.
+    ready_anchors: BTreeSet<(&'static str, String, &'static str)>,
 }
 
 pub(super) fn is_mirrored(slice: &Value) -> bool {
@@ -59,16 +60,17 @@ fn service_of(object: &Value) -> String {
 }
 
 /// The addresses in a slice or an Endpoints object.
-pub(super) fn listed(object: &Value) -> Addresses {
+pub(super) fn listed_addresses(object: &Value) -> Addresses {
     if is_terminating(object) {
         return Addresses::new();
     }
-    let endpoints = each(&object["endpoints"]);
-    let mut all: Addresses =
-        endpoints.map(|one| (text(&one["addresses"][0]), one["conditions"]["ready"] == true)).collect();
-    for subset in each(&object["subsets"]) {
-        all.extend(each(&subset["notReadyAddresses"]).map(|address| (text(&address["ip"]), false)));
-        all.extend(each(&subset["addresses"]).map(|address| (text(&address["ip"]), true)));
+    let endpoints = array_items(&object["endpoints"]);
+    let mut all: Addresses = endpoints
+        .map(|endpoint| (text(&endpoint["addresses"][0]), endpoint["conditions"]["ready"] == true))
+        .collect();
+    for subset in array_items(&object["subsets"]) {
+        all.extend(array_items(&subset["notReadyAddresses"]).map(|address| (text(&address["ip"]), false)));
+        all.extend(array_items(&subset["addresses"]).map(|address| (text(&address["ip"]), true)));
     }
     all
 }
@@ -83,11 +85,11 @@ fn objects_of<'a>(objects: &'a Objects, resource: &str, service: &'a str) -> imp
 
 /// The addresses in all objects of a Service, with duplicates.
 fn published(objects: &Objects, resource: &str, service: &str) -> Vec<(String, bool)> {
-    objects_of(objects, resource, service).flat_map(listed).collect()
+    objects_of(objects, resource, service).flat_map(listed_addresses).collect()
 }
 
 fn addresses_of(pod: &Value) -> impl Iterator<Item = String> {
-    each(&pod["status"]["podIPs"]).map(|address| text(&address["ip"]))
+    array_items(&pod["status"]["podIPs"]).map(|address| text(&address["ip"]))
 }
 
 /// The addresses that a Service should have in `resource`. Returns `None` if the controllers do not manage those addresses.
@@ -95,7 +97,7 @@ fn desired(objects: &Objects, resource: &str, key: &str) -> Option<Addresses> {
     let Some(service) = objects.get("services", key) else { return Some(Addresses::new()) };
     let Some(selector) = service["spec"]["selector"].as_object() else {
         let mirrored =
-            || objects.get("endpoints", key).map(|endpoints| listed(endpoints)).unwrap_or_default();
+            || objects.get("endpoints", key).map(|endpoints| listed_addresses(endpoints)).unwrap_or_default();
         return (resource == "endpointslices").then(mirrored);
     };
     let selected = objects.all("pods").map(|(_, pod)| pod).filter(|pod| {
@@ -105,14 +107,17 @@ fn desired(objects: &Objects, resource: &str, key: &str) -> Option<Addresses> {
             && (resource == "endpointslices" || !is_terminating(pod))
     });
     // A pod's first address is IPv4, and an Endpoints object lists only the first IP family.
-    let families = if resource == "endpoints" { 1 } else { each(&service["spec"]["ipFamilies"]).count() };
+    let families =
+        if resource == "endpoints" { 1 } else { array_items(&service["spec"]["ipFamilies"]).count() };
     let endpoints = |pod| addresses_of(pod).take(families).map(move |address| (address, is_ready(pod)));
     Some(selected.flat_map(|pod| endpoints(pod)).collect())
 }
 
-/// The addresses in a Service's slices whose zone or hints do not match the zone of their Node.
+/// Checks the endpoints in a Service's slices. Returns the address of each endpoint whose zone or hint differs from the zone of its Node.
 fn addresses_with_wrong_zone(objects: &Objects, key: &str) -> Vec<String> {
-    let Some(service) = objects.get("services", key).filter(|one| one["spec"]["selector"].is_object()) else {
+    let Some(service) =
+        objects.get("services", key).filter(|service| service["spec"]["selector"].is_object())
+    else {
         return Vec::new();
     };
     let has_hints = service["spec"]["trafficDistribution"].is_string();
@@ -124,7 +129,8 @@ fn addresses_with_wrong_zone(objects: &Objects, key: &str) -> Vec<String> {
             endpoint["zone"] != *zone || (needs_hint && endpoint["hints"]["forZones"][0]["name"] != *zone)
         })
     };
-    let endpoints = objects_of(objects, "endpointslices", key).flat_map(|slice| each(&slice["endpoints"]));
+    let endpoints =
+        objects_of(objects, "endpointslices", key).flat_map(|slice| array_items(&slice["endpoints"]));
     endpoints.filter(has_wrong_zone).map(|endpoint| text(&endpoint["addresses"][0])).collect()
 }
 
@@ -135,7 +141,7 @@ impl Published {
         let Some(desired) = desired(objects, resource, key) else { return Vec::new() };
         let published = published(objects, resource, key);
         let has_selector =
-            objects.get("services", key).is_some_and(|one| one["spec"]["selector"].is_object());
+            objects.get("services", key).is_some_and(|service| service["spec"]["selector"].is_object());
         let work = |kind, goal| {
             let inputs: &[&str] = match (kind, resource) {
                 (WorkKind::Removal, "endpoints") => &["pods", "endpoints"],
@@ -158,7 +164,8 @@ impl Published {
             if actual.iter().eq(wanted) {
                 continue;
             }
-            let pod_is_down = self.pods.get(address).and_then(|states| states.last()) != Some(&Some(true));
+            let pod_is_down =
+                self.pod_states.get(address).and_then(|states| states.last()) != Some(&Some(true));
             if has_selector && key != SCRATCH && pod_is_down && actual.contains(&true) {
                 pending.push(work(WorkKind::Removal, format!("{address} is still ready")));
             } else {
@@ -177,7 +184,8 @@ impl Published {
         pending
     }
 
-    /// Checks that a Service never loses the endpoint of the anchor pod, which stays ready, unless another client deletes that endpoint.
+    /// Checks that the controllers never remove the anchor pod from a Service's endpoints, because that pod is always ready. A removal by
+    /// another client is allowed.
     fn check_anchor_stays_published(
         &mut self,
         objects: &Objects,
@@ -185,16 +193,17 @@ impl Published {
         service: &str,
         anchor: &'static str,
     ) -> Result<(), String> {
-        let has_anchor =
-            |object: Option<&Value>| object.is_some_and(|one| listed(one).get(anchor) == Some(&true));
+        let has_anchor = |object: Option<&Value>| {
+            object.is_some_and(|object| listed_addresses(object).get(anchor) == Some(&true))
+        };
         let key = (change.resource, service.to_owned(), anchor);
         match (has_anchor(change.old.as_deref()), has_anchor(change.new.as_deref())) {
-            (false, true) => drop(self.serving.insert(key)),
-            (true, false) if !change.by_code_under_test => drop(self.serving.remove(&key)),
+            (false, true) => drop(self.ready_anchors.insert(key)),
+            (true, false) if !change.by_code_under_test => drop(self.ready_anchors.remove(&key)),
             (true, false) => {
                 let remains =
                     published(objects, change.resource, service).contains(&(anchor.to_owned(), true));
-                if !remains && self.serving.remove(&key) && objects.get("services", service).is_some() {
+                if !remains && self.ready_anchors.remove(&key) && objects.get("services", service).is_some() {
                     return Err(format!(
                         "a Service lost its ready endpoint: {anchor} in {} of {service}",
                         change.resource
@@ -213,29 +222,30 @@ impl Published {
         change: &Change,
         service: &str,
     ) -> Result<(), String> {
-        let [old, new] =
-            [&change.old, &change.new].map(|object| object.as_deref().map(listed).unwrap_or_default());
+        let [old, new] = [&change.old, &change.new]
+            .map(|object| object.as_deref().map(listed_addresses).unwrap_or_default());
         let key = |address: &String| (change.resource, service.to_owned(), address.clone());
         for address in old.keys().filter(|address| !new.contains_key(*address)) {
-            if let Some(states) = self.pods.get(address).filter(|states| states.last() == Some(&None))
-                && !self.orphans.contains(address)
+            if let Some(states) = self.pod_states.get(address).filter(|states| states.last() == Some(&None))
+                && !self.on_deleted_nodes.contains(address)
                 && published(objects, change.resource, service).iter().all(|(other, _)| other != address)
             {
                 self.earliest_state_index.insert(key(address), states.len() - 1);
             }
         }
         for (address, ready) in new.iter().filter(|(address, ready)| old.get(*address) != Some(ready)) {
-            let states = self.pods.get(address).map_or(&[][..], Vec::as_slice);
+            let states = self.pod_states.get(address).map_or(&[][..], Vec::as_slice);
             let earliest_state_index = self.earliest_state_index.entry(key(address)).or_default();
-            let Some(later) = states[*earliest_state_index..].iter().position(|state| *state == Some(*ready))
+            let Some(offset) =
+                states[*earliest_state_index..].iter().position(|state| *state == Some(*ready))
             else {
                 let (resource, from) = (change.resource, std::mem::take(earliest_state_index));
                 return Err(format!(
-                    "a removed pod returned: {resource} of {service} list {address} with ready={ready}, \
+                    "an outdated pod state was published: {resource} of {service} list {address} with ready={ready}, \
                      after state {from} of {states:?} was published"
                 ));
             };
-            *earliest_state_index += later;
+            *earliest_state_index += offset;
         }
         Ok(())
     }
@@ -248,12 +258,12 @@ impl Invariants for Published {
             "pods" => {
                 for address in addresses_of(object) {
                     self.nodes.insert(address.clone(), text(&object["spec"]["nodeName"]));
-                    self.pods.entry(address).or_default().push(change.new.as_deref().map(is_ready));
+                    self.pod_states.entry(address).or_default().push(change.new.as_deref().map(is_ready));
                 }
             }
             "nodes" if change.new.is_none() => {
                 let on_node = self.nodes.iter().filter(|(_, node)| **node == change.key);
-                self.orphans.extend(on_node.map(|(address, _)| address.clone()));
+                self.on_deleted_nodes.extend(on_node.map(|(address, _)| address.clone()));
             }
             "endpoints" | "endpointslices" if service_of(object) != SCRATCH => {
                 let service = service_of(object);
@@ -287,7 +297,7 @@ impl Invariants for Published {
             "pods" => format!("{} ready={}", object["status"]["podIP"], is_ready(object)),
             "nodes" => object["metadata"]["labels"][ZONE].to_string(),
             "services" => object["spec"]["selector"].to_string(),
-            _ => format!("{:?}", listed(object)),
+            _ => format!("{:?}", listed_addresses(object)),
         };
         if is_terminating(object) { format!("{summary} terminating") } else { summary }
     }

@@ -1,5 +1,5 @@
-//! Models the order in which kube-apiserver allocates addresses and ports and stores a Service. The lab does both in one transaction, which
-//! hides the states in between.
+//! Models the order in which kube-apiserver allocates addresses and ports and stores a Service. The lab (our own API server) does both in
+//! one transaction, which hides the states in between.
 //!
 //! ```text
 //! create: mutate, allocate, validate, store             a failure undoes the allocation
@@ -22,9 +22,9 @@ use tokio::time::{Instant, sleep};
 use super::server::Server;
 
 /// How long it takes until the repair loop frees a leaked port. The real repair loop takes minutes, which would only lengthen the run.
-const PORT_REPAIR: Duration = Duration::from_mins(1);
+const PORT_REPAIR_DELAY: Duration = Duration::from_mins(1);
 /// The time between two writes of one request. During this time, the code under test can react to the first write.
-const GAP: Duration = Duration::from_millis(50);
+const WRITE_GAP: Duration = Duration::from_millis(50);
 
 /// The address and the port that one attempt of a request has allocated.
 #[derive(Default)]
@@ -53,7 +53,7 @@ fn key_of(service: &Value) -> String {
     format!("default/{}", service["metadata"]["name"].as_str().unwrap())
 }
 
-fn with_identity(mut object: Value) -> Value {
+fn with_uid_and_creation_time(mut object: Value) -> Value {
     object["metadata"]["uid"] = format!("00000000-0000-4000-8000-{:012x}", rand::random::<u32>()).into();
     object["metadata"]["creationTimestamp"] = format!("{:.0}", jiff::Timestamp::now()).into();
     object
@@ -81,7 +81,7 @@ impl Registry {
     fn allocate_address(&self, service: &mut Value) -> Result<String, Value> {
         let mut state = self.server.state();
         let is_free = |address: &String| state.objects.get("ipaddresses", address).is_none();
-        // In a range of a realistic size, a random choice does not hit an address that is just being released.
+        // Skip addresses that are being released. A real range is so large that a random choice would hardly ever hit such an address.
         let is_unused = |address: &String| {
             state.objects.all("services").all(|(_, other)| address_of(other) != Some(address.as_str()))
         };
@@ -98,7 +98,7 @@ impl Registry {
         let parent = json!({"group": "", "resource": "services", "namespace": "default", "name": service["metadata"]["name"]});
         let record = json!({"apiVersion": "networking.k8s.io/v1", "kind": "IPAddress",
             "metadata": {"name": address, "labels": labels}, "spec": {"parentRef": parent}});
-        state.put("ipaddresses", with_identity(record));
+        state.put("ipaddresses", with_uid_and_creation_time(record));
         let spec = json!({"clusterIP": address, "clusterIPs": [address], "ipFamilies": ["IPv4"], "ipFamilyPolicy": "SingleStack"});
         json_patch::merge(&mut service["spec"], &spec);
         Ok(address)
@@ -107,7 +107,7 @@ impl Registry {
     fn allocate_port(&self, service: &mut Value) -> Result<u64, Value> {
         let state = self.server.state();
         let mut unstored = self.unstored_ports.lock();
-        unstored.retain(|_, since| since.elapsed() < PORT_REPAIR);
+        unstored.retain(|_, since| since.elapsed() < PORT_REPAIR_DELAY);
         let is_free = |port: &u64| {
             !unstored.contains_key(port)
                 && state.objects.all("services").all(|(_, other)| port_of(other) != Some(*port))
@@ -129,7 +129,7 @@ impl Registry {
         self.unstored_ports.lock().retain(|port, _| Some(*port) != allocated.port);
     }
 
-    /// Deletes the IPAddress object, whichever Service it names. Returns the address if that object existed.
+    /// Deletes the IPAddress object without checking its owner. Returns the address if that object existed.
     fn release_address<'a>(&self, address: Option<&'a str>) -> Option<&'a str> {
         let mut state = self.server.state();
         let address = address.filter(|address| state.objects.get("ipaddresses", address).is_some())?;
@@ -146,16 +146,16 @@ impl Registry {
             self.undo(allocated);
             return Err("the Service already exists".into());
         }
-        self.server.state().put("services", with_identity(new));
+        self.server.state().put("services", with_uid_and_creation_time(new));
         self.forget_port(allocated);
         Ok(())
     }
 
-    /// Stores `new` if `old` is still the stored version, and returns whether it did. If not, the address and port in `allocated` have
-    /// leaked.
+    /// Stores `new` and returns `true` if `old` is still the stored version. Otherwise this returns `false`, and the address and port in
+    /// `allocated` leak: they stay allocated without a Service.
     pub(super) async fn update(&self, old: &Value, new: Value, allocated: &Allocated) -> bool {
         let released = self.release_address(address_of(old).filter(|_| address_of(&new).is_none()));
-        sleep(GAP).await;
+        sleep(WRITE_GAP).await;
         if self.stored(old).as_deref() != Some(old) {
             self.server.state().trace(format_args!("the update of {} meets a conflict", key_of(old)));
             return false;
@@ -164,7 +164,10 @@ impl Registry {
         if let Some(address) = released {
             let last = state.history.changes.iter().rfind(|change| change.key == address);
             let is_recreated = last.is_some_and(|change| change.by_code_under_test && change.new.is_some());
-            assert!(!is_recreated, "leak: the ledger recreated {address}, which an update had just released");
+            assert!(
+                !is_recreated,
+                "leak: a controller recreated the IPAddress {address}, which an update had just released"
+            );
         }
         state.put("services", new);
         self.forget_port(allocated);
@@ -173,7 +176,7 @@ impl Registry {
 
     pub(super) async fn delete(&self, service: &Value) {
         self.server.state().delete("services", &key_of(service));
-        sleep(GAP).await;
+        sleep(WRITE_GAP).await;
         self.release_address(address_of(service));
     }
 }

@@ -1,5 +1,5 @@
-//! The run of one seed: it starts the processes, advances time, and checks that work is done in time and that no process exits
-//! unexpectedly.
+//! Runs the fault simulation for one random seed. A run starts the simulated processes and advances the clock. It checks that the
+//! controllers meet their deadlines and that no process exits unexpectedly.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use super::faults::Fault;
 use super::server::{Connection, Invariants, Server};
 
 /// The default timings of leader election.
-pub(super) const LEASE: Duration = Duration::from_secs(15);
+pub(super) const LEASE_DURATION: Duration = Duration::from_secs(15);
 pub(super) const RETRY_PERIOD: Duration = Duration::from_secs(2);
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
-/// How long nothing must change for a run to count as settled: longer than the longest retry delay and grace period.
+/// A run counts as settled after this long without a change. This period is longer than every retry delay and grace period.
 const QUIET_PERIOD: Duration = Duration::from_secs(85);
 
 /// The arguments with which a process is started.
@@ -36,15 +36,15 @@ pub(super) struct Start {
 pub(super) struct Scenario {
     pub(super) config: LabConfig,
     pub(super) invariants: fn() -> Box<dyn Invariants>,
-    /// Runs a process: either a replica of the controllers, or one of the processes that `others` names.
+    /// Runs a process: either a replica of the controllers, or one of the processes that `other_processes` names.
     pub(super) program: Box<dyn Fn(Start) -> BoxFuture<'static, ()>>,
-    pub(super) others: &'static [&'static str],
-    /// The resources that may lag.
-    pub(super) watched: &'static [&'static str],
+    pub(super) other_processes: &'static [&'static str],
+    /// The resources for which the server may serve outdated data.
+    pub(super) may_lag: &'static [&'static str],
     /// The resources that may become unreadable.
-    pub(super) read: &'static [&'static str],
+    pub(super) may_be_unreadable: &'static [&'static str],
     /// The resources whose creates may be rejected.
-    pub(super) created: &'static [&'static str],
+    pub(super) may_reject_creates: &'static [&'static str],
 }
 
 /// A simulated process. It is killed when this is dropped.
@@ -72,11 +72,12 @@ pub(super) struct Run {
     pub(super) uses_leader_election: bool,
     /// Until this time, the controllers may be starting or changing their leader.
     pub(super) interrupted_until: Instant,
+    /// The revisions to which the server can be restored.
     pub(super) snapshots: Vec<u64>,
-    /// The fault that is scheduled to follow a lag, the process that it affects, and the number of steps until it is injected.
+    /// A second fault that `Fault::Lag` has scheduled. The tuple has the fault, its target process and the number of steps to wait.
     pub(super) follow_up: Option<(Fault, &'static str, u8)>,
     processes: BTreeMap<&'static str, Process>,
-    /// For each process, the time until which an injected fault permits it to lose its Lease and exit.
+    /// An injected fault may cause a process to lose its Lease and exit. For each process, such an exit is accepted until this time.
     may_exit_until: BTreeMap<&'static str, Instant>,
     starts: usize,
     /// The number of stored changes when the pending work was last computed.
@@ -116,7 +117,7 @@ impl Run {
 
     pub(super) fn start_processes(&mut self) {
         let replicas: &[&str] = if self.uses_leader_election { &["a", "b"] } else { &["a"] };
-        for name in replicas.iter().chain(self.scenario.others) {
+        for name in replicas.iter().chain(self.scenario.other_processes) {
             self.start(name);
         }
     }
@@ -128,7 +129,7 @@ impl Run {
             namespace: "default".to_owned(),
             name: "leader".to_owned(),
             identity: format!("{name}-{}", self.starts),
-            duration: LEASE,
+            duration: LEASE_DURATION,
             renew_deadline: RENEW_DEADLINE,
             retry_period: RETRY_PERIOD,
         });
@@ -166,7 +167,7 @@ impl Run {
         choices.choose(&mut self.rng).cloned()
     }
 
-    /// Runs after each change of a scenario: may inject a fault, and then pauses.
+    /// Possibly injects a fault, and then lets some time pass. A scenario calls this after each change that it makes to the cluster.
     pub(super) async fn step(&mut self) {
         self.snapshots.push(self.server.state().history.revision());
         if let Some(&fault) = self.faults.choose(&mut self.rng).filter(|_| self.rng.random_bool(0.3)) {
@@ -199,7 +200,7 @@ impl Run {
         }
     }
 
-    /// Restarts the processes that have exited. Panics if a process has exited or abandoned a write, unless a fault explains that.
+    /// Restarts the processes that have exited. Panics if a process exited or abandoned a write, unless a fault explains that.
     fn supervise(&mut self) {
         for name in self.processes.keys().copied().collect::<Vec<_>>() {
             let process = &self.processes[name];
@@ -207,7 +208,10 @@ impl Run {
                 || self.may_exit_until.get(name).is_some_and(|until| Instant::now() < *until);
             let abandoned = process.connection.abandoned.lock().take();
             if process.task.is_finished() {
-                assert!(may_exit, "unexplained exit: no fault should have cost {name} its Lease");
+                assert!(
+                    may_exit,
+                    "unexplained exit: process {name} exited, but no fault allows it to lose its Lease"
+                );
                 self.start(name);
             } else if let Some(write) = abandoned.filter(|_| !may_exit) {
                 panic!("abandoned write: the server was still admitting {write}");
@@ -215,7 +219,8 @@ impl Run {
         }
     }
 
-    /// Completes the deletion of slices and Endpoints objects that the finalizer from admission holds back.
+    /// Completes the deletion of terminating slices and Endpoints objects. They would otherwise stay, because `Fault::Mutate` adds a
+    /// finalizer to them.
     fn finalize(&self) {
         let mut state = self.server.state();
         for resource in ["endpoints", "endpointslices"] {
@@ -280,6 +285,9 @@ impl Run {
             "the fresh process does not run"
         );
         let writes = connection.writes.lock().clone();
-        assert!(writes.is_empty(), "the settled state differs from a fresh controller's: {writes:?}");
+        assert!(
+            writes.is_empty(),
+            "a freshly started controller should have nothing to write, but it sent {writes:?}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The layer between the code under test and the lab. It injects faults, prints the trace and checks each stored revision.
+//! The layer between the code under test and the lab (our in-process API server). It injects faults, prints the trace and checks each
+//! stored revision.
 //!
 //! The faults imitate those of kube-apiserver. A lagging server delays watches and serves outdated `resourceVersion=0` lists, but its other
 //! reads are current.
@@ -23,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tower::{BoxError, ServiceExt as _};
 
 use super::call::{Call, expired_event, rejection};
-use super::history::{Change, History, Objects, each};
+use super::history::{Change, History, Objects, array_items};
 use super::progress::{Progress, Scope, Work};
 use super::published::SERVICE_NAME;
 
@@ -31,14 +32,14 @@ use super::published::SERVICE_NAME;
 pub(super) const ADMITTED: &str = "example.com/admitted";
 /// The annotation that other clients add.
 const NOTE: &str = "example.com/note";
-/// How long the code under test may take to notice a restore, counted from when no other fault delays it.
+/// How long the code under test may take to notice a restore, counted from the end of any other fault that delays it.
 pub(super) const RECOVERY: Duration = Duration::from_secs(30);
 /// The namespace of [`TimedFault::SlowNamespace`].
 pub(super) const SLOW_NAMESPACE: &str = "kube-public";
 /// How many requests for the leader's Lease may fail at random between two renewals. client-go keeps its Lease through that many failures.
 const LEASE_FAILURES: u8 = 4;
-/// No scenario needs more requests than this from one process in [`FLOOD_PERIOD`].
-const FLOOD: usize = 500;
+/// The most requests that one process may send in [`FLOOD_PERIOD`].
+const MAX_REQUESTS: usize = 500;
 const FLOOD_PERIOD: Duration = Duration::from_secs(10);
 
 /// The invariants of a scenario.
@@ -77,7 +78,7 @@ pub(super) enum TimedFault {
     /// Another client changes the object just before half of the writes.
     Conflict,
     /// Half of the writes are stored, but their response is lost.
-    Lost,
+    LostResponse,
 }
 
 #[derive(Clone)]
@@ -86,12 +87,12 @@ pub(crate) struct Server(Arc<Mutex<State>>);
 pub(super) struct State {
     pub(super) objects: Objects,
     pub(super) invariants: Option<Box<dyn Invariants>>,
-    /// Until this time, the code under test may still act on state that a restore discarded. Violations of the invariants are then only
-    /// printed in the trace.
+    /// Until this time, the code under test may still act on state that a restore discarded. So an earlier violation of the invariants is
+    /// printed in the trace, but does not fail the run.
     pub(super) recovered_at: Instant,
-    /// When the last change of anything but a Lease was stored.
+    /// When an object last changed. Changes of Leases do not count.
     pub(super) changed_at: Instant,
-    /// The number of stored changes of anything but a Lease, plus the number of restores.
+    /// The number of stored changes and restores. Changes of Leases do not count.
     pub(super) changes: usize,
     /// The number of requests that the code under test has sent, except requests for Leases.
     pub(super) requests: usize,
@@ -103,14 +104,15 @@ pub(super) struct State {
     lease_failures: u8,
     /// For each lagging process and resource, the revision at which its API server is stuck, and the time at which that server catches up.
     pub(super) lags: BTreeMap<(&'static str, String), (u64, Instant)>,
-    /// The revision of the last restore with a revision bump. As in etcd, a watch from an earlier revision has expired.
+    /// A restore can *bump* the revision counter: advance it past the discarded revisions. This is the revision after the last bump. As in
+    /// etcd, a watch from an earlier revision has expired.
     compacted: u64,
-    /// The revisions that restores without a bump have discarded, and that the server therefore uses twice.
+    /// The revision numbers that the server uses twice, because a restore discarded them and did not bump the counter.
     reused: BTreeSet<u64>,
     /// Whether admission adds [`ADMITTED`] to new slices and Endpoints.
-    pub(super) mutates: bool,
+    pub(super) adds_metadata: bool,
     /// Whether a policy forbids removing that annotation.
-    pub(super) protects: bool,
+    pub(super) protects_annotation: bool,
     /// The next write whose body contains this text gets 500.
     pub(super) fail_once: Option<String>,
     pub(super) history: History,
@@ -126,11 +128,11 @@ pub(crate) struct Connection {
     pub(crate) writes: Mutex<Vec<String>>,
     /// A token for each watched resource. Cancelling it closes the watch, and later watches get 410 until the process has relisted.
     pub(crate) watches: Mutex<BTreeMap<String, CancellationToken>>,
-    /// The resource and revision of each list since the last restore that no watch has continued yet.
+    /// The resource and revision of each list that the process has not yet followed with a watch. A restore clears these entries.
     lists: Mutex<Vec<(String, u64)>>,
     /// Cancelled when the process is killed. Nothing that it sends arrives after that.
     pub(crate) killed: CancellationToken,
-    /// A write that the process cancelled while admission was still within kube-apiserver's time limit.
+    /// A write that the process abandoned while admission was still within kube-apiserver's time limit.
     pub(super) abandoned: Mutex<Option<String>>,
     /// The arrival times of the process's latest requests.
     recent: Mutex<VecDeque<Instant>>,
@@ -149,20 +151,20 @@ impl Connection {
         recent.push_back(Instant::now());
         while recent.pop_front_if(|sent| sent.elapsed() > FLOOD_PERIOD).is_some() {}
         assert!(
-            recent.len() <= FLOOD,
-            "too many requests: {} sent over {FLOOD} in {FLOOD_PERIOD:?}",
+            recent.len() <= MAX_REQUESTS,
+            "too many requests: {} sent over {MAX_REQUESTS} in {FLOOD_PERIOD:?}",
             self.process
         );
     }
 }
 
-/// Guards a write that is in admission. If it is dropped while `line` is still set, it records the write as abandoned.
-struct Admitting<'a> {
+/// Detects that a process abandons a write during admission. Dropping this guard while `line` is still set records the write as abandoned.
+struct AdmissionGuard<'a> {
     connection: &'a Connection,
     line: Option<String>,
 }
 
-impl Drop for Admitting<'_> {
+impl Drop for AdmissionGuard<'_> {
     fn drop(&mut self) {
         if let Some(line) = self.line.take() {
             *self.connection.abandoned.lock() = Some(line);
@@ -205,8 +207,8 @@ impl Server {
             lags: BTreeMap::new(),
             compacted: 0,
             reused: BTreeSet::new(),
-            mutates: false,
-            protects: false,
+            adds_metadata: false,
+            protects_annotation: false,
             fail_once: None,
             history: History::new(config),
             connections: Vec::new(),
@@ -273,11 +275,12 @@ impl Server {
         self.latency().await;
         let delay = self.0.lock().delay(&call);
         if let Some(delay) = delay {
-            let mut admitting = Admitting { connection, line: call.writes_endpoints().then(|| line.clone()) };
+            let mut admitting =
+                AdmissionGuard { connection, line: call.writes_endpoints().then(|| line.clone()) };
             sleep(delay).await;
             admitting.line = None;
         }
-        if call.writes() {
+        if call.is_write() {
             if !matches!(&*call.resource, "events" | "leases") {
                 connection.writes.lock().push(line.clone());
             }
@@ -285,22 +288,22 @@ impl Server {
             call.body.hash(&mut hasher);
             line = format!("{line} #{:08x}", hasher.finish() >> 32);
         }
-        let subject = self.state().subject(&call);
-        let renews = call.writes() && is_about_leader(&call);
+        let work_key = self.state().work_key(&call);
+        let renews_lease = call.is_write() && is_for_leader_lease(&call);
         let intercepted = self.state().intercept(connection, &mut call);
         let reply = match intercepted {
             Some(reply) => reply,
             None => self.forward(connection, call).await,
         };
         self.0.lock().trace(format_args!("{line} -> {}", reply.outcome));
-        self.0.lock().record(reply.code(), subject, renews);
+        self.0.lock().record_response(reply.code(), work_key, renews_lease);
         self.latency().await;
         reply.response.ok_or_else(|| "connection reset by peer".into())
     }
 
     async fn forward(&self, connection: &Connection, call: Call) -> Reply {
-        let watches = call.is_watch();
-        let is_lost = call.writes() && self.0.lock().randomly_affects(TimedFault::Lost, &call);
+        let is_watch = call.is_watch();
+        let is_lost = call.is_write() && self.0.lock().randomly_affects(TimedFault::LostResponse, &call);
         let router = self.0.lock().history.router.clone();
         if call.is_list() {
             let revision = self.0.lock().history.revision();
@@ -312,7 +315,7 @@ impl Server {
             }
         }
         let request = Request::from_parts(call.parts, Body::from(call.body));
-        // Do not yield to other tasks, so that all revisions that are observed next were stored by this request.
+        // Do not yield to other tasks, because `observe` below attributes all new revisions to this request.
         let response = tokio::task::unconstrained(router.oneshot(request)).await.unwrap();
         let outcome = response.status().as_u16().to_string();
         let mut state = self.0.lock();
@@ -321,17 +324,17 @@ impl Server {
             let response = state.rng.random_bool(0.5).then(|| rejection(504));
             return Reply { outcome: format!("lost {outcome}"), response };
         }
-        if !watches {
+        if !is_watch {
             return Reply { outcome, response: Some(response) };
         }
         let mut open = connection.watches.lock();
         let closed = open.entry(call.resource.clone()).or_default().clone();
-        // A watch from a revision that a restored server has not reached stays open and silent.
+        // After a restore, a watch may start from a revision that the server has not reached yet. Such a watch stays open and silent.
         let closed = if closed.is_cancelled() { CancellationToken::new() } else { closed };
         let server = self.clone();
         let resource = call.resource.clone();
         let last_event = futures::stream::once(async move {
-            server.0.lock().unreadable(&resource).map(|_| Ok(expired_event()))
+            server.0.lock().read_error_code(&resource).map(|_| Ok(expired_event()))
         });
         let server = self.clone();
         let lag = (connection.process, call.resource);
@@ -478,16 +481,16 @@ impl State {
     }
 
     /// The status code that reads of a resource get, if they fail.
-    fn unreadable(&self, resource: &str) -> Option<u16> {
+    fn read_error_code(&self, resource: &str) -> Option<u16> {
         self.active_faults().find_map(|fault| match fault {
             TimedFault::Unreadable(name, code) if name == resource => Some(code),
             _ => None,
         })
     }
 
-    /// How long a slow server or admission holds a request.
+    /// How long the active faults delay this request, if at all.
     fn delay(&mut self, call: &Call) -> Option<Duration> {
-        if is_about_leader(call) && self.is_active(TimedFault::SlowLease) {
+        if is_for_leader_lease(call) && self.is_active(TimedFault::SlowLease) {
             self.lease_failures = LEASE_FAILURES;
             return Some(Duration::from_millis(3600));
         }
@@ -502,8 +505,8 @@ impl State {
     }
 
     /// The resource and key of the [`Work`] that a write belongs to.
-    fn subject(&self, call: &Call) -> Option<(String, String)> {
-        if !call.writes() || matches!(&*call.resource, "events" | "leases") {
+    fn work_key(&self, call: &Call) -> Option<(String, String)> {
+        if !call.is_write() || matches!(&*call.resource, "events" | "leases") {
             return None;
         }
         let object = match &call.key {
@@ -532,9 +535,9 @@ impl State {
     }
 
     /// Records the status code of a response, which is absent if the connection broke.
-    fn record(&mut self, code: Option<u16>, subject: Option<(String, String)>, renews: bool) {
-        match (code, subject) {
-            (Some(200..300), _) if renews => {
+    fn record_response(&mut self, code: Option<u16>, work_key: Option<(String, String)>, renews_lease: bool) {
+        match (code, work_key) {
+            (Some(200..300), _) if renews_lease => {
                 self.renewed_at = Some(Instant::now());
                 self.lease_failures = 0;
             }
@@ -547,12 +550,12 @@ impl State {
         self.timed_faults.get(&fault).is_some_and(|until| Instant::now() < *until)
     }
 
-    /// Decides whether a fault that affects half of all requests affects this request.
+    /// Decides at random whether `fault` affects this request. While the fault is active, the chance is 50%.
     fn randomly_affects(&mut self, fault: TimedFault, call: &Call) -> bool {
         if !(self.is_active(fault) && self.rng.random_bool(0.5)) {
             return false;
         }
-        if is_about_leader(call) {
+        if is_for_leader_lease(call) {
             if self.lease_failures >= LEASE_FAILURES || self.lease_is_disrupted() {
                 return false;
             }
@@ -565,21 +568,21 @@ impl State {
         self.lags.get(key).copied().filter(|(_, until)| Instant::now() < *until)
     }
 
-    /// Applies the active faults to a request, which may modify it. Returns a reply if the request must not reach the lab.
+    /// Applies the active faults, which may modify the request. Returns a reply if the request must not reach the lab.
     fn intercept(&mut self, connection: &Connection, call: &mut Call) -> Option<Reply> {
         let partitioned = call.is_about_lease() && self.is_active(TimedFault::Partition(connection.process));
         if partitioned || self.is_active(TimedFault::Down) {
             return Some(Reply { outcome: "unreachable".to_owned(), response: None });
         }
-        if is_about_leader(call) && self.is_active(TimedFault::LeaseOutage) {
+        if is_for_leader_lease(call) && self.is_active(TimedFault::LeaseOutage) {
             self.lease_failures = LEASE_FAILURES;
             return Some(Reply::rejected(500));
         }
-        let overloaded = call.writes() && !call.is_about_lease() && self.is_active(TimedFault::Overload);
+        let overloaded = call.is_write() && !call.is_about_lease() && self.is_active(TimedFault::Overload);
         if overloaded || self.randomly_affects(TimedFault::Throttle, call) {
             return Some(Reply::rejected(429));
         }
-        if let Some(code) = self.unreadable(&call.resource).filter(|_| !call.writes()) {
+        if let Some(code) = self.read_error_code(&call.resource).filter(|_| !call.is_write()) {
             return Some(Reply::rejected(code));
         }
         let version = call.parameter("resourceVersion").and_then(|version| version.parse::<u64>().ok());
@@ -595,7 +598,8 @@ impl State {
                 connection.watches.lock().get(&call.resource).is_some_and(CancellationToken::is_cancelled);
             // A process may watch a resource twice. A relist for one watch must not make the other, outdated watch valid again.
             let compacted = version.is_some_and(|version| (1..self.compacted).contains(&version));
-            // No client can detect a restore once the server has reached the client's version again, so the server has to expire the watch.
+            // After a restore without a bump, the server uses some resource versions a second time. A client that resumes a watch from such
+            // a version cannot detect the restore, so the server has to expire the watch.
             let follows_list = version.is_some_and(|version| connection.take_list(&call.resource, version));
             let is_ambiguous = !follows_list && version.is_some_and(|version| self.reused.contains(&version));
             if compacted || ((expired || is_ambiguous) && version <= Some(self.history.revision())) {
@@ -603,7 +607,7 @@ impl State {
                 return Some(Reply { outcome: "410".to_owned(), response: Some(response) });
             }
         }
-        if !call.writes() {
+        if !call.is_write() {
             return None;
         }
         if self.fail_once.take_if(|text| String::from_utf8_lossy(&call.body).contains(&**text)).is_some() {
@@ -621,7 +625,7 @@ impl State {
     /// Runs mutating admission and then validating admission. Returns whether the request is allowed.
     fn admit(&self, call: &mut Call) -> bool {
         if call.parts.method == Method::POST {
-            if self.mutates && call.writes_endpoints() {
+            if self.adds_metadata && call.writes_endpoints() {
                 let mut object = call.json();
                 object["metadata"]["annotations"][ADMITTED] = "true".into();
                 object["metadata"]["finalizers"] = json!([ADMITTED]);
@@ -632,9 +636,9 @@ impl State {
             return !self.active_faults().any(rejects);
         }
         let old = call.key.as_ref().and_then(|key| self.objects.get(&call.resource, key));
-        let Some(old) =
-            old.filter(|_| self.protects && call.writes_endpoints() && call.parts.method == Method::PUT)
-        else {
+        let Some(old) = old.filter(|_| {
+            self.protects_annotation && call.writes_endpoints() && call.parts.method == Method::PUT
+        }) else {
             return true;
         };
         let (old, new) = (&old["metadata"], &call.json()["metadata"]);
@@ -645,7 +649,7 @@ impl State {
 }
 
 /// Whether a request is for the Lease of leader election, rather than the webhook's Lease.
-fn is_about_leader(call: &Call) -> bool {
+fn is_for_leader_lease(call: &Call) -> bool {
     call.is_about_lease() && call.key.as_deref() == Some("default/leader")
 }
 
@@ -657,7 +661,11 @@ fn check_foreign_metadata_is_kept(change: &Change) -> Result<(), String> {
     let foreign = |object: &Value| {
         let (annotations, finalizers) =
             (&object["metadata"]["annotations"], &object["metadata"]["finalizers"]);
-        json!([annotations[ADMITTED], annotations[NOTE], each(finalizers).any(|name| name == ADMITTED)])
+        json!([
+            annotations[ADMITTED],
+            annotations[NOTE],
+            array_items(finalizers).any(|name| name == ADMITTED)
+        ])
     };
     let (old, new) = (foreign(old), foreign(new));
     // As in upstream, a mirrored slice copies the annotations of its Endpoints object, so only its finalizer is compared.
@@ -665,5 +673,8 @@ fn check_foreign_metadata_is_kept(change: &Change) -> Result<(), String> {
     if old == new || (mirrored && old[2] == new[2]) {
         return Ok(());
     }
-    Err(format!("metadata of others was lost: {} {} had {old} and has {new}", change.resource, change.key))
+    Err(format!(
+        "metadata that another client added was lost: {} {} had {old} and has {new}",
+        change.resource, change.key
+    ))
 }

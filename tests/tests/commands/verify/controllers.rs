@@ -1,4 +1,5 @@
-//! Tests `verify` on a lab that leaves allocation to the controller, and on labs in which controllers are missing.
+//! Tests `verify` on labs that leave allocation to service-allocation-controller, and on labs in which controllers are missing. A lab is
+//! the product's built-in API server.
 
 use serde_json::json;
 use service_tests::servers::external_controllers::OWN;
@@ -7,11 +8,11 @@ use service_tests::servers::lab::service;
 use super::harness::{Lab, NO_FAULT};
 use super::pool;
 
-const RECONCILE: &str = "--allocation=reconcile";
+const ALLOCATE_IN_CONTROLLER: &str = "--allocation=reconcile";
 
 #[tokio::test]
 async fn every_allocation_step_runs_with_the_allocation_controller() {
-    let lab = Lab::with(&[RECONCILE, "--nodes=2", "--zones=a,b"]).await;
+    let lab = Lab::with(&[ALLOCATE_IN_CONTROLLER, "--nodes=2", "--zones=a,b"]).await;
     let run = lab.verify("--pools --service-cidrs -o json", NO_FAULT).await;
     run.assert(0, &["service-allocation-controller filled a pool"]);
     assert_eq!(
@@ -23,7 +24,7 @@ async fn every_allocation_step_runs_with_the_allocation_controller() {
 
 #[tokio::test]
 async fn a_full_pool_is_not_mistaken_for_a_missing_allocation_controller() {
-    let lab = Lab::with(&[RECONCILE]).await;
+    let lab = Lab::with(&[ALLOCATE_IN_CONTROLLER]).await;
     let spec = json!({"addresses": ["10.96.16.1/32"], "fallback": "Forbidden"});
     lab.send("POST", &format!("{OWN}/servicepools"), pool(&spec)).await;
     let last = service("last", &json!({"clusterIP": "10.96.16.1", "ports": [{"port": 80}]}));
@@ -35,7 +36,7 @@ async fn a_full_pool_is_not_mistaken_for_a_missing_allocation_controller() {
 
 #[tokio::test]
 async fn one_step_fails_for_each_missing_controller_and_names_it() {
-    let lab = Lab::with(&[RECONCILE, "--nodes=2", "--zones=a,b", "--controllers=none"]).await;
+    let lab = Lab::with(&[ALLOCATE_IN_CONTROLLER, "--nodes=2", "--zones=a,b", "--controllers=none"]).await;
     let run = lab.verify("--steps=ranges,upper-band,requested,slice-writer,endpoints-writer,mirroring --timeout=1s -o json", NO_FAULT).await;
     run.assert(
         1,

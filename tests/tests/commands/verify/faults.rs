@@ -1,4 +1,5 @@
-//! Checks that each step of `verify` fails when its fault is injected.
+//! Checks that each step of `verify` can fail. Each case injects a fault: it changes the API server's responses in a way that the step
+//! must detect.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use super::harness::{Exchange, Fault, Lab, NO_FAULT};
 /// A step, a part of its failure message, and the fault.
 type Case = (&'static str, &'static str, Fault);
 
-const NAMESPACED: &[Case] = &[
+const NAMESPACED_CASES: &[Case] = &[
     ("components", "0 of 2 pods ready", |exchange| fake_unready_workload(exchange, "service-ledger", &[])),
     ("components", "2 of an older revision", |exchange| {
         fake_unready_workload(exchange, "service-ledger", &[]);
@@ -20,7 +21,7 @@ const NAMESPACED: &[Case] = &[
                 .replace("/items/0/status", json!({"replicas": 3, "updatedReplicas": 1, "readyReplicas": 2}));
         }
     }),
-    ("webhook", "handled a create without one", |exchange| {
+    ("webhook", "handled a create without the webhook", |exchange| {
         fake_unready_workload(exchange, "service-webhook", &[]);
     }),
     ("load-balancer", "to remove a stale condition", |exchange| {
@@ -84,7 +85,7 @@ const NAMESPACED: &[Case] = &[
         }
     }),
     ("slice-writer", "an EndpointSlice for a Service", hide_slices),
-    // Upstream's controller is the first writer of a slice for only one of the step's Services.
+    // The step creates several Services. The fault changes the slice of only one Service, so that kube-controller-manager is its writer.
     ("slice-writer", "an EndpointSlice written by kube-controller-manager", |exchange| {
         fake_unready_workload(
             exchange,
@@ -131,11 +132,11 @@ const NAMESPACED: &[Case] = &[
     ("zone-hints", "with hints for none", |exchange| {
         exchange.replace("/items/0/endpoints/0/hints", Value::Null);
     }),
-    // The command expects a split at two endpoints, and the lab's limit is higher.
+    // No fault is needed: `assert_fails` tells `verify` to expect at most two endpoints per slice, but the lab allows more.
     ("slice-split", "slices of 3 endpoints", NO_FAULT),
 ];
 
-const CLUSTER_SCOPED: &[Case] = &[
+const CLUSTER_SCOPED_CASES: &[Case] = &[
     ("pool", "the full pool to reject", |exchange| fake_successful_create(exchange, "pool-surplus")),
     ("pool", "values of ServicePool", |exchange| {
         if exchange.creates("pool-0") {
@@ -151,7 +152,7 @@ const CLUSTER_SCOPED: &[Case] = &[
     }),
 ];
 
-/// Reports a rejected Service as created.
+/// If the API server rejected a Service whose name starts with `name`, replaces the rejection with a successful response.
 fn fake_successful_create(exchange: &mut Exchange, name: &str) {
     if exchange.creates(name) && exchange.code >= 400 {
         exchange.code = 201;
@@ -171,7 +172,8 @@ pub(super) fn hide_slices(exchange: &mut Exchange) {
     }
 }
 
-/// Makes the lab look like kube-apiserver with a workload that has no ready pod.
+/// Makes the lab (the product's built-in API server) look like a kube-apiserver that has the workload `name`. The workload's container has
+/// the arguments `args`, and none of its pods is ready.
 fn fake_unready_workload(exchange: &mut Exchange, name: &str, args: &[&str]) {
     exchange.replace("/gitVersion", json!("v1.34.3"));
     if exchange.is("GET", "/nodeportranges") {
@@ -197,22 +199,22 @@ async fn assert_fails(lab: &Lab, (step, message, fault): &Case) {
 
 #[tokio::test]
 async fn every_step_fails_for_its_fault() {
-    let (lab, exclusive) = tokio::join!(Lab::start(), Lab::with(&[]));
+    let (lab, lab_for_cluster_scoped) = tokio::join!(Lab::start(), Lab::with(&[]));
     // Most cases wait for the timeout, so they run concurrently.
-    tokio::join!(join_all(NAMESPACED.iter().map(|case| assert_fails(&lab, case))), async {
-        for case in CLUSTER_SCOPED {
-            assert_fails(&exclusive, case).await;
+    tokio::join!(join_all(NAMESPACED_CASES.iter().map(|case| assert_fails(&lab, case))), async {
+        for case in CLUSTER_SCOPED_CASES {
+            assert_fails(&lab_for_cluster_scoped, case).await;
         }
     });
     lab.assert_nothing_is_left().await;
-    exclusive.assert_nothing_is_left().await;
+    lab_for_cluster_scoped.assert_nothing_is_left().await;
 
     let unknown = lab.verify("--steps=typo", NO_FAULT).await;
     unknown.assert(2, &["there is no step \"typo\""]);
     let all: BTreeSet<&str> =
         unknown.err.trim().split_once("the steps are ").unwrap().1.split(", ").collect();
     let covered_steps: BTreeSet<&str> =
-        NAMESPACED.iter().chain(CLUSTER_SCOPED).map(|(step, ..)| *step).collect();
+        NAMESPACED_CASES.iter().chain(CLUSTER_SCOPED_CASES).map(|(step, ..)| *step).collect();
     assert_eq!(covered_steps, all);
     for step in all {
         assert!(include_str!("../../../../docs/verify.md").contains(&format!("| `{step}` |")), "{step}");

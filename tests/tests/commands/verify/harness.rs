@@ -1,4 +1,4 @@
-//! A lab, and runs of `verify` through a proxy that can falsify the lab's responses.
+//! Starts a lab (the product's built-in API server), and runs `verify` against it through an HTTP proxy that can change the responses.
 
 use std::process::Stdio;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ impl Exchange {
         self.response = json!({"apiVersion": "v1", "kind": "Status", "status": "Failure", "code": code, "message": message});
     }
 
-    /// Changes a field of the response, if it has that field.
+    /// Sets the field of the response at the JSON pointer `pointer`. Does nothing if the field does not exist.
     pub(super) fn replace(&mut self, pointer: &str, value: Value) {
         if let Some(field) = self.response.pointer_mut(pointer) {
             *field = value;
@@ -57,6 +57,7 @@ impl Exchange {
     }
 }
 
+/// A change that the proxy makes to each response before it passes the response to the command.
 pub(super) type Fault = fn(&mut Exchange);
 pub(super) const NO_FAULT: Fault = |_| ();
 
@@ -121,7 +122,7 @@ impl Lab {
             forwarded
                 .headers_mut()
                 .extend(headers.get(CONTENT_TYPE).map(|value| (CONTENT_TYPE, value.clone())));
-            // The command may be killed during a request, which must not break the shared connection.
+            // The request runs in its own task, so that killing the command midway does not break the shared connection to the lab.
             let response = tokio::spawn(async move { client.send(forwarded).await.unwrap() }).await.unwrap();
             let request = serde_json::from_slice(&body).unwrap_or_default();
             let mut exchange = Exchange {
@@ -193,7 +194,7 @@ pub(super) struct Finished {
 }
 
 impl Finished {
-    /// Checks the exit status, and that the output has these parts.
+    /// Asserts that the command exited with `status`, and that its output contains each of `parts`.
     #[track_caller]
     pub(super) fn assert(&self, status: i32, parts: &[&str]) {
         let output = format!("{}{}", self.out, self.err);
@@ -205,13 +206,14 @@ impl Finished {
         serde_json::from_str(&self.out).unwrap()
     }
 
-    /// The steps with this result in the JSON output.
+    /// Returns the names of the steps whose result in the JSON output is `result`.
     pub(super) fn steps(&self, result: &str) -> Vec<String> {
         let report = self.json();
         let steps = report["steps"].as_array().unwrap().iter().filter(|step| step["result"] == result);
         steps.map(|step| step["name"].as_str().unwrap().to_owned()).collect()
     }
 
+    /// Returns the write requests of the command. Access reviews do not count, because they store nothing.
     pub(super) fn writes(&self) -> impl Iterator<Item = &Exchange> {
         self.exchanges
             .iter()

@@ -1,4 +1,4 @@
-//! Tests `verify` on the lab. `allocation/admission/verify.rs` runs it on kube-apiserver.
+//! Tests `verify` on the lab (the product's built-in API server). The tests on kube-apiserver are in `allocation/admission/verify.rs`.
 
 mod controllers;
 mod faults;
@@ -14,8 +14,9 @@ use service_tests::servers::external_controllers::OWN;
 use self::faults::hide_slices;
 use self::harness::{Exchange, Fault, Lab, NO_FAULT};
 
-/// The arguments of a run that, with the fault [`hide_pool_status`], keeps waiting after it has created Services and a pool.
-const WAITING: &str = "verify --steps=named-ports,pool --pools --timeout=10m";
+/// The arguments of a run that creates Services and a pool, and then waits for the pool's status. With the fault [`hide_pool_status`], the
+/// status never appears, so the test has time to interrupt the run.
+const INTERRUPTIBLE_RUN: &str = "verify --steps=named-ports,pool --pools --timeout=10m";
 
 fn hide_pool_status(exchange: &mut Exchange) {
     if exchange.is("GET", "/servicepools/") {
@@ -97,7 +98,7 @@ async fn verify_respects_an_existing_pool_and_never_exhausts_it() {
 }
 
 #[tokio::test]
-async fn values_that_are_cooling_down_count_as_used_even_without_a_pool_status() {
+async fn ports_that_are_cooling_down_count_as_used_even_without_a_pool_status() {
     let lab = Lab::with(&[]).await;
     let spec = json!({"nodePorts": [{"firstPort": 31000, "lastPort": 31065}], "coolDownSeconds": 600});
     lab.send("POST", &format!("{OWN}/servicepools"), pool(&spec)).await;
@@ -134,13 +135,13 @@ async fn a_forbidden_service_type_is_skipped_unless_our_webhook_denies_it() {
 }
 
 #[tokio::test]
-async fn a_value_that_another_client_takes_counts_as_released() {
+async fn a_port_that_another_client_takes_counts_as_released() {
     let lab = Lab::with(&[]).await;
     let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 31000}]});
     let rival = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "rival"}, "spec": spec});
     lab.send("POST", "/api/v1/namespaces/default/services", rival).await;
-    let had_that_port: Fault = |exchange| exchange.replace("/spec/ports/0/nodePort", json!(31000));
-    lab.verify("--steps=release", had_that_port).await.assert(0, &["31000"]);
+    let fake_rival_port: Fault = |exchange| exchange.replace("/spec/ports/0/nodePort", json!(31000));
+    lab.verify("--steps=release", fake_rival_port).await.assert(0, &["31000"]);
 }
 
 #[tokio::test]
@@ -205,15 +206,15 @@ async fn json_and_junit_report_every_kind_of_result() {
 #[tokio::test]
 async fn a_missing_permission_node_or_image_is_named_without_waiting() {
     let lab = Lab::start().await;
-    let without_pods: Fault = |exchange| {
+    let deny_pod_permissions: Fault = |exchange| {
         if exchange.request["spec"]["resourceAttributes"]["resource"] == "pods" {
             exchange.replace("/status/allowed", json!(false));
         }
     };
-    let run = lab.verify("", without_pods).await;
+    let run = lab.verify("", deny_pod_permissions).await;
     run.assert(2, &["permission to create pods, delete pods, get pods, list pods, patch pods/status;"]);
     assert_eq!(run.writes().count(), 0);
-    lab.verify("--steps=release", without_pods).await.assert(0, &["1 passed"]);
+    lab.verify("--steps=release", deny_pod_permissions).await.assert(0, &["1 passed"]);
 
     let cases: [(&str, Fault); 3] = [
         ("(missing:1) cannot pull its image", |exchange| {
@@ -243,7 +244,7 @@ async fn a_missing_permission_node_or_image_is_named_without_waiting() {
 #[tokio::test]
 async fn an_interrupted_run_cleans_up() {
     let lab = Lab::start().await;
-    let run = lab.spawn(WAITING, hide_pool_status).await;
+    let run = lab.spawn(INTERRUPTIBLE_RUN, hide_pool_status).await;
     run.wait_for("GET", "/servicepools/").await;
     run.signal("INT").await.assert(2, &["pass  named-ports", "skip  pool", "interrupted"]);
     lab.assert_nothing_is_left().await;
@@ -256,10 +257,11 @@ async fn a_later_run_cleans_up_after_a_killed_run_but_not_after_an_active_one() 
     running.wait_for("GET", "/endpointslices").await;
     let in_use = lab.scratch_namespaces().await;
     for later in ["--cleanup", "--steps=ranges"] {
-        let killed = lab.spawn(WAITING, hide_pool_status).await;
+        let killed = lab.spawn(INTERRUPTIBLE_RUN, hide_pool_status).await;
         let pool = killed.wait_for("GET", "/servicepools/").await;
         let name = pool["metadata"]["name"].as_str().unwrap();
-        // Kill the run just after it has renewed its namespace, so that no renewal is in flight that could undo the patch below.
+        // A run regularly patches its namespace to renew the namespace's lifetime. Kill the run just after a renewal, because a renewal in
+        // flight could undo the patch below.
         killed.wait_for("PATCH", "/api/v1/namespaces/").await;
         killed.signal("KILL").await;
         let expired =

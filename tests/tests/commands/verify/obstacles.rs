@@ -24,7 +24,7 @@ fn with_node_ports(name: &str, count: u16) -> Value {
 }
 
 #[tokio::test]
-async fn a_shortage_of_node_ports_prevents_a_pass_and_cluster_ips_are_still_tested() {
+async fn with_too_few_node_ports_verify_tests_cluster_ips_but_does_not_pass() {
     let lab = Lab::with_node_ports("30000-30019", &[]).await;
     lab.send("POST", SERVICES, with_node_ports("most", 19)).await;
     lab.verify("--pools", NO_FAULT)
@@ -49,7 +49,7 @@ async fn a_full_pool_fails_only_if_it_forbids_fallback() {
 }
 
 #[tokio::test]
-async fn a_pool_without_a_usable_value_fails() {
+async fn verify_fails_for_a_pool_without_a_usable_address_or_port() {
     let lab = Lab::with(&[]).await;
     let path = format!("{OWN}/servicepools");
     for (spec, noun) in [
@@ -104,12 +104,14 @@ async fn a_pool_may_select_by_a_label_that_admission_adds() {
 #[tokio::test]
 async fn no_step_fails_if_a_webhook_denies_node_port_services() {
     let lab = Lab::with(&[]).await;
-    let forbidden: Fault = |exchange| {
+    let deny_node_ports: Fault = |exchange| {
         if exchange.request["spec"]["type"] == "NodePort" {
             exchange.reject(400, DENIAL);
         }
     };
-    lab.verify("", forbidden).await.assert(0, &["pass  ranges", "skip  node-port-range", "pass  release"]);
+    lab.verify("", deny_node_ports)
+        .await
+        .assert(0, &["pass  ranges", "skip  node-port-range", "pass  release"]);
 }
 
 #[tokio::test]
@@ -136,19 +138,21 @@ async fn every_output_format_lists_all_steps_when_a_policy_denies_the_run() {
 }
 
 #[tokio::test]
-async fn the_exit_status_prefers_a_failed_step_to_a_pod_that_cannot_start() {
+async fn a_failed_step_sets_the_exit_status_even_if_a_pod_cannot_start() {
     let lab = Lab::start().await;
-    let both: Fault = |exchange| {
+    let deny_pods_and_hide_slices: Fault = |exchange| {
         deny(exchange, "Pod");
         hide_slices(exchange);
     };
-    lab.verify("--steps=conditions", both).await.assert(2, &["cannot create pods", "--labels"]);
-    let run = lab.verify("--steps=conditions,mirroring --timeout=1s", both).await;
+    lab.verify("--steps=conditions", deny_pods_and_hide_slices)
+        .await
+        .assert(2, &["cannot create pods", "--labels"]);
+    let run = lab.verify("--steps=conditions,mirroring --timeout=1s", deny_pods_and_hide_slices).await;
     run.assert(1, &["skip  conditions", "fail  mirroring"]);
 }
 
 #[tokio::test]
-async fn every_object_has_the_labels_and_pods_are_deleted_after_their_step() {
+async fn every_object_has_the_requested_labels_and_pods_are_deleted_after_their_step() {
     let lab = Lab::start().await;
     let run = lab.verify("--pools --labels=team=network,app=test", NO_FAULT).await;
     run.assert(0, &["pass  zone-hints", "pass  pool"]);

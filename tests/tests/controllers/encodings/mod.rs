@@ -23,7 +23,7 @@ async fn server() -> ApiServer {
     ApiServer::real(require::variable(ASSETS).into(), &options).await.unwrap()
 }
 
-/// Returns a client, and a list that records the encoding of each successful response to it.
+/// Returns a client, and a list to which the client appends the encoding of each successful response.
 async fn client(
     server: &ApiServer,
     content_type: ContentType,
@@ -49,7 +49,7 @@ async fn client(
     (kube::Client::new(service, "default"), seen)
 }
 
-/// The sample objects of a kind: collection path, object path and object.
+/// Returns the collection path, the object path and the content of each sample object of `kind`.
 fn samples(kind: ObjectKind) -> Vec<(String, String, Value)> {
     let all: Value = serde_saphyr::from_str(include_str!("objects.yaml")).unwrap();
     let collection = match kind {

@@ -21,10 +21,11 @@ use service_tests::servers::api_server::ApiServer;
 
 use super::{ENCODINGS, client, samples, server};
 
-/// Asserts that two streams deliver equal events, up to the first event for which `last` returns true. Returns the number of objects seen.
+/// Asserts that the JSON watch and the protobuf watch yield equal events, up to the first event for which `is_last` returns true.
+/// Returns the number of objects seen.
 async fn assert_same_events<K: Watched>(
     streams: &mut (impl Stream<Item = (WatchEvent<Lenient<K>>, WatchEvent<Lenient<K>>)> + Unpin),
-    last: impl Fn(&WatchEvent<Lenient<K>>) -> bool,
+    is_last: impl Fn(&WatchEvent<Lenient<K>>) -> bool,
 ) -> usize {
     let mut objects = 0;
     loop {
@@ -35,20 +36,20 @@ async fn assert_same_events<K: Watched>(
             assert!(!matches!(object.read, Read::Unreadable(_)), "{object:?}");
             objects += 1;
         }
-        if last(&json) {
+        if is_last(&json) {
             return objects;
         }
     }
 }
 
-/// Creates, updates, lists and deletes the sample objects of a kind, and compares the events in both encodings. If `metadata_only` is true,
+/// Creates, updates, lists and deletes the sample objects of `K`, and compares the events in both encodings. If `metadata_only` is true,
 /// the watches request only metadata.
 async fn compare<K: Watched>(server: &ApiServer, metadata_only: bool) {
     let clients = [client(server, ENCODINGS[0]).await, client(server, ENCODINGS[1]).await];
     let start_watches = || {
         let [json, protobuf] = clients.each_ref().map(|(client, _)| {
             let guard = Guard::new(K::KIND, Arc::new(()), Some(Arc::new(metadata_only.into())));
-            // Exclude the objects named `kubernetes`, because the server updates them at any time.
+            // Exclude the objects named `kubernetes`, because the server may update them at any time.
             let fields = Some("metadata.name!=kubernetes".to_owned());
             events::<Lenient<K>>(client.clone(), guard, Selectors { labels: None, fields })
         });

@@ -1,4 +1,4 @@
-//! A write stores the same object in both encodings.
+//! Checks that a write stores the same object whether it is sent as JSON or as protobuf.
 
 use std::time::Duration;
 
@@ -44,8 +44,8 @@ fn create_request(encoding: ContentType, kind: ObjectKind, object: &Value) -> Wr
 
 /// Removes the metadata that differs between two creations of the same object.
 ///
-/// That includes `managedFields`, which records an empty list only for a JSON write. Protobuf cannot distinguish an empty list from an
-/// absent list.
+/// This includes `managedFields`. A JSON write records an empty list there. A protobuf write does not, because protobuf cannot distinguish
+/// an empty list from an absent list.
 fn without_generated_metadata(mut object: Value) -> Value {
     for field in ["uid", "resourceVersion", "creationTimestamp", "managedFields"] {
         object.pointer_mut(&format!("/metadata/{field}")).map(Value::take);

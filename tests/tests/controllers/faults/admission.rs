@@ -1,4 +1,4 @@
-//! Admission that delays, rejects or changes the controllers' writes.
+//! Tests the controllers with an admission webhook that delays, rejects or changes their writes.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -18,22 +18,28 @@ use tokio::net::TcpListener;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{ALL_SLICES, BINARY, Events, Namespace, follow_both, server, service_of, until_both_ready};
+use super::{
+    ALL_SLICES, BINARY, Events, Namespace, server, service_of, until_published, watch_slices_and_endpoints,
+};
 use crate::order::restored_slice;
 
-const FIRST: &str = "10.1.0.1";
-const SECOND: &str = "10.1.0.2";
+const FIRST_IP: &str = "10.1.0.1";
+const SECOND_IP: &str = "10.1.0.2";
 
 /// How the webhook responds to a create or an update of a slice or an Endpoints object.
 pub(crate) enum Verdict {
     Allow,
+    /// Allows the request after 300 ms.
     Delay,
+    /// Allows the request after the given time.
     Hold(Duration),
+    /// Denies the request with the given HTTP status.
     Deny(u16),
+    /// Allows the request, and applies a JSON patch to the object.
     Patch(Value),
 }
 
-/// Starts a webhook and a kube-apiserver that calls it, and then the controllers with two workers for slices.
+/// Starts a webhook and a kube-apiserver that calls it. Then starts the controllers, giving the EndpointSlice controller two workers.
 pub(super) async fn cluster(
     decide: impl Fn(&Value) -> Verdict + Clone + Send + Sync + 'static,
 ) -> ExternalControllers {
@@ -84,6 +90,8 @@ pub(crate) async fn server_with_webhook(
     server
 }
 
+/// Registers the webhook, and waits until the API server calls it. The webhook denies every dry run with status 418, so a dry run that
+/// gets this status has reached the webhook.
 async fn register(server: &ApiServer, client: &Value) {
     let outside_default =
         json!({"key": "kubernetes.io/metadata.name", "operator": "NotIn", "values": ["default"]});
@@ -100,7 +108,7 @@ async fn register(server: &ApiServer, client: &Value) {
     eventually("a call of the webhook", is_called).await;
 }
 
-pub(super) fn is_slice(request: &Value, operation: &str) -> bool {
+pub(super) fn is_slice_request(request: &Value, operation: &str) -> bool {
     request["resource"]["resource"] == "endpointslices" && request["operation"] == operation
 }
 
@@ -108,73 +116,74 @@ pub(super) fn is_slice(request: &Value, operation: &str) -> bool {
 #[ignore = "needs kube-apiserver"]
 async fn a_failed_write_and_a_deleted_slice_are_repaired_under_a_backlog() {
     let failed = Arc::new(AtomicBool::new(false));
-    let once = Arc::clone(&failed);
+    let failed_in_webhook = Arc::clone(&failed);
     let cluster = cluster(move |request| match service_of(&request["object"]) {
-        _ if !is_slice(request, "UPDATE") => Verdict::Allow,
-        "failing" if !once.swap(true, SeqCst) => Verdict::Deny(500),
+        _ if !is_slice_request(request, "UPDATE") => Verdict::Allow,
+        "failing" if !failed_in_webhook.swap(true, SeqCst) => Verdict::Deny(500),
         _ => Verdict::Delay,
     })
     .await;
     let (namespace, slices) =
         (Namespace::of(&cluster.server), Events::follow(&cluster.server, ALL_SLICES).await);
     for app in ["busy", "failing", "deleted"] {
-        namespace.add_pod(app, app, FIRST).await;
+        namespace.add_pod(app, app, FIRST_IP).await;
     }
     let busy = (0..8).map(|number| (format!("busy-{number}"), "busy"));
     for (name, app) in busy.chain(["failing", "deleted"].map(|app| (app.to_owned(), app))) {
         namespace.add_service(&name, app).await;
-        slices.until_ready(&name, &[FIRST]).await;
+        slices.until_ready(&name, &[FIRST_IP]).await;
     }
-    let (before, mut disturbed) = (slices.writes().len(), false);
+    let (before, mut faults_injected) = (slices.writes().len(), false);
     let deleted = slices.objects("deleted")[0]["metadata"]["name"].as_str().unwrap().to_owned();
     let replaced = || slices.objects("deleted").iter().any(|slice| slice["metadata"]["name"] != *deleted);
     for round in 0_usize.. {
         namespace.set_status("busy", &format!("10.2.{}.{}", round / 250, 1 + round % 250), true).await;
         let writes = slices.writes().len() - before;
-        if writes >= 4 && !std::mem::replace(&mut disturbed, true) {
-            namespace.set_status("failing", FIRST, false).await;
+        if writes >= 4 && !std::mem::replace(&mut faults_injected, true) {
+            namespace.set_status("failing", FIRST_IP, false).await;
             cluster.send("DELETE", &format!("{SLICES}/{deleted}"), &Value::Null).await.unwrap();
         }
-        let repaired = [slices.is_ready("failing", &[]), replaced()];
+        let repaired = [slices.has_ready_addresses("failing", &[]), replaced()];
         if repaired == [true; 2] {
             break;
         }
         // The limit is ten times as many writes as there are Services.
         assert!(
             writes < 100 && round < 1000,
-            "repaired after {writes} writes: {repaired:?}\n{}",
+            "a slice is still not repaired after {writes} writes; [failed write, deleted slice] repaired: {repaired:?}\n{}",
             cluster.output()
         );
         sleep(Duration::from_millis(200)).await;
     }
-    assert!(failed.load(SeqCst) && slices.is_ready("deleted", &[FIRST]));
+    assert!(failed.load(SeqCst) && slices.has_ready_addresses("deleted", &[FIRST_IP]));
 }
 
 #[rstest::rstest]
-#[case::of_a_backup(false)]
+#[case::restored_from_a_backup(false)]
 #[case::after_the_selector_is_removed(true)]
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
 async fn a_slice_stays_until_its_replacement_is_stored(#[case] removes_selector: bool) {
     let rejections = Arc::new(AtomicUsize::new(0));
-    let left = Arc::clone(&rejections);
+    let remaining = Arc::clone(&rejections);
     let cluster = cluster(move |request| {
-        let rejects = is_slice(request, "CREATE")
-            && left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
+        let rejects = is_slice_request(request, "CREATE")
+            && remaining.fetch_update(SeqCst, SeqCst, |count| count.checked_sub(1)).is_ok();
         if rejects { Verdict::Deny(403) } else { Verdict::Allow }
     })
     .await;
-    let (namespace, both) = (Namespace::of(&cluster.server), follow_both(&cluster.server).await);
-    let slices = &both[0];
-    namespace.add_pod("web", "web", FIRST).await;
+    let (namespace, watches) =
+        (Namespace::of(&cluster.server), watch_slices_and_endpoints(&cluster.server).await);
+    let slices = &watches[0];
+    namespace.add_pod("web", "web", FIRST_IP).await;
     if removes_selector {
         namespace.add_service("web", "web").await;
-        until_both_ready(&both, "web", &[FIRST]).await;
+        until_published(&watches, "web", &[FIRST_IP]).await;
     } else {
         let mut slice = restored_slice("web");
-        slice["endpoints"][0]["addresses"][0] = FIRST.into();
+        slice["endpoints"][0]["addresses"][0] = FIRST_IP.into();
         cluster.send("POST", SLICES, &slice).await.unwrap();
-        slices.until_ready("web", &[FIRST]).await;
+        slices.until_ready("web", &[FIRST_IP]).await;
     }
     let old = slices.objects("web")[0]["metadata"]["uid"].clone();
     rejections.store(3, SeqCst);
@@ -183,7 +192,7 @@ async fn a_slice_stays_until_its_replacement_is_stored(#[case] removes_selector:
     } else {
         namespace.add_service("web", "web").await;
     }
-    // After the selector is removed, the old slice stays alongside the mirrored slice, so that its endpoint does not move between slices.
+    // After the selector is removed, the old slice stays alongside the mirrored slice, so that the endpoint does not move between slices.
     let expected = (usize::from(removes_selector), 1);
     let is_replaced = async || {
         let objects = slices.objects("web");
@@ -194,7 +203,7 @@ async fn a_slice_stays_until_its_replacement_is_stored(#[case] removes_selector:
     assert_eq!(rejections.load(SeqCst), 0);
     let (states, _) = slices.replay("web");
     let mut since_ready = states.iter().skip_while(|ready| ready.is_empty());
-    assert!(since_ready.all(|ready| ready.contains(FIRST)), "{states:?}\n{}", cluster.output());
+    assert!(since_ready.all(|ready| ready.contains(FIRST_IP)), "{states:?}\n{}", cluster.output());
 }
 
 #[tokio::test]
@@ -202,7 +211,7 @@ async fn a_slice_stays_until_its_replacement_is_stored(#[case] removes_selector:
 async fn updates_keep_the_annotation_and_the_finalizer_that_admission_added() {
     const KEY: &str = "example.com/admitted";
     let denied = Arc::new(AtomicBool::new(false));
-    let denies = Arc::clone(&denied);
+    let denied_in_webhook = Arc::clone(&denied);
     let cluster = cluster(move |request| {
         let mut metadata = request["object"]["metadata"].clone();
         if request["operation"] == "CREATE" {
@@ -212,20 +221,21 @@ async fn updates_keep_the_annotation_and_the_finalizer_that_admission_added() {
         if metadata["annotations"][KEY].is_string() {
             return Verdict::Allow;
         }
-        denies.store(true, SeqCst);
+        denied_in_webhook.store(true, SeqCst);
         Verdict::Deny(403)
     })
     .await;
-    let (namespace, both) = (Namespace::of(&cluster.server), follow_both(&cluster.server).await);
-    namespace.add_pod("first", "web", FIRST).await;
-    namespace.add_pod("second", "web", SECOND).await;
+    let (namespace, watches) =
+        (Namespace::of(&cluster.server), watch_slices_and_endpoints(&cluster.server).await);
+    namespace.add_pod("first", "web", FIRST_IP).await;
+    namespace.add_pod("second", "web", SECOND_IP).await;
     namespace.add_service("web", "web").await;
-    until_both_ready(&both, "web", &[FIRST, SECOND]).await;
-    namespace.set_status("second", SECOND, false).await;
-    for events in &both {
+    until_published(&watches, "web", &[FIRST_IP, SECOND_IP]).await;
+    namespace.set_status("second", SECOND_IP, false).await;
+    for events in &watches {
         eventually("the update", async || {
             assert!(!denied.load(SeqCst), "an update lacked the annotation\n{}", cluster.output());
-            events.is_ready("web", &[FIRST]).then_some(())
+            events.has_ready_addresses("web", &[FIRST_IP]).then_some(())
         })
         .await;
         let metadata = &events.objects("web")[0]["metadata"];
@@ -238,7 +248,8 @@ async fn updates_keep_the_annotation_and_the_finalizer_that_admission_added() {
 async fn unready_pods_and_other_namespaces_overtake_a_backlog() {
     const QUEUED: usize = 60;
     let cluster =
-        cluster(|request| if is_slice(request, "UPDATE") { Verdict::Delay } else { Verdict::Allow }).await;
+        cluster(|request| if is_slice_request(request, "UPDATE") { Verdict::Delay } else { Verdict::Allow })
+            .await;
     let slices = Events::follow(&cluster.server, ALL_SLICES).await;
     cluster.send("POST", "/api/v1/namespaces", &json!({"metadata": {"name": "other"}})).await.unwrap();
     let (busy, other) = (Namespace::of(&cluster.server), Namespace(&cluster.server, "other"));
@@ -248,26 +259,26 @@ async fn unready_pods_and_other_namespaces_overtake_a_backlog() {
         (other, "ready-elsewhere", true),
     ];
     for (namespace, name, ready) in prioritized {
-        namespace.add_pod(name, name, FIRST).await;
-        namespace.set_status(name, FIRST, !ready).await;
+        namespace.add_pod(name, name, FIRST_IP).await;
+        namespace.set_status(name, FIRST_IP, !ready).await;
         namespace.add_service(name, name).await;
-        slices.until_ready(name, if ready { &[] } else { &[FIRST] }).await;
+        slices.until_ready(name, if ready { &[] } else { &[FIRST_IP] }).await;
     }
-    busy.add_pod("first", "queued", FIRST).await;
+    busy.add_pod("first", "queued", FIRST_IP).await;
     for number in 0..QUEUED {
         busy.add_service(&format!("queued-{number}"), "queued").await;
     }
     for number in 0..QUEUED {
-        slices.until_ready(&format!("queued-{number}"), &[FIRST]).await;
+        slices.until_ready(&format!("queued-{number}"), &[FIRST_IP]).await;
     }
     let before = slices.writes().len();
-    busy.add_pod("second", "queued", SECOND).await;
+    busy.add_pod("second", "queued", SECOND_IP).await;
     eventually("the first write of the backlog", async || (slices.writes().len() > before).then_some(()))
         .await;
-    let changes = prioritized.map(|(namespace, name, ready)| namespace.set_status(name, FIRST, ready));
+    let changes = prioritized.map(|(namespace, name, ready)| namespace.set_status(name, FIRST_IP, ready));
     let changed = futures::future::join_all(changes).await;
     for ((_, name, ready), changed) in prioritized.into_iter().zip(changed) {
-        slices.until_ready(name, if ready { &[FIRST] } else { &[] }).await;
+        slices.until_ready(name, if ready { &[FIRST_IP] } else { &[] }).await;
         let writes = slices.writes().split_off(before);
         let position = writes.iter().position(|(service, _)| service == name).unwrap();
         let ahead = writes[..position].iter().filter(|(_, revision)| *revision > changed).count();

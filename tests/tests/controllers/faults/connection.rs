@@ -1,4 +1,7 @@
-//! Tests the connection to kube-apiserver: Lease requests that share it with watches and lists, and kubeconfigs that work with kubectl.
+//! Tests the connection to kube-apiserver.
+//!
+//! - Lease requests share one connection with watches and lists.
+//! - If a kubeconfig works with kubectl, this program either accepts it too or says which feature it does not support.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,9 +26,9 @@ use tokio::process::Command;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{BINARY, Namespace, follow_both, server, until_both_ready};
+use super::{BINARY, Namespace, server, until_published, watch_slices_and_endpoints};
 
-const POD: &str = "10.1.0.1";
+const POD_IP: &str = "10.1.0.1";
 
 /// A TCP load balancer.
 struct Balancer {
@@ -58,19 +61,19 @@ impl Balancer {
     }
 }
 
-/// Prints the time until a pod's change is published. Both our controllers and kube-controller-manager run with default timings, and with a
-/// standby replica on the healthy API server.
+/// The leader's API server loses its connection to etcd, while a standby replica uses a healthy API server. The test prints how long a
+/// pod's change then takes to reach the endpoints. Our controllers and kube-controller-manager both run with their default timings.
 #[rstest]
 #[case::ours(false)]
 #[case::upstream(true)]
 #[tokio::test]
 #[ignore = "needs kube-apiserver and kube-controller-manager"]
-async fn a_change_is_published_when_the_watches_server_loses_etcd(#[case] is_upstream: bool) {
+async fn a_change_is_published_when_the_api_server_of_the_leader_loses_etcd(#[case] is_upstream: bool) {
     let mut server = server().await;
     let processes = server.real_server().unwrap();
     let etcd = processes.etcd_address().unwrap();
-    let link = Balancer::start(&etcd, &etcd).await;
-    let failing = processes.start_another(format!("http://{}", link.address)).await.unwrap();
+    let etcd_link = Balancer::start(&etcd, &etcd).await;
+    let failing = processes.start_another(format!("http://{}", etcd_link.address)).await.unwrap();
     let balancer = Balancer::start(&failing.target.authority, &server.target.authority).await;
     let dir = tempfile::tempdir().unwrap();
     let kubeconfig = dir.path().join("kubeconfig");
@@ -84,28 +87,32 @@ async fn a_change_is_published_when_the_watches_server_loses_etcd(#[case] is_ups
             .arg(&kubeconfig);
         Process::start(command, &dir.path().join(name)).unwrap()
     };
-    let (namespace, both) = (Namespace::of(&server), follow_both(&server).await);
-    namespace.add_pod("web", "web", POD).await;
+    let (namespace, watches) = (Namespace::of(&server), watch_slices_and_endpoints(&server).await);
+    namespace.add_pod("web", "web", POD_IP).await;
     namespace.add_service("web", "web").await;
     let leader = replica("leader");
-    until_both_ready(&both, "web", &[POD]).await;
+    until_published(&watches, "web", &[POD_IP]).await;
     let standby = replica("standby");
     let standby_message = if is_upstream { "to acquire leader lease" } else { "standing by" };
     eventually("a standby", async || standby.output().contains(standby_message).then_some(())).await;
 
-    link.stop.cancel();
+    etcd_link.stop.cancel();
     let start = Instant::now();
-    namespace.set_status("web", POD, false).await;
-    until_both_ready(&both, "web", &[]).await;
+    namespace.set_status("web", POD_IP, false).await;
+    until_published(&watches, "web", &[]).await;
     println!("published after {:.1?}", start.elapsed());
     let log = leader.output();
     let renewal_failure_message = if is_upstream { "failed to renew lease" } else { "verb=\"renew\"" };
     assert!(
         log.to_lowercase().contains(renewal_failure_message),
-        "the Lease did not reveal the fault: {log}"
+        "the leader did not log a failure to renew its Lease: {log}"
     );
     if !is_upstream {
-        assert_eq!(log.matches("v1 Endpoints is deprecated").count(), 1, "the server's warning: {log}");
+        assert_eq!(
+            log.matches("v1 Endpoints is deprecated").count(),
+            1,
+            "the API server's deprecation warning should be logged once: {log}"
+        );
     }
 }
 
@@ -132,10 +139,11 @@ async fn the_lease_is_renewed_during_a_large_list_on_the_same_connection() {
         retry_period: Duration::from_millis(50),
     };
     let mut election = Election::new(client.clone(), candidate, Leadership::follower(), Arc::default());
-    let never = CancellationToken::new();
-    assert!(election.win(&never).await);
+    let never_cancelled = CancellationToken::new();
+    assert!(election.win(&never_cancelled).await);
 
-    // The reader stops after every two megabytes until the Lease has been renewed, so renewals have to overtake the list.
+    // After every two megabytes of the list, the test stops reading until the Lease has been renewed. The renewals must therefore succeed
+    // while the list is still in progress.
     let list = async {
         let lease = server.path("coordination.k8s.io/v1", "leases/lock");
         let request = http::Request::get(server.path("", "configmaps")).body(kube::client::Body::empty());
@@ -152,7 +160,7 @@ async fn the_lease_is_renewed_during_a_large_list_on_the_same_connection() {
         renewals
     };
     tokio::select! {
-        end = election.hold(&never) => panic!("{end:?}"),
+        end = election.hold(&never_cancelled) => panic!("{end:?}"),
         renewals = list => assert_eq!(renewals, MEGABYTES / 2),
     }
     assert_eq!(balancer.connections.load(SeqCst), 1);
@@ -183,12 +191,12 @@ async fn a_kubeconfig_that_kubectl_accepts_works_or_the_error_names_the_limitati
         let output = json!({"apiVersion": version, "kind": "ExecCredential", "status": status}).to_string();
         json!({"exec": {"apiVersion": version, "command": "printf", "args": ["%s", output]}})
     };
-    let wrapped = json!({"client-certificate-data": STANDARD.encode(&certificate) + "\n", "client-key-data": STANDARD.encode(&key) + "\n"});
+    let data_with_newlines = json!({"client-certificate-data": STANDARD.encode(&certificate) + "\n", "client-key-data": STANDARD.encode(&key) + "\n"});
     let token = &server.target.token;
     let issuer = "certs/apiserver.crt";
     for (user, authority, limitation) in [
         (files("prime256v1"), issuer, None),
-        (wrapped, issuer, None),
+        (data_with_newlines, issuer, None),
         (
             json!({"token": token, "tokenFile": "", "client-key": "", "client-certificate-data": "", "username": "", "password": ""}),
             issuer,

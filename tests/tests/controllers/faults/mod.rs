@@ -1,4 +1,4 @@
-//! Tests the `run` command, with the shipped roles, against faults of a real control plane.
+//! Tests how the `run` command handles faults of a real control plane. The controllers run with the RBAC roles from the manifests.
 
 pub(crate) mod admission;
 mod connection;
@@ -20,21 +20,21 @@ use service_tests::servers::api_server::{ASSETS, ApiServer, ranges};
 use service_tests::servers::http::request;
 use service_tests::servers::lab::service;
 
-use crate::order::each;
+use crate::order::elements;
 
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const ALL_SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices";
 const ALL_ENDPOINTS: &str = "/api/v1/endpoints";
 
 /// Starts a kube-apiserver with one Node. The tests drop the server instead of stopping it, because a graceful shutdown would wait for
-/// their watches.
+/// the open watches to end.
 pub(crate) async fn server() -> ApiServer {
     let server = ApiServer::real(require::variable(ASSETS).into(), &ranges()).await.unwrap();
     server.send("POST", "/api/v1/nodes", &json!({"metadata": {"name": "node"}})).await.unwrap();
     server
 }
 
-/// The pods and Services of one namespace.
+/// Creates and changes pods and Services in one namespace. The fields are the server and the name of the namespace.
 #[derive(Clone, Copy)]
 struct Namespace<'a>(&'a ApiServer, &'a str);
 
@@ -59,7 +59,7 @@ impl<'a> Namespace<'a> {
         self.set_status(name, address, true).await;
     }
 
-    /// Returns the revision of the change.
+    /// Sets the address and the readiness of a pod. Returns the pod's new resource version.
     async fn set_status(self, pod: &str, address: &str, ready: bool) -> u64 {
         let status = json!({"status": {"phase": "Running", "podIP": address, "podIPs": [{"ip": address}],
             "conditions": [{"type": "Ready", "status": if ready { "True" } else { "False" }}]}});
@@ -71,18 +71,19 @@ fn revision(object: &Value) -> u64 {
     object["metadata"]["resourceVersion"].as_str().unwrap().parse().unwrap()
 }
 
-/// The name of the Service of a slice or an Endpoints object.
+/// Returns the name of the Service to which a slice or an Endpoints object belongs.
 pub(crate) fn service_of(object: &Value) -> &str {
     let metadata = &object["metadata"];
     metadata["labels"]["kubernetes.io/service-name"].as_str().or(metadata["name"].as_str()).unwrap()
 }
 
-/// Every watch event of slices or of Endpoints, beginning with the objects that exist.
+/// The events of one watch, either of slices or of Endpoints. The first events describe the objects that existed when the watch started.
 pub(crate) struct Events(Arc<Mutex<Vec<Value>>>);
 
 impl Events {
     pub(crate) async fn follow(server: &ApiServer, collection: &str) -> Self {
-        // A watch without a resource version would wait for the watch cache, which etcd 3.4 cannot bring up to date.
+        // A watch without a resource version would wait for the API server's watch cache to catch up with etcd. With etcd 3.4, that may
+        // never happen.
         let watch =
             request("GET", &format!("{collection}?watch=true&resourceVersion=0"), Bytes::new()).unwrap();
         let response = server.client.open(watch).await.unwrap();
@@ -106,7 +107,7 @@ impl Events {
         std::mem::take(&mut self.0.lock())
     }
 
-    /// The Service and the revision of each event.
+    /// Returns the Service name and the resource version of the object in each event.
     fn writes(&self) -> Vec<(String, u64)> {
         let events = self.0.lock();
         events
@@ -115,7 +116,8 @@ impl Events {
             .collect()
     }
 
-    /// Returns the ready addresses of a Service after each of its events, and its slices or Endpoints object after the last event.
+    /// Replays the events of a Service. Returns the set of ready addresses after each event, and the objects that exist after the last
+    /// event.
     fn replay(&self, service: &str) -> (Vec<BTreeSet<String>>, Vec<Value>) {
         let (mut objects, mut states, events) = (BTreeMap::new(), Vec::new(), self.0.lock());
         for event in events.iter().filter(|event| service_of(&event["object"]) == service) {
@@ -126,9 +128,13 @@ impl Events {
                 objects.insert(name, &event["object"]);
             }
             let ready = objects.values().flat_map(|object| {
-                let in_slice = each(&object["endpoints"]).filter(|one| one["conditions"]["ready"] == true);
-                let in_subsets = each(&object["subsets"]).flat_map(|subset| each(&subset["addresses"]));
-                in_slice.map(|one| &one["addresses"][0]).chain(in_subsets.map(|one| &one["ip"]))
+                let in_slice =
+                    elements(&object["endpoints"]).filter(|endpoint| endpoint["conditions"]["ready"] == true);
+                let in_subsets =
+                    elements(&object["subsets"]).flat_map(|subset| elements(&subset["addresses"]));
+                in_slice
+                    .map(|endpoint| &endpoint["addresses"][0])
+                    .chain(in_subsets.map(|address| &address["ip"]))
             });
             states.push(ready.map(|address| address.as_str().unwrap().to_owned()).collect());
         }
@@ -139,23 +145,24 @@ impl Events {
         self.replay(service).1
     }
 
-    fn is_ready(&self, service: &str, addresses: &[&str]) -> bool {
+    fn has_ready_addresses(&self, service: &str, addresses: &[&str]) -> bool {
         self.replay(service).0.last().is_some_and(|ready| ready.iter().eq(addresses))
     }
 
     async fn until_ready(&self, service: &str, addresses: &[&str]) {
         let what = format!("{service} with exactly {addresses:?} ready");
-        eventually(&what, async || self.is_ready(service, addresses).then_some(())).await;
+        eventually(&what, async || self.has_ready_addresses(service, addresses).then_some(())).await;
     }
 }
 
-/// The events of slices and of Endpoints.
-async fn follow_both(server: &ApiServer) -> [Events; 2] {
+/// Starts two watches. The first follows all slices, and the second follows all Endpoints.
+async fn watch_slices_and_endpoints(server: &ApiServer) -> [Events; 2] {
     [Events::follow(server, ALL_SLICES).await, Events::follow(server, ALL_ENDPOINTS).await]
 }
 
-async fn until_both_ready(both: &[Events; 2], service: &str, addresses: &[&str]) {
-    for events in both {
+/// Waits until both the slices and the Endpoints of a Service have exactly these ready addresses.
+async fn until_published(watches: &[Events; 2], service: &str, addresses: &[&str]) {
+    for events in watches {
         events.until_ready(service, addresses).await;
     }
 }

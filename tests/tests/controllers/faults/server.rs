@@ -1,4 +1,5 @@
-//! An API server that cannot list a kind, is slow or is down, and another client that undoes the controllers' writes.
+//! Tests the controllers with an API server that cannot list a kind, is slow or is down. Also tests them with another client that undoes
+//! their writes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,13 +20,18 @@ use service_tests::servers::proxy::Proxy;
 use tokio::process::Command;
 use tokio::time::Instant;
 
-use super::admission::{Verdict, cluster, is_slice};
-use super::etcd::{ready_replica, run};
-use super::{ALL_SLICES, BINARY, Events, Namespace, follow_both, server, service_of, until_both_ready};
-use crate::order::each;
+use super::admission::{Verdict, cluster, is_slice_request};
+use super::etcd::{ready_replica, run_command};
+use super::{
+    ALL_SLICES, BINARY, Events, Namespace, server, service_of, until_published, watch_slices_and_endpoints,
+};
+use crate::order::elements;
 
-const POD: &str = "10.1.0.1";
+const POD_IP: &str = "10.1.0.1";
 const WEBHOOKS: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/test";
+// Indexes into the result of `watch_slices_and_endpoints`.
+const SLICE_WATCH: usize = 0;
+const ENDPOINTS_WATCH: usize = 1;
 
 async fn until_logged(process: &mut Process, words: &[&str]) {
     eventually(&words.join(", "), async || {
@@ -35,22 +41,22 @@ async fn until_logged(process: &mut Process, words: &[&str]) {
     .await;
 }
 
-/// Creates the Service `web` with one pod, and waits until it is published.
+/// Creates the Service `web` with one pod, and waits until its slice and its Endpoints list the pod.
 async fn publish_web(server: &ApiServer) -> [Events; 2] {
-    let both = follow_both(server).await;
-    Namespace::of(server).add_pod("web", "web", POD).await;
+    let watches = watch_slices_and_endpoints(server).await;
+    Namespace::of(server).add_pod("web", "web", POD_IP).await;
     Namespace::of(server).add_service("web", "web").await;
-    until_both_ready(&both, "web", &[POD]).await;
-    both
+    until_published(&watches, "web", &[POD_IP]).await;
+    watches
 }
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_node_that_the_server_cannot_decode_stops_no_replica() {
+async fn replicas_keep_working_if_the_server_cannot_decode_a_node() {
     let mut server = server().await;
     let url = server.target.url();
     let (leader, _leader_dir) = ready_replica(&server, &url).await;
-    let both = publish_web(&server).await;
+    let watches = publish_web(&server).await;
     let (mut standby, _standby_dir) = ready_replica(&server, &url).await;
     let authority = server.real_server().unwrap().etcd_address().unwrap();
     let entry =
@@ -61,27 +67,27 @@ async fn a_node_that_the_server_cannot_decode_stops_no_replica() {
 
     leader.terminate().await.unwrap();
     let namespace = Namespace::of(&server);
-    namespace.set_status("web", POD, false).await;
-    until_both_ready(&both, "web", &[]).await;
+    namespace.set_status("web", POD_IP, false).await;
+    until_published(&watches, "web", &[]).await;
 
-    // The outdated cache of Nodes cannot show whether this pod's Node is new or was deleted.
+    // This pod's Node is not in the cache. The cache is outdated, so the Node may simply be new, and the pod must be published.
     let pod = json!({"metadata": {"name": "new", "labels": {"app": "web"}},
         "spec": {"nodeName": "new-node", "containers": [{"name": "c", "image": "x"}]}});
     namespace.send("POST", "pods", &pod).await;
     namespace.set_status("new", "10.1.0.2", true).await;
-    until_both_ready(&both, "web", &["10.1.0.2"]).await;
+    until_published(&watches, "web", &["10.1.0.2"]).await;
     namespace.set_status("new", "10.1.0.2", false).await;
-    until_both_ready(&both, "web", &[]).await;
+    until_published(&watches, "web", &[]).await;
 
-    // As with kube-controller-manager, a new process can run every controller except the EndpointSlice controller.
+    // A new process cannot list the Nodes. Like kube-controller-manager, it still runs all controllers but the EndpointSlice controller.
     standby.terminate().await.unwrap();
-    let (mut command, dir) = run(&server, &url).await;
+    let (mut command, dir) = run_command(&server, &url).await;
     command.arg("--secure-port=0");
     let mut restarted = Process::start(command, &dir.path().join("log")).unwrap();
-    namespace.set_status("web", POD, true).await;
-    both[1].until_ready("web", &[POD]).await;
+    namespace.set_status("web", POD_IP, true).await;
+    watches[ENDPOINTS_WATCH].until_ready("web", &[POD_IP]).await;
     until_logged(&mut restarted, &["watch=\"nodes\"", "affects=\"endpointslice-controller\""]).await;
-    assert!(both[0].is_ready("web", &[]), "slices were planned without Nodes");
+    assert!(watches[SLICE_WATCH].has_ready_addresses("web", &[]), "slices were planned without Nodes");
 }
 
 #[tokio::test]
@@ -90,68 +96,71 @@ async fn a_new_leader_does_not_send_a_list_for_each_write() {
     const SERVICES: usize = 100;
     let server = server().await;
     let (leader, _leader_dir) = ready_replica(&server, &server.target.url()).await;
-    let both = follow_both(&server).await;
+    let watches = watch_slices_and_endpoints(&server).await;
     let namespace = Namespace::of(&server);
-    namespace.add_pod("web", "web", POD).await;
+    namespace.add_pod("web", "web", POD_IP).await;
     let names: Vec<String> = (0..SERVICES).map(|number| format!("web-{number}")).collect();
     for name in &names {
         namespace.add_service(name, "web").await;
     }
     for name in &names {
-        until_both_ready(&both, name, &[POD]).await;
+        until_published(&watches, name, &[POD_IP]).await;
     }
     let proxy = Proxy::start(server.target.clone()).await.unwrap();
     let (mut standby, _standby_dir) = ready_replica(&server, &proxy.url()).await;
     until_logged(&mut standby, &["standing by"]).await;
     leader.kill().await.unwrap();
-    namespace.set_status("web", POD, false).await;
+    namespace.set_status("web", POD_IP, false).await;
     let before = proxy.lists();
     let lease = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/service-controller-manager";
     server.send("PATCH", lease, &json!({"spec": {"holderIdentity": ""}})).await.unwrap();
     for name in &names {
-        until_both_ready(&both, name, &[]).await;
+        until_published(&watches, name, &[]).await;
     }
-    // The new leader lists each of its five kinds in a few requests.
+    // The new leader watches five kinds of objects, and needs only a few list requests for each kind.
     let lists = proxy.lists() - before;
     assert!((5..=SERVICES / 4).contains(&lists), "{lists} lists for {} writes", 2 * SERVICES);
 }
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn one_429_does_not_put_other_namespaces_behind_a_slow_write() {
-    let throttles = Arc::new(AtomicBool::new(false));
+async fn a_slow_write_does_not_block_other_namespaces_even_after_a_429() {
+    let throttle_next_write = Arc::new(AtomicBool::new(false));
     let is_slow = Arc::new(AtomicBool::new(false));
-    let held = Arc::new(AtomicUsize::new(0));
-    let flags = (Arc::clone(&throttles), Arc::clone(&is_slow), Arc::clone(&held));
+    let held_writes = Arc::new(AtomicUsize::new(0));
+    let flags = (Arc::clone(&throttle_next_write), Arc::clone(&is_slow), Arc::clone(&held_writes));
     let cluster = cluster(move |request| {
-        let (throttles, is_slow, held) = &flags;
-        if throttles.swap(false, SeqCst) {
+        let (throttle_next_write, is_slow, held_writes) = &flags;
+        if throttle_next_write.swap(false, SeqCst) {
             return Verdict::Deny(429);
         }
         if request["namespace"] != "slow" || !is_slow.load(SeqCst) {
             return Verdict::Allow;
         }
-        held.fetch_add(1, SeqCst);
+        held_writes.fetch_add(1, SeqCst);
         Verdict::Hold(Duration::from_secs(28))
     })
     .await;
-    let both = publish_web(&cluster.server).await;
+    let watches = publish_web(&cluster.server).await;
     cluster.send("POST", "/api/v1/namespaces", &json!({"metadata": {"name": "slow"}})).await.unwrap();
     let slow = Namespace(&cluster.server, "slow");
-    slow.add_pod("slow", "slow", POD).await;
+    slow.add_pod("slow", "slow", POD_IP).await;
     slow.add_service("slow", "slow").await;
-    until_both_ready(&both, "slow", &[POD]).await;
+    until_published(&watches, "slow", &[POD_IP]).await;
     let fast = Namespace::of(&cluster.server);
-    throttles.store(true, SeqCst);
-    fast.set_status("web", POD, false).await;
-    until_both_ready(&both, "web", &[]).await;
+    throttle_next_write.store(true, SeqCst);
+    fast.set_status("web", POD_IP, false).await;
+    until_published(&watches, "web", &[]).await;
 
     is_slow.store(true, SeqCst);
-    slow.set_status("slow", POD, false).await;
-    eventually("a slow write", async || (held.load(SeqCst) > 0).then_some(())).await;
-    fast.set_status("web", POD, true).await;
-    until_both_ready(&both, "web", &[POD]).await;
-    assert!(both.iter().all(|events| events.is_ready("slow", &[POD])), "it waited for the slow write");
+    slow.set_status("slow", POD_IP, false).await;
+    eventually("a slow write", async || (held_writes.load(SeqCst) > 0).then_some(())).await;
+    fast.set_status("web", POD_IP, true).await;
+    until_published(&watches, "web", &[POD_IP]).await;
+    assert!(
+        watches.iter().all(|events| events.has_ready_addresses("slow", &[POD_IP])),
+        "`web` waited for the slow write"
+    );
 }
 
 #[tokio::test]
@@ -160,7 +169,7 @@ async fn a_write_whose_admission_takes_31_seconds_is_stored() {
     let calls = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&calls);
     let cluster = cluster(move |request| {
-        if !is_slice(request, "UPDATE") {
+        if !is_slice_request(request, "UPDATE") {
             return Verdict::Allow;
         }
         counted.fetch_add(1, SeqCst);
@@ -173,22 +182,22 @@ async fn a_write_whose_admission_takes_31_seconds_is_stored() {
     second["name"] = "second.example.com".into();
     configuration["webhooks"].as_array_mut().unwrap().push(second);
     cluster.send("PUT", WEBHOOKS, &configuration).await.unwrap();
-    let both = publish_web(&cluster.server).await;
-    Namespace::of(&cluster.server).set_status("web", POD, false).await;
-    until_both_ready(&both, "web", &[]).await;
+    let watches = publish_web(&cluster.server).await;
+    Namespace::of(&cluster.server).set_status("web", POD_IP, false).await;
+    until_published(&watches, "web", &[]).await;
     assert!(calls.load(SeqCst) >= 2, "the second webhook was not called");
 }
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn retries_share_a_budget() {
+async fn the_retries_of_all_services_share_one_rate_limit() {
     const SERVICES: usize = 60;
     let fails = Arc::new(AtomicBool::new(false));
     let failures = Arc::new(AtomicUsize::new(0));
     let flags = (Arc::clone(&fails), Arc::clone(&failures));
     let cluster = cluster(move |request| {
         let (fails, failures) = &flags;
-        if !is_slice(request, "UPDATE") || !fails.load(SeqCst) {
+        if !is_slice_request(request, "UPDATE") || !fails.load(SeqCst) {
             return Verdict::Allow;
         }
         failures.fetch_add(1, SeqCst);
@@ -197,21 +206,21 @@ async fn retries_share_a_budget() {
     .await;
     let slices = Events::follow(&cluster.server, ALL_SLICES).await;
     let namespace = Namespace::of(&cluster.server);
-    namespace.add_pod("web", "web", POD).await;
+    namespace.add_pod("web", "web", POD_IP).await;
     let names: Vec<String> = (0..SERVICES).map(|number| format!("web-{number}")).collect();
     for name in &names {
         namespace.add_service(name, "web").await;
-        slices.until_ready(name, &[POD]).await;
+        slices.until_ready(name, &[POD_IP]).await;
     }
     let lists = cluster.proxy.lists();
     let began = Instant::now();
     fails.store(true, SeqCst);
-    namespace.set_status("web", POD, false).await;
+    namespace.set_status("web", POD_IP, false).await;
     eventually("20 retries", async || (failures.load(SeqCst) >= SERVICES + 20).then_some(())).await;
     let retries = failures.load(SeqCst) - SERVICES;
     let budget = usize::try_from(began.elapsed().as_millis() / 100).unwrap() + 4;
-    assert!(retries <= budget, "{retries} retries, where ten a second are {budget}");
-    assert!(cluster.proxy.lists() - lists < 10, "retries read the slices");
+    assert!(retries <= budget, "{retries} retries, but the limit of ten per second allows only {budget}");
+    assert!(cluster.proxy.lists() - lists < 10, "the retries caused too many list requests");
     fails.store(false, SeqCst);
     for name in &names {
         slices.until_ready(name, &[]).await;
@@ -224,7 +233,7 @@ async fn the_concurrent_writes_for_a_large_service_are_limited() {
     let arrivals = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&arrivals);
     let cluster = cluster(move |request| {
-        if !is_slice(request, "CREATE") || service_of(&request["object"]) != "large" {
+        if !is_slice_request(request, "CREATE") || service_of(&request["object"]) != "large" {
             return Verdict::Allow;
         }
         counted.fetch_add(1, SeqCst);
@@ -247,12 +256,12 @@ async fn the_concurrent_writes_for_a_large_service_are_limited() {
 }
 
 #[rstest]
-#[case::endpoints(ENDPOINTS, 1)]
-#[case::slices(SLICES, 0)]
+#[case::endpoints(ENDPOINTS, ENDPOINTS_WATCH)]
+#[case::slices(SLICES, SLICE_WATCH)]
 #[tokio::test]
 async fn a_writer_that_undoes_repairs_is_named_and_slowed_down(
     #[case] collection: &str,
-    #[case] kind: usize,
+    #[case] watch_index: usize,
 ) {
     const LABEL: &str = "example.com/mine";
     let cluster = ExternalControllers::start(BINARY, Account::Controllers, &[], &["--leader-elect=false"])
@@ -260,8 +269,8 @@ async fn a_writer_that_undoes_repairs_is_named_and_slowed_down(
         .unwrap();
     let server = &cluster.server;
     server.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node"}})).await.unwrap();
-    let both = publish_web(server).await;
-    let object = || both[kind].objects("web").remove(0);
+    let watches = publish_web(server).await;
+    let object = || watches[watch_index].objects("web").remove(0);
     let path =
         format!("{collection}/{}?fieldManager=labeller", object()["metadata"]["name"].as_str().unwrap());
     let began = Instant::now();
@@ -273,16 +282,19 @@ async fn a_writer_that_undoes_repairs_is_named_and_slowed_down(
             rounds += 1;
         }
         let events = server.send("GET", EVENTS, &Value::Null).await.unwrap();
-        let warnings = each(&events["items"]).filter(|event| event["reason"] == "ConflictingWriter");
+        let warnings = elements(&events["items"]).filter(|event| event["reason"] == "ConflictingWriter");
         messages.extend(warnings.map(|event| event["message"].as_str().unwrap().to_owned()));
         (rounds >= 6 && !messages.is_empty()).then_some(())
     })
     .await;
-    assert!(u64::from(rounds) <= 4 + began.elapsed().as_secs(), "{rounds} rounds");
+    assert!(
+        u64::from(rounds) <= 4 + began.elapsed().as_secs(),
+        "the controller repaired too often: the label was set {rounds} times"
+    );
     assert!(messages.iter().all(|message| message.contains("field manager \"labeller\"")), "{messages:?}");
     assert_eq!(cluster.output().matches("ConflictingWriter").count(), 1, "{}", cluster.output());
-    Namespace::of(server).set_status("web", POD, false).await;
-    until_both_ready(&both, "web", &[]).await;
+    Namespace::of(server).set_status("web", POD_IP, false).await;
+    until_published(&watches, "web", &[]).await;
 }
 
 #[tokio::test]

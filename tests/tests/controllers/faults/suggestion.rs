@@ -1,5 +1,5 @@
-//! Given kube-controller-manager's flags, `run` suggests a command to use instead. This tests that the suggested command works on the same
-//! node as kube-controller-manager.
+//! If `run` is started with kube-controller-manager's flags, it rejects them and suggests another command line. This file tests that the
+//! suggested command works while kube-controller-manager runs on the same node.
 
 use std::path::Path;
 
@@ -10,9 +10,10 @@ use service_tests::servers::process::Process;
 use service_tests::{cli::guide, require};
 use tokio::process::Command;
 
-use super::{BINARY, Namespace, follow_both, server, until_both_ready};
+use super::{BINARY, Namespace, server, until_published, watch_slices_and_endpoints};
 
-/// The flags that kubeadm gives kube-controller-manager, edited as the guide describes. The flags that name certificates are left out.
+/// The flags that kubeadm gives kube-controller-manager, edited as the documentation describes. The flags that name certificates are
+/// left out.
 const FLAGS: [&str; 7] = [
     "--kubeconfig=controller-manager.conf",
     "--authorization-kubeconfig=controller-manager.conf",
@@ -29,13 +30,13 @@ fn shell(script: &str) -> Command {
     command
 }
 
-/// Starts a program in `dir`, and waits until it logs `listening`.
-async fn start(mut command: Command, listening: &str, dir: &Path) -> Process {
+/// Starts a program in `dir`, and waits until its log contains `ready_message`.
+async fn start(mut command: Command, ready_message: &str, dir: &Path) -> Process {
     command.current_dir(dir);
-    let mut process = Process::start(command, &dir.join(listening)).unwrap();
-    eventually(listening, async || {
+    let mut process = Process::start(command, &dir.join(ready_message)).unwrap();
+    eventually(ready_message, async || {
         process.check_running().unwrap();
-        process.output().contains(listening).then_some(())
+        process.output().contains(ready_message).then_some(())
     })
     .await;
     process
@@ -44,8 +45,8 @@ async fn start(mut command: Command, listening: &str, dir: &Path) -> Process {
 #[tokio::test]
 #[ignore = "needs root, kube-apiserver, kube-controller-manager and kubectl"]
 async fn the_suggested_command_publishes_endpoints_in_both_start_orders() {
-    // Use a private network namespace, because both programs use fixed ports. In it, kube-apiserver needs a default route to choose its
-    // address.
+    // Use a private network namespace, because both controller managers use fixed ports. Add a default route, because kube-apiserver needs
+    // one to choose its address.
     require::private_namespaces();
     let route = "ip link add eth0 up type veth peer name peer; ip link set peer up
         ip address add 192.0.2.2/24 dev eth0; ip route add default via 192.0.2.1";
@@ -68,7 +69,7 @@ async fn the_suggested_command_publishes_endpoints_in_both_start_orders() {
     let rejected = Command::new(BINARY).arg("run").args(FLAGS).output().await.unwrap();
     let message = String::from_utf8(rejected.stderr).unwrap();
     let (_, suggestion) = message.split_once("; use: ").expect(&message);
-    let (namespace, both) = (Namespace::of(&server), follow_both(&server).await);
+    let (namespace, watches) = (Namespace::of(&server), watch_slices_and_endpoints(&server).await);
     namespace.add_pod("web", "web", "10.1.0.1").await;
 
     for (service, ours_is_first) in [("ours-first", true), ("upstream-first", false)] {
@@ -86,7 +87,7 @@ async fn the_suggested_command_publishes_endpoints_in_both_start_orders() {
         };
 
         namespace.add_service(service, "web").await;
-        until_both_ready(&both, service, &["10.1.0.1"]).await;
+        until_published(&watches, service, &["10.1.0.1"]).await;
         upstream.check_running().unwrap();
         upstream.kill().await.unwrap();
         assert!(ours.terminate().await.unwrap().success());

@@ -12,12 +12,12 @@ use service_tests::servers::lab::service;
 use service_tests::servers::process::Process;
 use tokio::process::Command;
 
-use super::{BINARY, Namespace, follow_both, server, until_both_ready};
+use super::{BINARY, Namespace, server, until_published, watch_slices_and_endpoints};
 
 const CONTROLLERS: &str = "--controllers=endpointslice,endpoint,endpointslicemirroring";
-const PODS: [&str; 3] = ["10.1.0.1", "10.1.0.2", "10.1.0.3"];
+const POD_IPS: [&str; 3] = ["10.1.0.1", "10.1.0.2", "10.1.0.3"];
 
-/// The exit status, the standard output and the standard error of `diff` with the permissions of shadow mode.
+/// Runs `diff` with the RBAC permissions of `run --shadow`. Returns its exit status, standard output and standard error.
 async fn diff(server: &ApiServer, dir: &Path) -> (Option<i32>, String, String) {
     let kubeconfig = dir.join("shadow");
     std::fs::write(&kubeconfig, server.kubeconfig_of(Account::Shadow, &server.target.url()).await.unwrap())
@@ -49,22 +49,22 @@ async fn diff_reports_only_what_upstream_has_not_published(#[case] binaries: &st
     server.kubeconfig_of(Account::Shadow, "").await.unwrap();
     let node = json!({"metadata": {"name": "node", "labels": {"topology.kubernetes.io/zone": "a"}}});
     server.send("POST", "/api/v1/nodes", &node).await.unwrap();
-    let (namespace, both) = (Namespace::of(&server), follow_both(&server).await);
-    for (number, address) in PODS.iter().enumerate() {
+    let (namespace, watches) = (Namespace::of(&server), watch_slices_and_endpoints(&server).await);
+    for (number, address) in POD_IPS.iter().enumerate() {
         namespace.add_pod(&format!("web-{number}"), "web", address).await;
     }
     let ports = json!([{"name": "z", "port": 80}, {"name": "dns", "port": 53, "protocol": "UDP"}, {"name": "a", "port": 53}]);
     let selector = json!({"app": "web"});
     let services = [
-        ("ports", json!({"selector": selector, "ports": ports})),
+        ("several-ports", json!({"selector": selector, "ports": ports})),
         ("headless", json!({"selector": selector, "clusterIP": "None"})),
-        ("close", json!({"selector": selector, "ports": ports, "trafficDistribution": "PreferClose"})),
+        ("prefer-close", json!({"selector": selector, "ports": ports, "trafficDistribution": "PreferClose"})),
         ("manual", json!({"ports": ports})),
     ];
     for (name, spec) in &services {
         namespace.send("POST", "services", &service(name, spec)).await;
     }
-    let subsets = json!([{"addresses": PODS.map(|ip| json!({"ip": ip})), "ports": ports}]);
+    let subsets = json!([{"addresses": POD_IPS.map(|ip| json!({"ip": ip})), "ports": ports}]);
     namespace.send("POST", "endpoints", &json!({"metadata": {"name": "manual"}, "subsets": subsets})).await;
 
     let dir = tempfile::tempdir().unwrap();
@@ -75,17 +75,17 @@ async fn diff_reports_only_what_upstream_has_not_published(#[case] binaries: &st
         .arg(dir.path().join("admin"));
     let upstream = Process::start(command, &dir.path().join("log")).unwrap();
     for (name, _) in &services {
-        until_both_ready(&both, name, &PODS).await;
+        until_published(&watches, name, &POD_IPS).await;
     }
     let (code, out, err) = diff(&server, dir.path()).await;
     assert_eq!((code, out.as_str()), (Some(0), ""), "{err}");
     assert!(err.contains("compared 5 Services: 0 differences"), "{err}");
 
     upstream.kill().await.unwrap();
-    namespace.set_status("web-0", PODS[0], false).await;
+    namespace.set_status("web-0", POD_IPS[0], false).await;
     let (code, out, err) = diff(&server, dir.path()).await;
     assert_eq!((code, out.matches("would update").count()), (Some(1), 6), "{out}{err}");
-    for unchanged in [PODS[1], "UDP", "managed-by", "differences.md"] {
+    for unchanged in [POD_IPS[1], "UDP", "managed-by", "differences.md"] {
         assert!(!out.contains(unchanged), "{unchanged}: {out}");
     }
 }

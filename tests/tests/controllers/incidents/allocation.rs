@@ -1,4 +1,4 @@
-//! Incidents about addresses, node ports and their ranges.
+//! Incidents about IP addresses, node ports and their ranges. Each function causes one incident, and checks that the log explains it.
 
 use serde_json::json;
 use service_tests::eventually::eventually;

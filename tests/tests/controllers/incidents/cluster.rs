@@ -1,4 +1,4 @@
-//! The server and the controllers that the incidents share. The test acts as the kubelets.
+//! The API server and the controllers that all incident tests share. There are no kubelets, so the tests write the pods' status.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(super) const NODE: &str = "node";
 
 pub(super) struct Cluster {
     pub(super) controllers: ExternalControllers,
-    /// The Services whose slice writes a webhook denies, each with the number of writes that it has denied.
+    /// A webhook denies the slice writes of each Service in this map. The value counts the denied writes.
     pub(super) denials: Arc<Mutex<BTreeMap<String, usize>>>,
 }
 
@@ -97,7 +97,8 @@ impl Cluster {
         self.controllers.until_logged(facts).await.unwrap();
     }
 
-    /// Waits for a log line with all `facts`, and checks that `logs --object` shows them. Returns the output of that command.
+    /// Waits for a log line that contains `object` and every string in `facts`. Then asserts that the output of `logs --object` contains
+    /// these strings too, and returns that output.
     pub(super) async fn assert_log_explains(&self, object: &str, facts: &[&str]) -> String {
         self.until_logged(&[&[object], facts].concat()).await;
         let (shown, _) = logs(&self.controllers.output(), &["--object", object]);

@@ -1,4 +1,4 @@
-//! Incidents in which a Service loses endpoints.
+//! Incidents in which a Service loses endpoints. Each function causes one incident, and checks that the log explains it.
 
 use serde_json::json;
 use service_tests::eventually::eventually;
@@ -31,8 +31,8 @@ pub(super) async fn deleted_service(cluster: &Cluster) {
 pub(super) async fn failed_node(cluster: &Cluster) {
     cluster.deploy("cedar", &[(31, "node-2"), (32, NODE), (33, NODE)]).await;
     cluster.patch("/api/v1/nodes/node-2/status", json!({"status": readiness("Unknown")})).await;
-    // Wait until the controller has seen that change: a pod on a Node that is created later is published only after the watch of Nodes has
-    // delivered the change.
+    // Wait until the controller has seen the new status of node-2. To detect that moment, create another Node with a pod, and wait until
+    // the pod is published. The controller receives Node events in order, and publishes a pod only after it has seen the pod's Node.
     cluster.create("/api/v1/nodes", json!({"metadata": {"name": "node-4"}})).await;
     cluster.deploy("marker", &[(39, "node-4")]).await;
 
@@ -68,7 +68,11 @@ pub(super) async fn blocked_writes(cluster: &Cluster) {
     }
     cluster.set_status("holly-42", readiness("True")).await;
     let shown = cluster.assert_log_explains("holly", &["now ready"]).await;
-    assert_eq!(shown.matches("delayed=").count(), 1, "the next write is not late");
+    assert_eq!(
+        shown.matches("delayed=").count(),
+        1,
+        "only the write that was denied should be logged as delayed"
+    );
 }
 
 pub(super) async fn renamed_port(cluster: &Cluster) {
@@ -81,7 +85,7 @@ pub(super) async fn renamed_port(cluster: &Cluster) {
     cluster.assert_log_explains("maple", &["WARN", "targetPort http/TCP", "web/TCP"]).await;
     cluster.assert_log_explains("maple", &["2 of 2 ready (2 without a targetPort)"]).await;
 
-    // Adding a Service port whose target port no pod has changes no slice, but must still be logged.
+    // Add a Service port with a target port that no pod has. No slice changes, but the problem must still be logged.
     cluster.deploy("olive", &[(55, NODE), (56, NODE)]).await;
     let ports = json!([{"name": "a", "port": 80, "targetPort": "http"}]);
     cluster.patch(&format!("{SERVICES}/olive"), json!({"spec": {"ports": ports}})).await;
@@ -111,7 +115,7 @@ pub(super) async fn stopped_pods(cluster: &Cluster) {
     }
 }
 
-/// `kubectl drain` evicts a pod. A client's error message would identify that pod only by its IP address.
+/// `kubectl drain` evicts a pod. The log must be searchable by the pod's IP address, because a client's errors show only that address.
 pub(super) async fn drained_node(cluster: &Cluster) {
     cluster.deploy("rowan", &[(71, "node-3"), (72, NODE)]).await;
     let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "rowan-71"}});

@@ -1,7 +1,7 @@
-//! Ordinary incidents on kube-apiserver. At the default log level, `logs --object` must show the cause of each incident.
+//! Causes ordinary incidents on kube-apiserver. At the default log level, `logs --object` must show the cause of each incident.
 //!
-//! The incidents happen concurrently, so they share one server and one log. No object's name hints at a cause, so that the output of
-//! `--nocapture` can be given to a reader who has to find the cause.
+//! The incidents happen concurrently, so they share one server and one log. The objects have neutral names that do not hint at the
+//! cause. The test's output (`--nocapture`) can therefore be used to check whether a reader finds the cause from the log alone.
 
 mod allocation;
 mod cluster;

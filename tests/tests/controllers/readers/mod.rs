@@ -1,12 +1,14 @@
-//! A controlled experiment. Models of the programs that read EndpointSlices ("readers") follow the same changes twice: once under
-//! kube-controller-manager, which is the control, and once under our controller.
+//! Checks that our slice writes do not harm the programs that read EndpointSlices ("readers"), such as kube-proxy and Linkerd. A reader is
+//! harmed if it ends up with wrong endpoints, or briefly has no endpoints. The test uses models of the readers.
 //!
-//! Upstream packs slices in random order, so whether it harms a reader differs between runs of one seed. The two sides are therefore not
-//! compared seed by seed. Our controller must harm no reader at all. The control validates the models: under upstream, a model may report
-//! harm only where upstream's source code explains that harm.
+//! A seed determines the order of rollouts, scaling, port changes and recreated pods. Twice during these changes, a new controller process
+//! takes over. Each seed runs with both controllers:
 //!
-//! A seed determines the order of rollouts, scaling, port changes and recreated pods around two takeovers. The test fails if our controller
-//! leaves a reader with wrong endpoints, or briefly with no endpoints.
+//! - Our controller must harm no reader at all.
+//! - kube-controller-manager (upstream) validates the models. A model may report only harm that upstream's source code explains.
+//!
+//! The two runs of a seed are not compared with each other. Upstream assigns endpoints to slices in random order, so the same seed may
+//! harm a reader in one run and not in the next.
 
 mod objects;
 mod rules;
@@ -67,11 +69,11 @@ impl Program {
 }
 
 /// Runs every seed with three successive controller processes. Upstream writes the first slices, then `program` takes over, and finally a
-/// second process of `program` takes over.
-async fn run_side(server: &ApiServer, side: &str, program: Program, idle: Duration) -> Vec<Harm> {
+/// second process of `program` takes over. `label` names the run in namespaces and in the output.
+async fn run_seeds(server: &ApiServer, label: &str, program: Program, idle: Duration) -> Vec<Harm> {
     let dir = tempfile::tempdir().unwrap();
     let mut trials =
-        join_all(seeds_in("READER_SEEDS", 4).map(|seed| Trial::create(server, side, seed))).await;
+        join_all(seeds_in("READER_SEEDS", 4).map(|seed| Trial::create(server, label, seed))).await;
     let mut running: Option<Process> = None;
     for (index, program) in [Program::Upstream, program, program].into_iter().enumerate() {
         if let Some(process) = running.take() {
@@ -93,18 +95,19 @@ async fn run_side(server: &ApiServer, side: &str, program: Program, idle: Durati
     for harm in &harms {
         *counts.entry((harm.change, harm.reader, harm.symptom)).or_insert(0) += 1;
     }
-    println!("{side}: steps that harmed a reader: {counts:?}");
+    println!("{label}: steps that harmed a reader: {counts:?}");
     harms
 }
 
-/// Whether upstream's random packing or its random order of updates can cause this harm.
+/// Whether this harm is expected from upstream. Upstream assigns endpoints to slices in random order, and also updates the slices in random
+/// order.
 fn upstream_can_cause(harm: &Harm) -> bool {
     match harm.change {
         Change::SecondPort => matches!(harm.reader, "Linkerd" | "Cilium"),
         Change::TargetPort => harm.reader == "Linkerd",
         Change::ReuseNames => harm.at_takeover && harm.reader == "Linkerd",
         Change::ReuseAddresses => harm.at_takeover && harm.reader == "Cilium",
-        Change::Rollout | Change::PortRollout => harm.symptom == Symptom::EmptySet,
+        Change::Rollout | Change::PortRollout => harm.symptom == Symptom::NoBackends,
         Change::Scale | Change::ScaleFromZero | Change::RemoveSelector | Change::Idle => false,
     }
 }
@@ -116,10 +119,10 @@ fn upstream_can_cause(harm: &Harm) -> bool {
 #[ignore = "needs kube-apiserver and kube-controller-manager"]
 async fn no_reader_loses_a_ready_pod(#[case] idle: Duration) {
     let server = server().await;
-    let control = run_side(&server, "upstream", Program::Upstream, idle).await;
-    let ours = run_side(&server, "ours", Program::Ours, idle).await;
-    let unexpected = control.iter().filter(|harm| !upstream_can_cause(harm));
-    let unexpected = unexpected.chain(&ours);
+    let upstream_harms = run_seeds(&server, "upstream", Program::Upstream, idle).await;
+    let our_harms = run_seeds(&server, "ours", Program::Ours, idle).await;
+    let unexpected = upstream_harms.iter().filter(|harm| !upstream_can_cause(harm));
+    let unexpected = unexpected.chain(&our_harms);
     let details: Vec<_> = unexpected.map(|harm| harm.details.as_str()).collect();
     assert!(details.is_empty(), "{}", details.join("\n"));
 }

@@ -7,10 +7,10 @@ use service_tests::servers::lab::service;
 
 use super::script::{OTHER_PORT_OFFSET, Phase, Pod, ServicePorts, Workload};
 
-/// The name of the Service port that the readers follow.
+/// The name of the Service's first port. The models of EndpointSlice readers (see `rules`) ignore all other ports.
 pub(super) const PORT_NAME: &str = "http";
 
-/// A namespace with one Service. It has its own connection, so that seeds run concurrently.
+/// A namespace with one Service. It has its own connection, so that the tests of several namespaces can run concurrently.
 pub(super) struct Objects {
     client: Client,
     namespace: String,
@@ -31,7 +31,7 @@ impl Objects {
         if old.ports != workload.ports {
             self.send("PATCH", "services/web", &service_with(workload.ports)).await;
         }
-        if workload.lost_selector && !old.lost_selector {
+        if workload.is_selector_removed && !old.is_selector_removed {
             self.remove_selector().await;
         }
         for (_, pod) in old.pods.iter().filter(|(id, _)| !workload.pods.contains_key(id)) {
@@ -52,12 +52,12 @@ impl Objects {
         }
     }
 
-    /// Removes the Service's selector. Also writes the Endpoints object, because running the Endpoints controller would double the writes
-    /// of every step.
+    /// Creates the Service's Endpoints object, and then removes the selector. The test has to create that object itself: it does not run
+    /// the Endpoints controller, which would double the number of writes.
     async fn remove_selector(&self) {
         let endpoints = self.workload.endpoints();
         let mut ports = vec![json!({"name": PORT_NAME, "port": endpoints[0].address.port()})];
-        ports.extend(self.workload.ports.has_second.then(second_port));
+        ports.extend(self.workload.ports.has_second_port.then(second_port));
         let address = |pod: &Pod| json!({"ip": pod.ip, "targetRef": {"kind": "Pod", "name": pod.name}});
         let addresses: Vec<_> = self.workload.pods.values().map(address).collect();
         let subset = json!({"addresses": addresses, "ports": ports});
@@ -94,9 +94,9 @@ fn second_port() -> Value {
     json!({"name": "metrics", "port": 81})
 }
 
-fn service_with(ServicePorts { targets_other, has_second }: ServicePorts) -> Value {
-    let target = if targets_other { "other" } else { "web" };
+fn service_with(ServicePorts { targets_other_port, has_second_port }: ServicePorts) -> Value {
+    let target = if targets_other_port { "other" } else { "web" };
     let mut ports = vec![json!({"name": PORT_NAME, "port": 80, "targetPort": target})];
-    ports.extend(has_second.then(second_port));
+    ports.extend(has_second_port.then(second_port));
     service("web", &json!({"selector": {"app": "web"}, "ports": ports}))
 }

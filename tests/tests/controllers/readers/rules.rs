@@ -1,19 +1,20 @@
-//! Models of how other programs turn a Service's slice events into the backends of one port, according to their source code.
+//! Models of the programs that read EndpointSlices ("readers"). Each model turns the watch events of a Service's slices into the backends
+//! of one port, as the reader's source code does.
 //!
-//! Each model takes the worst case: every event is applied alone, the least useful duplicate wins, and there is no fallback to
-//! terminating endpoints.
+//! Each model takes the worst case: events are applied one at a time, an unready endpoint hides a ready duplicate, and there is no
+//! fallback to terminating endpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-/// An endpoint at the port that the readers follow.
+/// An endpoint of the one Service port that the models consider.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Endpoint {
     pub pod: String,
     pub address: SocketAddr,
     pub ready: bool,
     pub serving: bool,
-    /// The number of ports in the endpoint's slice, which shows whether an edit of the Service has been published.
+    /// The number of ports in the endpoint's slice. It shows whether the slice reflects an added or removed Service port yet.
     pub port_count: usize,
     /// Whether its slice mirrors an Endpoints object.
     pub mirrored: bool,
@@ -56,13 +57,13 @@ impl Readers {
     pub(super) fn backends(&self) -> [(&'static str, Backends); 6] {
         let serving = self.endpoints().filter(|endpoint| endpoint.serving);
         [
-            ("Linkerd", ready(self.linkerd.values())),
-            ("Cilium", ready(self.cilium.values())),
+            ("Linkerd", ready_addresses(self.linkerd.values())),
+            ("Cilium", ready_addresses(self.cilium.values())),
             // The other readers merge all slices after each event, and differ in which endpoints they treat as duplicates.
             ("kube-proxy", ready_without_duplicates(self.endpoints(), |address| address)),
             ("Istio", ready_without_duplicates(self.endpoints(), |address| address.ip())),
             ("Traefik", ready_without_duplicates(serving, |address| address.ip())),
-            ("CoreDNS", ready(self.endpoints())),
+            ("CoreDNS", ready_addresses(self.endpoints())),
         ]
     }
 
@@ -71,7 +72,8 @@ impl Readers {
         self.slices.values().flatten()
     }
 
-    /// Restarts the readers from a list of the slices, so that each lost endpoint is reported only once.
+    /// Rebuilds each reader's state from the current slices, as a restart would. A reader that has lost an endpoint gets it back, so the
+    /// loss is reported only once.
     pub(super) fn restart(&mut self) {
         for (slice, endpoints) in std::mem::take(self).slices {
             self.apply(&slice, &endpoints);
@@ -79,7 +81,7 @@ impl Readers {
     }
 }
 
-pub(super) fn ready<'a>(endpoints: impl IntoIterator<Item = &'a Endpoint>) -> Backends {
+pub(super) fn ready_addresses<'a>(endpoints: impl IntoIterator<Item = &'a Endpoint>) -> Backends {
     endpoints.into_iter().filter(|endpoint| endpoint.ready).map(|endpoint| endpoint.address).collect()
 }
 
@@ -94,7 +96,7 @@ fn ready_without_duplicates<'a, K: Ord>(
             *winner = endpoint;
         }
     }
-    ready(winners.into_values())
+    ready_addresses(winners.into_values())
 }
 
 #[rstest::rstest]

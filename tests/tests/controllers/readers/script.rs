@@ -8,7 +8,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::rules::Endpoint;
 
-/// The difference between the numbers of the container ports `other` and `web`.
+/// Each pod has two container ports, `web` and `other`. The port number of `other` is higher by this amount.
 pub(super) const OTHER_PORT_OFFSET: u16 = 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,7 +16,7 @@ pub(super) enum Change {
     Scale,
     ScaleFromZero,
     Rollout,
-    /// A rollout that changes the number of the named target port.
+    /// A rollout in which the named target port gets another port number.
     PortRollout,
     /// The Service gains or loses a second port.
     SecondPort,
@@ -49,15 +49,17 @@ pub(super) struct Pod {
 
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(super) struct ServicePorts {
-    pub targets_other: bool,
-    pub has_second: bool,
+    /// Whether the first port targets the container port `other` instead of `web`.
+    pub targets_other_port: bool,
+    /// Whether the Service has a second port.
+    pub has_second_port: bool,
 }
 
 #[derive(Clone, Default)]
 pub(super) struct Workload {
     pub ports: ServicePorts,
-    pub lost_selector: bool,
-    /// The pods by an ID that is never reused.
+    pub is_selector_removed: bool,
+    /// The pods, keyed by an ID that is never reused.
     pub pods: BTreeMap<u8, Pod>,
 }
 
@@ -65,14 +67,14 @@ impl Workload {
     /// The endpoints that a controller must publish.
     pub(super) fn endpoints(&self) -> Vec<Endpoint> {
         let endpoint = |pod: &Pod| {
-            let port = if self.ports.targets_other { pod.port + OTHER_PORT_OFFSET } else { pod.port };
+            let port = if self.ports.targets_other_port { pod.port + OTHER_PORT_OFFSET } else { pod.port };
             Endpoint {
                 pod: pod.name.clone(),
                 address: SocketAddr::from((pod.ip, port)),
                 ready: pod.phase == Phase::Ready,
                 serving: pod.phase != Phase::Starting,
-                port_count: 1 + usize::from(self.ports.has_second),
-                mirrored: self.lost_selector,
+                port_count: 1 + usize::from(self.ports.has_second_port),
+                mirrored: self.is_selector_removed,
             }
         };
         self.pods.values().map(endpoint).collect()
@@ -85,7 +87,7 @@ pub(super) struct Step {
     pub workload: Workload,
 }
 
-/// The steps for each of three successive controller processes. The first step of each is applied before the process starts.
+/// Returns the steps for three controller processes that run one after another. Each first step is applied before its process starts.
 pub(super) fn generate(seed: u64) -> [Vec<Step>; 3] {
     let mut generator = Generator {
         rng: StdRng::seed_from_u64(seed),
@@ -126,7 +128,7 @@ impl Generator {
         let mut steps = Vec::new();
         for &change in changes {
             self.make(change);
-            // The process starts in the second half of the first change, or after it.
+            // The process starts partway through the first change, so it misses at least half (rounded down) of that change's states.
             let count = self.states.len();
             let missed = if steps.is_empty() { self.rng.random_range(count / 2..count) } else { 0 };
             steps.extend(self.states.drain(..).skip(missed).map(|workload| Step { change, workload }));
@@ -152,11 +154,11 @@ impl Generator {
                 self.port += 1;
                 self.roll_out();
             }
-            Change::SecondPort => self.workload.ports.has_second ^= true,
-            Change::TargetPort => self.workload.ports.targets_other ^= true,
+            Change::SecondPort => self.workload.ports.has_second_port ^= true,
+            Change::TargetPort => self.workload.ports.targets_other_port ^= true,
             Change::ReuseNames => self.replace_pods(|old, new| new.name = old.name),
             Change::ReuseAddresses => self.replace_pods(|old, new| new.ip = old.ip),
-            Change::RemoveSelector => self.workload.lost_selector = true,
+            Change::RemoveSelector => self.workload.is_selector_removed = true,
             Change::Idle => {}
         }
         self.record();

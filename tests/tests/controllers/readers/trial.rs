@@ -1,4 +1,5 @@
-//! Feeds the watch events of one Service to the readers, and records how they are harmed.
+//! Feeds the watch events of one Service to the models of EndpointSlice readers, such as kube-proxy. Records a `Harm` whenever a reader
+//! ends up with wrong backends or briefly has none.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -8,17 +9,17 @@ use service_tests::eventually::eventually;
 use service_tests::servers::api_server::ApiServer;
 
 use super::objects::{Objects, PORT_NAME};
-use super::rules::{Endpoint, Readers, ready};
+use super::rules::{Endpoint, Readers, ready_addresses};
 use super::script::{Change, Step, generate};
 use crate::faults::Events;
-use crate::order::each;
+use crate::order::elements;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Symptom {
     /// The slices are correct, but the reader's backends are wrong.
-    WrongSet,
+    WrongBackends,
     /// The reader had no backend after some event, although there were ready pods before and after the step.
-    EmptySet,
+    NoBackends,
 }
 
 pub(super) struct Harm {
@@ -31,7 +32,7 @@ pub(super) struct Harm {
     pub details: String,
 }
 
-/// The run of one seed under either upstream's controller or ours.
+/// One run of a random sequence of changes, with either kube-controller-manager or our controller. A seed determines the sequence.
 pub(super) struct Trial {
     namespace: String,
     script: [Vec<Step>; 3],
@@ -42,8 +43,8 @@ pub(super) struct Trial {
 }
 
 impl Trial {
-    pub(super) async fn create(server: &ApiServer, side: &str, seed: u64) -> Self {
-        let namespace = format!("{side}-seed-{seed}");
+    pub(super) async fn create(server: &ApiServer, label: &str, seed: u64) -> Self {
+        let namespace = format!("{label}-seed-{seed}");
         let slices = format!("/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices");
         Self {
             script: generate(seed),
@@ -55,12 +56,12 @@ impl Trial {
         }
     }
 
-    /// Applies the first step of the controller process with this index, so that the process finds those changes when it starts.
+    /// Applies the first step of `script[process]`. Call this before that controller process starts, so that it finds pending work.
     pub(super) async fn prepare(&mut self, process: usize) {
         self.objects.change_to(&self.script[process][0].workload).await;
     }
 
-    /// Runs the steps of the controller process with this index.
+    /// Applies each step of `script[process]` while that controller process runs, and checks the readers after each step.
     pub(super) async fn run(&mut self, process: usize) {
         for (index, step) in std::mem::take(&mut self.script[process]).iter().enumerate() {
             self.objects.change_to(&step.workload).await;
@@ -72,8 +73,8 @@ impl Trial {
     pub(super) async fn observe(&mut self, change: Change, at_takeover: bool) {
         let mut expected = self.objects.workload.endpoints();
         expected.sort();
-        let wanted = ready(&expected);
-        let may_be_empty = wanted.is_empty() || ready(self.readers.endpoints()).is_empty();
+        let wanted = ready_addresses(&expected);
+        let may_be_empty = wanted.is_empty() || ready_addresses(self.readers.endpoints()).is_empty();
         let (mut symptoms, mut log) = (BTreeSet::new(), Vec::new());
         eventually(&format!("the slices of {} after {change:?}", self.namespace), async || {
             for event in self.events.take() {
@@ -83,12 +84,12 @@ impl Trial {
                 log.push(format!("  {slice}: [{}] -> [{}]", describe(&old), describe(&endpoints)));
                 for (reader, backends) in self.readers.backends() {
                     if backends.is_empty() && !may_be_empty {
-                        symptoms.insert((reader, Symptom::EmptySet));
+                        symptoms.insert((reader, Symptom::NoBackends));
                     }
                 }
             }
             let mut published: Vec<_> = self.readers.endpoints().cloned().collect();
-            published.retain(|endpoint| endpoint.mirrored == self.objects.workload.lost_selector);
+            published.retain(|endpoint| endpoint.mirrored == self.objects.workload.is_selector_removed);
             published.sort();
             (published == expected).then_some(())
         })
@@ -96,7 +97,7 @@ impl Trial {
 
         for (reader, backends) in self.readers.backends() {
             if backends != wanted {
-                symptoms.insert((reader, Symptom::WrongSet));
+                symptoms.insert((reader, Symptom::WrongBackends));
                 log.push(format!("  {reader} has {backends:?} instead of {wanted:?}"));
             }
         }
@@ -111,7 +112,7 @@ impl Trial {
 
 fn endpoints_after(event: &Value) -> Vec<Endpoint> {
     let slice = &event["object"];
-    let port = each(&slice["ports"]).find(|port| port["name"] == PORT_NAME);
+    let port = elements(&slice["ports"]).find(|port| port["name"] == PORT_NAME);
     let Some(port) = port.filter(|_| event["type"] != "DELETED") else { return Vec::new() };
     let port = u16::try_from(port["port"].as_u64().unwrap()).unwrap();
     let read = |endpoint: &Value| Endpoint {
@@ -119,10 +120,10 @@ fn endpoints_after(event: &Value) -> Vec<Endpoint> {
         address: SocketAddr::new(endpoint["addresses"][0].as_str().unwrap().parse().unwrap(), port),
         ready: endpoint["conditions"]["ready"] != false,
         serving: endpoint["conditions"]["serving"] != false,
-        port_count: each(&slice["ports"]).count(),
+        port_count: elements(&slice["ports"]).count(),
         mirrored: slice["metadata"]["ownerReferences"][0]["kind"] == "Endpoints",
     };
-    each(&slice["endpoints"]).map(read).collect()
+    elements(&slice["endpoints"]).map(read).collect()
 }
 
 fn describe(endpoints: &[Endpoint]) -> String {

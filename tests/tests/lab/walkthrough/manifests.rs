@@ -1,4 +1,4 @@
-//! The manifests that the session applies.
+//! The manifests that the walkthrough test applies with kubectl.
 
 pub(crate) const DEPLOYMENT: &str = "
 apiVersion: v1
@@ -71,7 +71,7 @@ spec:
   externalName: ghcr.io
 ";
 
-pub(crate) const LEGACY: &str = "
+pub(crate) const SELECTORLESS_SERVICE: &str = "
 apiVersion: v1
 kind: Service
 metadata:
@@ -84,7 +84,7 @@ spec:
       targetPort: 8080
 ";
 
-pub(crate) const LEGACY_SLICE: &str = r#"
+pub(crate) const MANUAL_SLICE: &str = r#"
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
 metadata:

@@ -1,17 +1,18 @@
 //! Replays the terminal session of a training course about Services, with the real kubectl against `lab --nodes 3`.
 //!
-//! The test runs every command that needs only the API, and checks the command's output. Addresses, ages and generated names may vary.
+//! The test runs every command that needs only the API, and checks the command's output. Addresses, ages and generated names may vary,
+//! so the expected output has placeholders such as `{ip}` and `{age}` for them.
 
 mod manifests;
 mod session;
 
 use service_tests::cli::kubectl::program;
 
-use manifests::{DEPLOYMENT, EXTERNAL_NAME, LEGACY, LEGACY_SLICE, service, with_node_port};
+use manifests::{DEPLOYMENT, EXTERNAL_NAME, MANUAL_SLICE, SELECTORLESS_SERVICE, service, with_node_port};
 use session::Session;
 
 /// The command that prints the endpoints of the Service `hello` with their conditions.
-const CONDITIONS: &str = "kubectl -n demo get endpointslice -l kubernetes.io/service-name=hello -o \
+const GET_CONDITIONS: &str = "kubectl -n demo get endpointslice -l kubernetes.io/service-name=hello -o \
     jsonpath='{range .items[*].endpoints[*]}{.addresses[0]} ready={.conditions.ready} serving={.conditions.serving} \
     terminating={.conditions.terminating}{\"\\n\"}{end}'";
 
@@ -23,12 +24,18 @@ const THREE_READY: &str = "
 
 async fn create_service(session: &Session) {
     session
-        .shows_with("kubectl apply -f -", DEPLOYMENT, "namespace/demo created\ndeployment.apps/hello created")
+        .assert_prints_with_input(
+            "kubectl apply -f -",
+            DEPLOYMENT,
+            "namespace/demo created\ndeployment.apps/hello created",
+        )
         .await;
     session.run("kubectl -n demo rollout status deployment hello --timeout=60s", "").await;
-    session.shows_with("kubectl apply -f -", &service("hello", ""), "service/hello created").await;
     session
-        .shows(
+        .assert_prints_with_input("kubectl apply -f -", &service("hello", ""), "service/hello created")
+        .await;
+    session
+        .assert_prints(
             "kubectl -n demo get svc hello",
             "
 NAME    TYPE        CLUSTER-IP       EXTERNAL-IP   PORT(S)   AGE
@@ -37,7 +44,7 @@ hello   ClusterIP   {ip}             <none>        80/TCP    {age}
         )
         .await;
     session
-        .fails_with(
+        .assert_fails(
             "kubectl -n demo create service clusterip bad --tcp=80:8080 --clusterip=10.200.0.10",
             "",
             "error: failed to create ClusterIP service: Service \"bad\" is invalid: spec.clusterIPs: Invalid value: \
@@ -62,7 +69,7 @@ const ENDPOINT_YAML: &str = "
 
 async fn list_endpoints(session: &Session) {
     session
-        .eventually_shows(
+        .until_prints(
             "kubectl -n demo get endpointslices -l kubernetes.io/service-name=hello",
             "
 NAME          ADDRESSTYPE   PORTS   ENDPOINTS        AGE
@@ -108,13 +115,13 @@ metadata:
   resourceVersion: \"\"
 ";
     session
-        .shows(
+        .assert_prints(
             "kubectl -n demo get endpointslices -l kubernetes.io/service-name=hello -o yaml",
             &yaml.replace("ENDPOINTS", &ENDPOINT_YAML.repeat(3)),
         )
         .await;
     session
-        .eventually_shows(
+        .until_prints(
             "kubectl -n demo get endpoints hello",
             "
 Warning: v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice
@@ -127,14 +134,14 @@ hello   {ip}:8080,{ip}:8080,{ip}:8080   {age}
 
 async fn read_proxy_configuration(session: &Session) {
     session
-        .shows(
+        .assert_prints(
             "kubectl -n kube-system create configmap kube-proxy \
              --from-literal='config.conf=clusterCIDR: 10.244.0.0/16\nmode: nftables\nnodePortAddresses: null'",
             "configmap/kube-proxy created",
         )
         .await;
     session
-        .shows(
+        .assert_prints(
             "kubectl -n kube-system get configmap kube-proxy -o jsonpath='{.data.config\\.conf}'",
             "clusterCIDR: 10.244.0.0/16\nmode: nftables\nnodePortAddresses: null",
         )
@@ -143,9 +150,11 @@ async fn read_proxy_configuration(session: &Session) {
 
 async fn node_ports_and_load_balancers(session: &Session) {
     let apply = "kubectl apply -f -";
-    session.shows_with(apply, &with_node_port("hello-np", 30080), "service/hello-np created").await;
     session
-        .shows(
+        .assert_prints_with_input(apply, &with_node_port("hello-np", 30080), "service/hello-np created")
+        .await;
+    session
+        .assert_prints(
             "kubectl -n demo get svc hello-np",
             "
 NAME       TYPE       CLUSTER-IP      EXTERNAL-IP   PORT(S)        AGE
@@ -155,13 +164,19 @@ hello-np   NodePort   {ip}            <none>        80:30080/TCP   {age}
         .await;
     let taken = "The Service \"hello-np2\" is invalid: spec.ports[0].nodePort: Invalid value: 30080: provided port is \
                  already allocated";
-    session.fails_with(apply, &with_node_port("hello-np2", 30080), taken).await;
+    session.assert_fails(apply, &with_node_port("hello-np2", 30080), taken).await;
     let outside = "The Service \"hello-np3\" is invalid: spec.ports[0].nodePort: Invalid value: 20080: provided port is \
                    not in the valid range. The range of valid ports is 30000-32767";
-    session.fails_with(apply, &with_node_port("hello-np3", 20080), outside).await;
-    session.shows_with(apply, &service("hello-lb", "type: LoadBalancer"), "service/hello-lb created").await;
+    session.assert_fails(apply, &with_node_port("hello-np3", 20080), outside).await;
     session
-        .shows(
+        .assert_prints_with_input(
+            apply,
+            &service("hello-lb", "type: LoadBalancer"),
+            "service/hello-lb created",
+        )
+        .await;
+    session
+        .assert_prints(
             "kubectl -n demo get svc hello-lb",
             "
 NAME       TYPE           CLUSTER-IP      EXTERNAL-IP   PORT(S)           AGE
@@ -170,7 +185,7 @@ hello-lb   LoadBalancer   {ip}            <pending>     80:{number}/TCP   {age}
         )
         .await;
     session
-        .shows(
+        .assert_prints(
             "kubectl -n demo get events --field-selector involvedObject.kind=Service",
             "No resources found in demo namespace.",
         )
@@ -179,23 +194,23 @@ hello-lb   LoadBalancer   {ip}            <pending>     80:{number}/TCP   {age}
 
 async fn scaling(session: &Session) {
     let scaled = "deployment.apps/hello scaled";
-    session.shows("kubectl -n demo scale deployment hello --replicas=2", scaled).await;
+    session.assert_prints("kubectl -n demo scale deployment hello --replicas=2", scaled).await;
     let two = "
 {ip} ready=true serving=true terminating=false
 {ip} ready=true serving=true terminating=false
 ";
-    session.eventually_shows(CONDITIONS, two).await;
-    session.shows("kubectl -n demo scale deployment hello --replicas=3", scaled).await;
-    session.eventually_shows(CONDITIONS, THREE_READY).await;
+    session.until_prints(GET_CONDITIONS, two).await;
+    session.assert_prints("kubectl -n demo scale deployment hello --replicas=3", scaled).await;
+    session.until_prints(GET_CONDITIONS, THREE_READY).await;
     session
-        .shows(
+        .assert_prints(
             "kubectl -n demo run client --image=busybox:1.37 --overrides='{\"spec\":{\"nodeName\":\"k8s-node-1\"}}' \
              -- sleep 3600",
             "pod/client created",
         )
         .await;
     session
-        .eventually_shows(
+        .until_prints(
             "kubectl -n demo get pod client -o wide",
             "
 NAME     READY   STATUS    RESTARTS   AGE     IP     NODE         NOMINATED NODE   READINESS GATES
@@ -207,7 +222,7 @@ client   1/1     Running   0          {age}   {ip}   k8s-node-1   <none>        
 
 async fn a_pod_that_is_not_ready(session: &Session) {
     session
-        .shows(
+        .assert_prints(
             "kubectl -n demo patch deployment hello --type=json -p='[{\"op\":\"add\",\
              \"path\":\"/spec/template/spec/containers/0/readinessProbe\",\
              \"value\":{\"httpGet\":{\"path\":\"/nope\",\"port\":\"http\"},\"periodSeconds\":5}}]'",
@@ -215,7 +230,7 @@ async fn a_pod_that_is_not_ready(session: &Session) {
         )
         .await;
     session
-        .eventually_shows_unordered(
+        .until_prints_unordered(
             "kubectl -n demo get pods -l app.kubernetes.io/name=hello -o wide",
             "
 NAME              READY   STATUS    RESTARTS   AGE     IP     NODE                NOMINATED NODE   READINESS GATES
@@ -227,9 +242,9 @@ hello-{id}-{id}   1/1     Running   0          {age}   {ip}   k8s-node-{number} 
         )
         .await;
     let with_unready_pod = format!("{THREE_READY}{{ip}} ready=false serving=false terminating=false");
-    session.eventually_shows_unordered(CONDITIONS, &with_unready_pod).await;
+    session.until_prints_unordered(GET_CONDITIONS, &with_unready_pod).await;
     session
-        .eventually_shows(
+        .until_prints(
             "kubectl -n demo get events --field-selector reason=Unhealthy",
             "
 LAST SEEN   TYPE      REASON      OBJECT                MESSAGE
@@ -242,7 +257,7 @@ LAST SEEN   TYPE      REASON      OBJECT                MESSAGE
     // Only newer versions of kubectl print this warning.
     let warning = "Warning: resource deployments/hello was previously managed with 'kubectl apply'.";
     assert!(undone.err.lines().all(|line| line.starts_with(warning)), "{}", undone.err);
-    session.eventually_shows(CONDITIONS, THREE_READY).await;
+    session.until_prints(GET_CONDITIONS, THREE_READY).await;
 }
 
 async fn a_pod_that_terminates(session: &Session) {
@@ -251,43 +266,45 @@ async fn a_pod_that_terminates(session: &Session) {
     let pod = session.run(names, "").await.out;
     let ends_after = "lab.service-controller-manager.io/ends-after";
     session
-        .shows(
+        .assert_prints(
             &format!("kubectl -n demo annotate pod {pod} {ends_after}=10m"),
             &format!("pod/{pod} annotated"),
         )
         .await;
     session
-        .shows(
+        .assert_prints(
             &format!("kubectl -n demo delete pod {pod} --wait=false"),
             &format!("pod \"{pod}\" deleted{{from}}"),
         )
         .await;
-    // The pod keeps serving until the annotation lets it terminate, and its replacement is already ready.
+    // The annotation keeps the deleted pod serving for ten minutes. Its replacement becomes ready in the meantime.
     let terminating = format!("{THREE_READY}{{ip}} ready=false serving=true terminating=true");
-    session.eventually_shows_unordered(CONDITIONS, &terminating).await;
+    session.until_prints_unordered(GET_CONDITIONS, &terminating).await;
     session
-        .shows(
+        .assert_prints(
             &format!("kubectl -n demo annotate pod {pod} --overwrite {ends_after}=0s"),
             &format!("pod/{pod} annotated"),
         )
         .await;
-    session.eventually_shows(CONDITIONS, THREE_READY).await;
+    session.until_prints(GET_CONDITIONS, THREE_READY).await;
 }
 
 async fn create_manual_slice(session: &Session) {
     let apply = "kubectl apply -f -";
-    session.shows_with(apply, LEGACY, "service/legacy-api created").await;
+    session.assert_prints_with_input(apply, SELECTORLESS_SERVICE, "service/legacy-api created").await;
     session
-        .fails_with(
+        .assert_fails(
             apply,
-            &LEGACY_SLICE.replace("legacy-api-1", "legacy-bad").replace("192.168.10.40", "0.0.0.0"),
+            &MANUAL_SLICE.replace("legacy-api-1", "legacy-bad").replace("192.168.10.40", "0.0.0.0"),
             "The EndpointSlice \"legacy-bad\" is invalid: endpoints[0].addresses[0]: Invalid value: \"0.0.0.0\": may not \
              be unspecified (0.0.0.0)",
         )
         .await;
-    session.shows_with(apply, LEGACY_SLICE, "endpointslice.discovery.k8s.io/legacy-api-1 created").await;
     session
-        .shows(
+        .assert_prints_with_input(apply, MANUAL_SLICE, "endpointslice.discovery.k8s.io/legacy-api-1 created")
+        .await;
+    session
+        .assert_prints(
             "kubectl -n demo get endpointslices -l kubernetes.io/service-name=legacy-api",
             "
 NAME           ADDRESSTYPE   PORTS   ENDPOINTS                     AGE
@@ -299,22 +316,26 @@ legacy-api-1   IPv4          8080    192.168.10.40,192.168.10.41   {age}
 
 async fn traffic_policies(session: &Session) {
     let local = "-p '{\"spec\":{\"externalTrafficPolicy\":\"Local\"}}'";
-    session.shows(&format!("kubectl -n demo patch svc hello-np {local}"), "service/hello-np patched").await;
-    session.shows(&format!("kubectl -n demo patch svc hello-lb {local}"), "service/hello-lb patched").await;
+    session
+        .assert_prints(&format!("kubectl -n demo patch svc hello-np {local}"), "service/hello-np patched")
+        .await;
+    session
+        .assert_prints(&format!("kubectl -n demo patch svc hello-lb {local}"), "service/hello-lb patched")
+        .await;
     let port = "-o jsonpath='{.spec.healthCheckNodePort}{\"\\n\"}'";
-    session.shows(&format!("kubectl -n demo get svc hello-lb {port}"), "{number}").await;
+    session.assert_prints(&format!("kubectl -n demo get svc hello-lb {port}"), "{number}").await;
     // Only a LoadBalancer Service has a health check node port.
     assert_eq!(session.run(&format!("kubectl -n demo get svc hello-np {port}"), "").await.out, "\n");
-    for (name, more) in [
+    for (name, extra_spec) in [
         ("hello-sticky", "sessionAffinity: ClientIP"),
         ("hello-local", "internalTrafficPolicy: Local"),
         ("hello-near", "trafficDistribution: PreferSameNode"),
     ] {
         let created = format!("service/{name} created");
-        session.shows_with("kubectl apply -f -", &service(name, more), &created).await;
+        session.assert_prints_with_input("kubectl apply -f -", &service(name, extra_spec), &created).await;
     }
     session
-        .shows(
+        .assert_prints(
             "kubectl -n demo get svc hello-local hello-sticky",
             "
 NAME           TYPE        CLUSTER-IP       EXTERNAL-IP   PORT(S)   AGE
@@ -324,28 +345,30 @@ hello-sticky   ClusterIP   {ip}             <none>        80/TCP    {age}
         )
         .await;
     session
-        .shows(
+        .assert_prints(
             "kubectl -n demo get svc hello-sticky -o jsonpath='{.spec.sessionAffinityConfig}{\"\\n\"}'",
             "{\"clientIP\":{\"timeoutSeconds\":10800}}",
         )
         .await;
     session
-        .eventually_shows(
+        .until_prints(
             "kubectl -n demo get endpointslice -l kubernetes.io/service-name=hello-near -o jsonpath='{range \
              .items[*].endpoints[*]}{.addresses[0]} {.nodeName} hints={.hints}{\"\\n\"}{end}'",
             &"{ip} k8s-node-{number} hints={\"forNodes\":[{\"name\":\"k8s-node-{number}\"}]}\n".repeat(3),
         )
         .await;
-    session.shows("kubectl -n demo delete svc hello-near", "service \"hello-near\" deleted{from}").await;
+    session
+        .assert_prints("kubectl -n demo delete svc hello-near", "service \"hello-near\" deleted{from}")
+        .await;
 }
 
 async fn headless_and_external_names(session: &Session) {
     let apply = "kubectl apply -f -";
     let headless = service("hello-headless", "clusterIP: None");
-    session.shows_with(apply, &headless, "service/hello-headless created").await;
-    session.shows_with(apply, EXTERNAL_NAME, "service/registry created").await;
+    session.assert_prints_with_input(apply, &headless, "service/hello-headless created").await;
+    session.assert_prints_with_input(apply, EXTERNAL_NAME, "service/registry created").await;
     session
-        .shows(
+        .assert_prints(
             "kubectl -n demo get svc hello-headless registry",
             "
 NAME             TYPE           CLUSTER-IP   EXTERNAL-IP   PORT(S)   AGE
@@ -358,7 +381,7 @@ registry         ExternalName   <none>       ghcr.io       <none>    {age}
 
 async fn list_ip_addresses(session: &Session) {
     session
-        .shows(
+        .assert_prints(
             "kubectl get servicecidrs",
             "
 NAME         CIDRS                           AGE
@@ -367,7 +390,7 @@ kubernetes   10.96.0.0/12,fd00:10:96::/112   {age}
         )
         .await;
     session
-        .eventually_shows_unordered(
+        .until_prints_unordered(
             "kubectl get ipaddresses",
             "
 NAME        PARENTREF
@@ -387,9 +410,9 @@ async fn cleaning_up(session: &Session) {
     let names =
         ["hello-np", "hello-lb", "hello-local", "hello-sticky", "hello-headless", "legacy-api", "registry"];
     let deleted = names.map(|name| format!("service \"{name}\" deleted{{from}}\n")).concat();
-    session.shows(&format!("kubectl -n demo delete svc {}", names.join(" ")), &deleted).await;
+    session.assert_prints(&format!("kubectl -n demo delete svc {}", names.join(" ")), &deleted).await;
     session
-        .shows(
+        .assert_prints(
             "kubectl -n demo delete pod client --grace-period=0 --force",
             "
 Warning: Immediate deletion does not wait for confirmation that the running resource has been terminated. The resource may \
@@ -400,7 +423,7 @@ pod \"client\" force deleted{from}
         .await;
     // The controller's slices are deleted with their Service, but a slice without an owner reference remains.
     session
-        .eventually_shows_unordered(
+        .until_prints_unordered(
             "kubectl -n demo get endpointslices",
             "
 NAME           ADDRESSTYPE   PORTS   ENDPOINTS                     AGE
@@ -410,13 +433,13 @@ legacy-api-1   IPv4          8080    192.168.10.40,192.168.10.41   {age}
         )
         .await;
     session
-        .shows(
+        .assert_prints(
             "kubectl -n demo delete endpointslice legacy-api-1",
             "endpointslice.discovery.k8s.io \"legacy-api-1\" deleted{from}",
         )
         .await;
     session
-        .eventually_shows_unordered(
+        .until_prints_unordered(
             "kubectl get ipaddresses",
             "
 NAME        PARENTREF
@@ -443,5 +466,5 @@ async fn the_session_matches_its_transcript() {
     headless_and_external_names(&session).await;
     list_ip_addresses(&session).await;
     cleaning_up(&session).await;
-    session.person.server.stop().await.unwrap();
+    session.user.server.stop().await.unwrap();
 }

@@ -10,33 +10,35 @@ use service_tests::cli::{
     transcript::{Mismatch, compare, compare_unordered},
 };
 
-use service_tests::cli::user::Person;
+use service_tests::cli::user::LabUser;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// How long pods and controllers may take to react to a command.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// A running lab and a kubectl client for it. The output of kubectl is compared with a transcript.
+/// A running lab (the product's built-in API server) and a kubectl client for it. The output of kubectl is compared with a transcript.
 pub(crate) struct Session {
-    pub(crate) person: Person,
+    pub(crate) user: LabUser,
 }
 
 impl Session {
     pub(crate) async fn start(program: PathBuf) -> Self {
-        Self { person: Person::start(BINARY, program, &["--nodes", "3"]).await }
+        Self { user: LabUser::start(BINARY, program, &["--nodes", "3"]).await }
     }
 
     pub(crate) async fn run(&self, line: &str, input: &str) -> Output {
-        self.person.run(line.strip_prefix("kubectl ").expect("a line of kubectl"), input).await
+        self.user
+            .run(line.strip_prefix("kubectl ").expect("the command should start with kubectl"), input)
+            .await
     }
 
     /// Runs a command that must succeed and print `transcript`. Any warnings must come first in `transcript`.
-    pub(crate) async fn shows(&self, line: &str, transcript: &str) {
-        self.shows_with(line, "", transcript).await;
+    pub(crate) async fn assert_prints(&self, line: &str, transcript: &str) {
+        self.assert_prints_with_input(line, "", transcript).await;
     }
 
-    /// Like `shows`, with `input` as standard input.
-    pub(crate) async fn shows_with(&self, line: &str, input: &str, transcript: &str) {
+    /// Like `assert_prints`, with `input` as standard input.
+    pub(crate) async fn assert_prints_with_input(&self, line: &str, input: &str, transcript: &str) {
         let output = self.run(line, input).await;
         let text = output.err + &output.out;
         assert!(output.success, "$ {line}\n{text}");
@@ -44,7 +46,7 @@ impl Session {
     }
 
     /// Runs a command that must fail and print `transcript` to standard error.
-    pub(crate) async fn fails_with(&self, line: &str, input: &str, transcript: &str) {
+    pub(crate) async fn assert_fails(&self, line: &str, input: &str, transcript: &str) {
         let output = self.run(line, input).await;
         assert!(!output.success, "$ {line} succeeded unexpectedly\n{}", output.out);
         compare(transcript, &output.err)
@@ -52,22 +54,22 @@ impl Session {
     }
 
     /// Repeats a command until it prints `transcript`.
-    pub(crate) async fn eventually_shows(&self, line: &str, transcript: &str) {
+    pub(crate) async fn until_prints(&self, line: &str, transcript: &str) {
         self.repeat(line, |text| compare(transcript, text)).await;
     }
 
     /// Repeats a command until it prints the lines of `transcript` in any order.
-    pub(crate) async fn eventually_shows_unordered(&self, line: &str, transcript: &str) {
+    pub(crate) async fn until_prints_unordered(&self, line: &str, transcript: &str) {
         self.repeat(line, |text| compare_unordered(transcript, text)).await;
     }
 
-    async fn repeat(&self, line: &str, holds: impl Fn(&str) -> Result<(), Mismatch>) {
+    async fn repeat(&self, line: &str, check: impl Fn(&str) -> Result<(), Mismatch>) {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let output = self.run(line, "").await;
             let text = output.err + &output.out;
-            let Err(mismatch) = holds(&text) else { return };
-            assert!(Instant::now() < deadline, "still {mismatch} in\n$ {line}\n{text}");
+            let Err(mismatch) = check(&text) else { return };
+            assert!(Instant::now() < deadline, "timed out: {mismatch} in\n$ {line}\n{text}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }

@@ -1,4 +1,7 @@
 //! Tests the conditions and Events that the announcers report, and checks that the announcers write nothing else.
+//!
+//! An announcer runs on each node and answers ARP and NDP requests for load balancer addresses. The holder of an address is the node that
+//! currently announces it.
 
 use std::net::UdpSocket;
 use std::time::Duration;
@@ -24,7 +27,7 @@ async fn until_idle(site: &Site) {
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn case_08_idle_announcers_with_a_thousand_services_write_nothing() {
+async fn idle_announcers_with_a_thousand_services_write_nothing() {
     let mut site = Site::without_announcers(Server::Lab, 2).await;
     site.create_pool(json!({"addresses": ["10.1.0.0/22", "fd00:1::1:0/112"]})).await;
     for number in 0..1000 {
@@ -58,7 +61,7 @@ async fn case_08_idle_announcers_with_a_thousand_services_write_nothing() {
 #[case::kube_apiserver(Server::KubeApiserver)]
 #[tokio::test]
 #[ignore = "needs root, kube-apiserver and network tools"]
-async fn case_14_the_condition_explains_why_an_address_is_not_announced(#[case] server: Server) {
+async fn the_condition_explains_why_an_address_is_not_announced(#[case] server: Server) {
     let mut site = Site::without_announcers(server, 2).await;
     site.start_announcers("").await;
     site.send("POST", "/api/v1/namespaces", json!({"metadata": {"name": "metallb-system"}})).await;
@@ -114,15 +117,15 @@ async fn the_condition_reports_a_missing_interface_or_an_address_already_on_the_
 #[case::ipv6(V6, "IPv6", 128)]
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn case_17_an_address_conflict_is_reported_but_does_not_stop_a_working_service(
+async fn an_address_conflict_is_reported_but_does_not_stop_a_working_service(
     #[case] address: &str,
     #[case] family: &str,
     #[case] bits: u8,
 ) {
     let mut site = Site::without_announcers(Server::Lab, 2).await;
-    let other_host = |verb| sh(&format!("ip -n router addr {verb} {address}/{bits} dev eth0"));
+    let change_router_address = |verb| sh(&format!("ip -n router addr {verb} {address}/{bits} dev eth0"));
     let mac = sh("ip netns exec router cat /sys/class/net/eth0/address");
-    other_host("add");
+    change_router_address("add");
     site.start_announcers("").await;
     site.create_pool(json!({"addresses": [format!("{address}/{bits}")]})).await;
     site.create_service("web", json!({"spec": {"ipFamilies": [family]}})).await;
@@ -134,13 +137,13 @@ async fn case_17_an_address_conflict_is_reported_but_does_not_stop_a_working_ser
     site.until_warning("web", "AddressConflict").await;
     until_only_responder(address, "router").await;
 
-    other_host("del");
+    change_router_address("del");
     let first = site.until_holder("web", address).await;
-    // Use a new MAC address, because the announcers would give the IP address back to a host that they know as its owner. The probe that is
-    // sent during the failover finds the new host.
+    // The announcers remember the router as the address's previous owner, and would give the address back to it. With a new MAC address,
+    // the router counts as an unrelated host. The new holder then detects it as a conflict during the failover.
     let mac = "02:00:00:00:00:01";
     sh(&format!("ip -n router link set eth0 address {mac}"));
-    other_host("add");
+    change_router_address("add");
     site.announcers.remove(&first).unwrap().kill().await.unwrap();
     site.until_condition("web", &format!("but the host {mac} answers for it too")).await;
     assert!(site.condition("web").await.starts_with("True Announced"));
@@ -149,7 +152,7 @@ async fn case_17_an_address_conflict_is_reported_but_does_not_stop_a_working_ser
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn case_17_neither_the_address_of_a_node_nor_one_from_outside_the_pools_is_announced() {
+async fn node_addresses_and_addresses_outside_the_pools_are_not_announced() {
     let mut site = Site::start(Server::Lab, 2).await;
     site.until_holder("web", V4).await;
     site.control_plane.pop();
@@ -230,7 +233,8 @@ async fn the_last_announcer_corrects_a_condition_that_it_has_not_seen_yet() {
     site.create_pool(json!({"addresses": [format!("{V4}/32")]})).await;
     site.create_service("web", json!({})).await;
     let port = site.proxy.url().rsplit(':').next().unwrap().to_owned();
-    // Once a segment begins with "PATC", the responses and watch events of the API server are held back.
+    // As soon as the announcer sends a PATCH request (a TCP segment that begins with "PATC"), drop the API server's responses and watch
+    // events. The announcer then does not see the condition that it wrote.
     sh(&format!(
         "ip netns exec n1 nft 'table ip delay {{ set ports {{ type inet_service; flags dynamic; }}; \
          chain in {{ type filter hook input priority 0; tcp dport {port} @th,256,32 0x50415443 add @ports {{ tcp dport }}; \

@@ -1,4 +1,4 @@
-//! When an address moves to another node as planned, established TCP connections either survive or are reset.
+//! Tests planned moves of a load balancer address to another node. An established TCP connection must survive or be reset, but never hang.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -16,7 +16,9 @@ use crate::node::{BINARY, in_namespace, sh, until};
 const CONNECTIONS_PER_ADDRESS: usize = 50;
 pub(super) const PORT: u16 = 81;
 pub(super) const LARGE_REPLY: usize = 200_000;
+/// The addresses of the Service with `externalTrafficPolicy: Local`.
 const LOCAL: [&str; 2] = [V4, V6];
+/// The addresses of the Service with `externalTrafficPolicy: Cluster`.
 const CLUSTER: [&str; 2] = ["192.0.2.101", "fd00:1::101"];
 
 /// Starts a server that responds to each line with the first two letters of the host's name, and to `!` with a large reply.
@@ -131,7 +133,7 @@ async fn connections_survive_a_rollout_and_a_cordon(#[case] server: Server, #[ca
     until("the removal of the rules after a crash", || tables() == 0).await;
 }
 
-/// A script that lengthens the interval in which kube-proxy has committed its `filter` table but not yet its `nat` table.
+/// A wrapper for `iptables-restore` that pauses for a second between kube-proxy's `filter` table and its `nat` table.
 const SLOW_RESTORE: &str = r#"#!/bin/sh -e
 PATH=${PATH#*:}
 rules=$(cat)

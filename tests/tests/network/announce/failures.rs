@@ -1,4 +1,7 @@
-//! Failures of nodes, links and the API server.
+//! Tests how the announcers handle failures of nodes, links and the API server.
+//!
+//! An announcer runs on each node. The holder of a load balancer address is the node whose announcer answers ARP and NDP requests for that
+//! address. The other nodes are on standby.
 
 use std::time::Duration;
 
@@ -24,9 +27,7 @@ async fn until_reached_everywhere(is_wanted: impl Fn(&str) -> bool) {
 #[case::three_nodes(3)]
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn cases_04_05_traffic_resumes_when_the_holder_is_cut_off_and_its_return_moves_nothing(
-    #[case] nodes: usize,
-) {
+async fn addresses_fail_over_from_an_isolated_holder_and_do_not_move_back(#[case] nodes: usize) {
     let site = Site::start(Server::Lab, nodes).await;
     let first = site.until_holder("web", V4).await;
     until_reached_everywhere(|_| true).await;
@@ -48,7 +49,7 @@ async fn cases_04_05_traffic_resumes_when_the_holder_is_cut_off_and_its_return_m
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn case_06_one_node_answers_with_heartbeats_blocked_and_after_a_partition_or_a_pause() {
+async fn one_node_answers_with_heartbeats_blocked_and_after_a_partition_or_a_pause() {
     let mut site = Site::start(Server::Lab, 3).await;
     let first = site.until_holder("web", V4).await;
     sh(
@@ -66,7 +67,7 @@ async fn case_06_one_node_answers_with_heartbeats_blocked_and_after_a_partition_
     sh("nft delete table bridge block");
     site.until_all_peers_seen().await;
 
-    // The holder and another node still hear each other, so neither side of the partition is isolated.
+    // Partition the network. The holder and one other node still exchange heartbeats, so the holder does not consider itself isolated.
     let holder = site.until_holder("web", V4).await;
     let others: Vec<_> = site.nodes.iter().filter(|node| **node != holder).collect();
     sh(&format!(
@@ -108,7 +109,7 @@ async fn a_holder_whose_broadcasts_are_lost_is_found_by_unicast() {
 
 #[tokio::test]
 #[ignore = "needs root, kube-apiserver and network tools"]
-async fn case_07_service_continues_when_kube_apiserver_and_then_the_holder_stop() {
+async fn addresses_fail_over_while_kube_apiserver_is_down() {
     let mut site = Site::start(Server::KubeApiserver, 3).await;
     let first = site.until_holder("web", V4).await;
     until_reached_everywhere(|_| true).await;
@@ -138,13 +139,13 @@ async fn case_07_service_continues_when_kube_apiserver_and_then_the_holder_stop(
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn case_09_a_restart_of_the_switch_moves_nothing() {
+async fn a_restart_of_the_switch_moves_nothing() {
     let site = Site::start(Server::Lab, 2).await;
     let holder = site.until_holder("web", V4).await;
     let standby = site.nodes.iter().find(|node| **node != holder).unwrap();
     sh("for port in n1 n2; do ip link set $port down; done; ip link del lan");
     site.until_condition("web", "False NoInterface").await;
-    // Only an announcement can correct these entries.
+    // Give the router wrong neighbour entries, which only a gratuitous ARP or NDP packet from the holder can correct.
     sh(&format!(
         "for address in {V4} {V6}; do ip -n router neigh replace $address lladdr 02:00:00:00:00:01 dev eth0 nud reachable; done
         ip link add lan up type bridge; ip link set {standby} up"
@@ -159,7 +160,7 @@ async fn case_09_a_restart_of_the_switch_moves_nothing() {
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn case_13_only_the_matching_interface_answers_and_losing_its_carrier_moves_the_address() {
+async fn only_the_matching_interface_answers_and_losing_its_carrier_moves_the_address() {
     const ADDRESS: &str = "203.0.113.100";
     let mut site = Site::without_announcers(Server::Lab, 2).await;
     // Both interfaces of a node are on one switch, so both receive the client's ARP request.
@@ -188,7 +189,7 @@ async fn case_13_only_the_matching_interface_answers_and_losing_its_carrier_move
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn case_15_multicast_and_unicast_solicitations_are_answered_under_mld_snooping() {
+async fn multicast_and_unicast_solicitations_are_answered_under_mld_snooping() {
     let site = Site::start(Server::Lab, 2).await;
     sh("ip link set lan type bridge mcast_snooping 1 mcast_query_response_interval 50 mcast_startup_query_interval 100
         ip link set lan type bridge mcast_querier 1; for port in n1 n2; do bridge link set dev $port mcast_flood off; done");

@@ -1,4 +1,7 @@
-//! A connection whose address has moved survives or is reset. It never hangs.
+//! Tests the forwarding of established connections after a load balancer address has moved to another node.
+//!
+//! The holder of an address is the node that announces it. A new holder forwards the packets of older connections to the previous holder.
+//! Each connection must survive or be reset, but never hang.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
@@ -14,7 +17,7 @@ use super::lan::{V4, V6};
 use super::site::{Server, Site, fetch, until_metric};
 use crate::node::{BINARY, sh, until, until_logged};
 
-/// Three nodes with proxies, and a dual-stack `Local` Service whose only pod is on n1.
+/// Starts three nodes with proxies, and creates a dual-stack Service with `externalTrafficPolicy: Local`. Its only pod is on n1.
 async fn start(binary: &str) -> Site {
     let mut site = Site::without_announcers(Server::Lab, 3).await;
     site.has_net_admin = true;
@@ -31,7 +34,7 @@ async fn start(binary: &str) -> Site {
 
 /// Makes the pod on `node` the only ready pod, which moves the Service's addresses to that node.
 async fn make_only_ready(site: &Site, node: &str) {
-    let endpoints = ["n1", "n2", "n3"].map(|one| (one, if one == node { "ready" } else { "terminating" }));
+    let endpoints = ["n1", "n2", "n3"].map(|host| (host, if host == node { "ready" } else { "terminating" }));
     site.set_endpoints("web", &endpoints).await;
 }
 
@@ -90,7 +93,7 @@ fn remove_direct_routes(node: &str, to_ipv4: &str) {
     ));
 }
 
-/// Starts to count the packets from the client `far` that a node sends back to the router.
+/// Starts to count the packets that come from the client `far` and are sent back to the router by a node.
 fn count_packets_to_router() {
     sh(
         "nft 'table bridge router { counter packets_back { }; chain forward { type filter hook forward priority 0; \
@@ -217,7 +220,7 @@ async fn a_switch_that_filters_source_addresses_causes_a_reset_and_a_warning_in_
 #[ignore = "needs root and network tools"]
 async fn only_the_connections_of_a_previous_holder_that_cannot_route_are_reset(#[case] fault: &str) {
     let site = start(BINARY).await;
-    // The pods use the host's network, so a holder routes only to a pod on another node.
+    // The pods use the host's network, so a holder has to route packets only if the pod is on another node.
     let spec = json!({"externalTrafficPolicy": "Cluster"});
     site.send("PATCH", "/api/v1/namespaces/default/services/web", json!({"spec": spec})).await;
     site.set_endpoints("web", &[("n3", "ready")]).await;
@@ -254,7 +257,7 @@ async fn no_packet_is_forwarded_through_the_router() {
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn a_previous_holder_relays_for_a_router_that_missed_the_move_but_only_directly() {
+async fn a_previous_holder_relays_packets_from_a_stale_router_only_over_a_direct_route() {
     let site = start(BINARY).await;
     let first = Connections::to("n1").await;
     Connections::after_move(&site, "n2").await;
@@ -274,9 +277,9 @@ async fn a_previous_holder_relays_for_a_router_that_missed_the_move_but_only_dir
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn closed_connections_on_an_older_holder_do_not_capture_new_ones_from_the_same_ports() {
-    // A NAT reuses its ports for new connections with unrelated sequence numbers. Conntrack accepts one in four of those sequence numbers
-    // as part of the old connection.
+async fn connections_survive_a_move_when_they_reuse_the_source_ports_of_closed_connections() {
+    // A client behind a NAT reuses the source ports of closed connections, with unrelated TCP sequence numbers. For about one new
+    // connection in four, conntrack on the earlier holder mistakes the packets for part of the closed connection.
     let connect_through_nat = async |node| {
         sh("ip netns exec far nft 'table ip nat { chain post { type nat hook postrouting priority 100; \
                 ip protocol tcp snat to 198.51.100.2:20000-20047; }; }'

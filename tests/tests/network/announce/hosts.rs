@@ -1,5 +1,5 @@
-//! The announcers do not take addresses away from other hosts. Those hosts detect address conflicts with dhcpcd for IPv4, and with the
-//! kernel's duplicate address detection for IPv6.
+//! Tests that announcing load balancer addresses does not make other hosts on the network lose their own addresses. Those hosts detect
+//! address conflicts with dhcpcd for IPv4, and with the kernel's duplicate address detection for IPv6.
 
 use std::time::Duration;
 
@@ -60,11 +60,12 @@ async fn until_conflicts() {
     until_metric("n1", "addresses{state=\"conflict\"} 2").await;
 }
 
-/// A site whose Service `web` has both addresses of the host `server`.
-async fn start_with_conflicts(nodes: usize, has_address: bool) -> Site {
+/// Starts a test network in which the Service `web` is assigned the IPv4 and IPv6 addresses that the host `server` already uses. If
+/// `nodes_have_addresses` is false, the nodes' own addresses are removed.
+async fn start_with_conflicts(nodes: usize, nodes_have_addresses: bool) -> Site {
     let mut site = Site::without_announcers(Server::Lab, nodes).await;
     build(&format!("host server; plug server eth0 lan server {V4}/24 {V6}/64"));
-    site.nodes.iter().filter(|_| !has_address).for_each(|node| remove_addresses(node));
+    site.nodes.iter().filter(|_| !nodes_have_addresses).for_each(|node| remove_addresses(node));
     site.start_announcers("").await;
     site.create_pool(json!({"addresses": [format!("{V4}/32"), format!("{V6}/128")], "interfaces": ["eth0"]}))
         .await;
@@ -79,15 +80,15 @@ async fn start_with_conflicts(nodes: usize, has_address: bool) -> Site {
 #[case::nodes_without_an_address(3, false)]
 #[tokio::test]
 #[ignore = "needs root, dhcpcd and network tools"]
-async fn restarting_hosts_keep_their_addresses(#[case] nodes: usize, #[case] has_address: bool) {
+async fn restarting_hosts_keep_their_addresses(#[case] nodes: usize, #[case] nodes_have_addresses: bool) {
     require::programs(&["dhcpcd", "unshare"]);
-    let mut site = start_with_conflicts(nodes, has_address).await;
+    let mut site = start_with_conflicts(nodes, nodes_have_addresses).await;
     let (router, server) = restart_router_and_server().await;
     router.kill().await.unwrap();
     server.kill().await.unwrap();
 
-    // The server stays offline until its addresses are announced. When the server returns, the announcer is a new process that has never
-    // seen the server.
+    // The server stays offline until its addresses are announced. The announcer that holds them is then replaced, so the new process has
+    // never seen the server.
     remove_addresses("server");
     let holder = site.until_holder("web", V4).await;
     site.until_holder("web", V6).await;
@@ -106,8 +107,8 @@ async fn restarting_hosts_keep_their_addresses(#[case] nodes: usize, #[case] has
 #[ignore = "needs root and network tools"]
 async fn announcements_reach_clients_but_not_a_host_with_a_tentative_address() {
     let site = start_with_conflicts(2, true).await;
-    // Hold back the server's neighbour solicitations. This extends the delay of up to a second that a host waits after it gets a tentative
-    // address.
+    // A host with a new, tentative address waits up to a second before it sends its first duplicate address probe. Drop the server's
+    // probes to make that interval last for the whole test.
     sh(
         "nft 'table bridge delay { chain forward { type filter hook forward priority 0; iifname server ip6 saddr :: drop; }; }'",
     );

@@ -16,10 +16,11 @@ use crate::node::{exchange, in_namespace, sh};
 
 pub(super) const V4: &str = "192.0.2.100";
 pub(super) const V6: &str = "fd00:1::100";
-/// An address of the network that [`add_side_network`] creates.
+/// An address of the network that [`add_secondary_network`] creates.
 pub(super) const SECONDARY_V4: &str = "203.0.113.100";
 
-/// Shell functions that build the network. They make neighbour entries never expire, so only an announcement can move traffic.
+/// Shell functions that build the network. Neighbour entries on this network do not expire during a test, so traffic moves to another node
+/// only after a gratuitous ARP or NDP packet.
 const FUNCTIONS: &str = "
     host() {
         ip netns add $1; ip -n $1 link set lo up
@@ -58,7 +59,7 @@ pub(super) fn create(nodes: &[String]) {
     }
 }
 
-/// Connects these nodes and the client to a second switch.
+/// Connects the client and some nodes to a second switch. `numbers` lists the nodes, as in `"1 2"` for n1 and n2.
 pub(super) fn add_secondary_network(numbers: &str) {
     build(&format!(
         "ip link add side up type bridge; plug client eth1 side client-eth1 203.0.113.2/24 fd00:3::2/64
@@ -95,7 +96,7 @@ pub(super) async fn until_reached_on_port(
     target: SocketAddr,
     is_wanted: impl Fn(&str) -> bool,
 ) -> String {
-    eventually(&format!("a connection from {from} to the right holder of {target}"), async || {
+    eventually(&format!("a connection from {from} to {target} that reaches the expected node"), async || {
         let attempt = in_namespace(from, move || exchange(&target.to_string(), "", 1).ok());
         tokio::task::spawn_blocking(|| attempt.join().unwrap()).await.unwrap().filter(|node| is_wanted(node))
     })
@@ -123,7 +124,7 @@ pub(super) async fn responders(address: &str) -> Vec<String> {
     sh("nft list set bridge watch ports").split('"').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
-/// Returns the switch port that answers for an address, or `None` unless exactly one port answers.
+/// Returns the switch port that answers for an address. Returns `None` if no port or more than one port answers.
 pub(super) async fn sole_responder(address: &str) -> Option<String> {
     let [port] = responders(address).await.try_into().ok()?;
     Some(port)
@@ -137,7 +138,7 @@ pub(super) async fn until_only_responder(address: &str, port: &str) {
     .await;
     for _ in 0..3 {
         let ports = responders(address).await;
-        assert!(ports.iter().all(|one| one == port), "{ports:?} answer for {address}");
+        assert!(ports.iter().all(|responder| responder == port), "{ports:?} answer for {address}");
     }
 }
 
@@ -171,8 +172,8 @@ impl Traffic {
         Self(stop, in_namespace("client", connect))
     }
 
-    /// Stops the traffic, and returns the nodes that served the connections, in order and with any errors between them. Each move of the
-    /// address may break one established connection.
+    /// Stops the traffic, and returns the names of the nodes that served it, in order. A failed attempt to connect appears in the list as
+    /// its error message. Each move of the address may break one established connection. The method panics if more connections broke.
     pub(super) async fn finish(self) -> Vec<String> {
         drop(self.0);
         let results = tokio::task::spawn_blocking(|| self.1.join().unwrap()).await.unwrap();

@@ -12,9 +12,10 @@ use super::lan::{SECONDARY_V4, V4, add_secondary_network, responders, until_reac
 use super::site::{METALLB, Server, Site};
 use crate::node::sh;
 
-/// On the second network, the nodes have no address. They have a direct route to [`SECONDARY_V4`] and `SECONDARY_V6`, but none to
-/// `UNROUTED`.
+/// An address on a second network. The nodes are attached to that network without being in its subnet, but they have direct routes to this
+/// address and to [`SECONDARY_V4`].
 const SECONDARY_V6: &str = "fd00:3::100";
+/// An address on the second network to which the nodes have no direct route.
 const UNROUTED: &str = "203.0.113.200";
 const SERVICES: [(&str, &str); 4] =
     [("main", V4), ("routed", SECONDARY_V4), ("routed-v6", SECONDARY_V6), ("unrouted", UNROUTED)];
@@ -37,7 +38,7 @@ async fn check_passes(site: &Site, parts: &[&str]) -> bool {
 
 /// Simulates MetalLB's speaker on n2 by adding or deleting local routes. With a local route, the kernel answers ARP as the speaker does: on
 /// all interfaces, and also in response to ARP probes.
-fn change_speaker(verb: &str, addresses: &[&str]) {
+fn change_speaker_routes(verb: &str, addresses: &[&str]) {
     for address in addresses {
         sh(&format!("ip -n n2 route {verb} local {address} dev lo"));
     }
@@ -54,7 +55,7 @@ async fn the_migration_check_fails_until_each_interface_is_in_the_subnet_or_conf
         ip -n n$n route add 203.0.113.0/25 dev eth1; ip -n n$n route replace fd00:3::/64 dev eth1
         ip netns exec n$n nft insert rule inet test pre tcp dport 80 dnat ip to 192.0.2.1$n:8000
         done");
-    change_speaker("add", &[V4, SECONDARY_V4, UNROUTED]);
+    change_speaker_routes("add", &[V4, SECONDARY_V4, UNROUTED]);
     until_reached("client", UNROUTED, |node| node == "n2").await;
     site.send("POST", "/api/v1/namespaces", json!({"metadata": {"name": "metallb-system"}})).await;
     for (name, address) in SERVICES {
@@ -79,14 +80,14 @@ async fn the_migration_check_fails_until_each_interface_is_in_the_subnet_or_conf
     // A direct route determines the announcer's interface, but that interface does not necessarily lead to the clients.
     site.until_condition("routed", "on eth1, the interface of a direct route").await;
 
-    // Without the speaker, the unrouted Service does stop working, although its condition becomes true.
-    change_speaker("del", &[UNROUTED]);
+    // The check was right to fail: without the speaker, the unrouted Service stops working, although its condition becomes true.
+    change_speaker_routes("del", &[UNROUTED]);
     site.until_condition("unrouted", "True Announced").await;
     has(&site.condition("unrouted").await, &["on eth0", "name its interface"]);
     assert!(responders(UNROUTED).await.is_empty());
     assert!(!check_passes(&site, &expected).await);
 
-    change_speaker("add", &[UNROUTED]);
+    change_speaker_routes("add", &[UNROUTED]);
     let remedy = json!({"spec": {"interfaces": ["eth1"]}});
     for name in ["routed", "routed-v6", "unrouted"] {
         site.send("PATCH", &format!("{METALLB}/l2advertisements/{name}"), remedy.clone()).await;
@@ -94,7 +95,7 @@ async fn the_migration_check_fails_until_each_interface_is_in_the_subnet_or_conf
     assert!(
         check_passes(&site, &["ok default/routed:", "ok default/routed-v6:", "ok default/unrouted:"]).await
     );
-    change_speaker("del", &[V4, SECONDARY_V4, UNROUTED]);
+    change_speaker_routes("del", &[V4, SECONDARY_V4, UNROUTED]);
     sh("ip -n client neigh flush all");
     for (_, address) in SERVICES {
         until_reached("client", address, |_| true).await;

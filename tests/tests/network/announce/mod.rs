@@ -1,5 +1,5 @@
-//! Tests `announce` with real packets, together with load-balancer-controller. The numbers in test names such as `case_08` identify cases
-//! from user reports.
+//! Tests the `announce` command, which answers ARP and NDP requests for load balancer addresses. The tests use real packets and a running
+//! load-balancer-controller.
 
 mod conditions;
 mod connections;

@@ -1,4 +1,6 @@
-//! Planned moves of an address to another node. No new connection may fail during such a move.
+//! Tests planned moves of a load balancer address to another node. No new connection may fail during such a move.
+//!
+//! The holder of an address is the node whose announcer answers ARP and NDP requests for it.
 
 use serde_json::json;
 use service_tests::eventually::eventually;
@@ -11,7 +13,7 @@ use crate::node::until_logged;
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn an_upgrade_moves_nothing_and_a_drain_or_a_stop_loses_no_new_connection() {
+async fn new_connections_work_throughout_an_upgrade_a_cordon_and_a_shutdown() {
     let mut site = Site::start(Server::Lab, 3).await;
     let first = site.until_holder("web", V4).await;
     let traffic = Traffic::start(V4, 80);
@@ -32,7 +34,7 @@ async fn an_upgrade_moves_nothing_and_a_drain_or_a_stop_loses_no_new_connection(
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn case_10_a_local_address_follows_its_pods_without_a_refused_connection() {
+async fn a_local_address_follows_its_pods_without_a_refused_connection() {
     let mut site = Site::without_announcers(Server::Lab, 2).await;
     for node in site.nodes.clone() {
         let mut announcer = site.announcer(&node, "--proxy-healthz-address=127.0.0.1:10256").await;
@@ -76,7 +78,7 @@ async fn case_10_a_local_address_follows_its_pods_without_a_refused_connection()
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn case_11_a_shared_address_has_one_holder_while_the_pods_of_one_service_restart() {
+async fn a_shared_address_has_one_holder_while_the_pods_of_one_service_restart() {
     let mut site = Site::without_announcers(Server::Lab, 3).await;
     site.start_announcers("").await;
     site.create_pool(json!({"addresses": [format!("{V4}/32")]})).await;

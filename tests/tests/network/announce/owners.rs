@@ -1,4 +1,7 @@
-//! Another host that uses an address stops the announcers from serving the address only if the host used it before its first announcement.
+//! Tests conflicts in which another host on the network uses a load balancer address.
+//!
+//! If the host used the address before the address was first announced, the host owns it and the announcers do not serve it. If the host
+//! started to use the address later, the announcers report the conflict and keep serving the address.
 
 use rstest::rstest;
 use serde_json::json;
@@ -15,8 +18,8 @@ fn mac_of(host: &str) -> String {
 
 /// Adds three kinds of ARP proxy that answer for the pool's addresses.
 ///
-/// They are the router of a private VLAN, a server with two ports on the link, and a bridge that routes the subnet to its other side. The
-/// router is also an NDP proxy.
+/// The proxies are the router of a private VLAN, a server with two ports on the link, and a bridge that routes the subnet to its other
+/// side. The router is also an NDP proxy.
 fn add_proxies() {
     build(&format!(
         "host files; plug files eth0 lan files0 192.0.2.3/24 fd00:1::3/64; plug files eth1 lan files1 192.0.2.4/24 fd00:1::4/64
@@ -34,13 +37,13 @@ fn add_proxies() {
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn arp_and_ndp_proxies_neither_own_an_address_nor_hide_its_owner() {
+async fn conflict_detection_ignores_arp_and_ndp_proxies_but_finds_a_real_owner() {
     let mut site = Site::without_announcers(Server::Lab, 2).await;
     add_proxies();
     build("host server; plug server eth0 lan server 192.0.2.101/24 fd00:1::101/64");
     site.start_announcers("").await;
     site.create_pool(json!({"addresses": ["192.0.2.100/30", "fd00:1::100/126"]})).await;
-    for (name, addresses) in [("web", &*format!("{V4},{V6}")), ("used", "192.0.2.101,fd00:1::101")] {
+    for (name, addresses) in [("web", &*format!("{V4},{V6}")), ("conflicting", "192.0.2.101,fd00:1::101")] {
         let metadata = json!({"annotations": {"service-control-plane.io/load-balancer-ips": addresses}});
         site.create_service(
             name,
@@ -65,8 +68,11 @@ async fn arp_and_ndp_proxies_neither_own_an_address_nor_hide_its_owner() {
         .await;
     }
     for address in ["192.0.2.101", "fd00:1::101"] {
-        site.until_condition("used", &format!("{address} is not announced: the host {}", mac_of("server")))
-            .await;
+        site.until_condition(
+            "conflicting",
+            &format!("{address} is not announced: the host {}", mac_of("server")),
+        )
+        .await;
     }
 }
 
@@ -95,7 +101,8 @@ async fn an_address_is_checked_only_before_its_first_announcement(#[case] server
     site.until_condition("web", &format!("the host {} answers for it too", mac_of("server"))).await;
     site.until_condition("web", "True Announced").await;
 
-    // A working Service has no `ANNOUNCED_RECORD` annotation. If an outdated manifest adds that annotation, the announcers ignore it.
+    // The annotation `ANNOUNCED_RECORD` lists the addresses that were announced before. A working Service does not have this annotation.
+    // If an outdated manifest adds the annotation to such a Service, the announcers ignore it.
     let path = format!("{SERVICES}/web");
     assert_eq!(site.get(&path).await["metadata"]["annotations"].get(ANNOUNCED_RECORD), None);
     site.announcers.clear();
@@ -113,8 +120,8 @@ async fn an_address_is_checked_only_before_its_first_announcement(#[case] server
     until_only_responder("192.0.2.101", "server").await;
     assert_eq!(site.get(&path).await["metadata"]["annotations"][ANNOUNCED_RECORD], V6);
 
-    // A new address is also checked if it appears together with a true condition, as when another cluster's backup is restored with its
-    // status.
+    // A new address is also checked if it appears in a status whose condition is already true. This happens when a Service is restored
+    // from another cluster's backup, including its status.
     sh(&format!("ip -n server addr flush dev eth0 to {V4}/24"));
     site.create_service("restored", json!({})).await;
     site.until_condition("restored", "True Announced").await;

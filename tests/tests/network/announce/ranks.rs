@@ -1,4 +1,6 @@
-//! An address is announced by a node that can serve it, even if a lower-ranked node is alive and its heartbeats arrive.
+//! Tests which node becomes the holder of a load balancer address, that is, the node that announces it.
+//!
+//! Nodes are ranked by how well they can serve the address. A better node must take over even if the holder still sends heartbeats.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -28,7 +30,7 @@ fn health_check(node: &str) -> Arc<AtomicBool> {
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn a_node_in_the_subnet_beats_one_that_falls_back_to_its_default_route() {
+async fn a_node_in_the_subnet_is_preferred_to_a_node_with_only_a_default_route() {
     let mut site = Site::without_announcers(Server::Lab, 2).await;
     add_secondary_network("1");
     site.start_announcers("").await;
@@ -76,7 +78,7 @@ async fn an_address_keeps_its_interface_and_nodes_when_its_pool_shrinks_or_is_de
     site.send("DELETE", &format!("{POOLS}/lan"), json!({})).await;
     until_only_responder(SECONDARY_V4, "n2-eth1").await;
 
-    // Restarted announcers cannot know which interface the deleted pool named, and they do not guess.
+    // Restarted announcers cannot know which interface the deleted pool named, so they do not announce the address.
     site.announcers.clear();
     site.start_announcers("").await;
     site.until_condition("web", "False NoInterface").await;
@@ -132,7 +134,7 @@ async fn a_holder_is_replaced_if_its_proxy_is_unhealthy_or_it_receives_no_packet
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn a_holder_without_the_api_server_is_replaced_when_its_pod_moves() {
+async fn a_holder_cut_off_from_the_api_server_is_replaced_when_its_pod_moves() {
     let mut site = Site::without_announcers(Server::Lab, 2).await;
     site.start_announcers("").await;
     site.create_pool(json!({"addresses": [format!("{V4}/32")]})).await;
@@ -156,18 +158,18 @@ async fn an_interface_without_an_address_works_with_the_settings_of_the_guide() 
         ip netns exec n1 nft insert rule inet test pre tcp dport 80 dnat ip to 192.0.2.11:8000
         ip netns exec router sh -c 'echo 0 | tee /proc/sys/net/ipv4/conf/*/rp_filter'",
     );
-    let set_filter = |mode| {
+    let set_rp_filter = |mode| {
         sh(&format!(
             "ip netns exec n1 sh -c 'cd /proc/sys/net/ipv4/conf; echo {mode} | tee all/rp_filter eth1/rp_filter'"
         ))
     };
-    set_filter(2);
+    set_rp_filter(2);
     site.start_announcers("").await;
     site.create_pool(json!({"addresses": [format!("{SECONDARY_V4}/32")], "interfaces": ["eth1"]})).await;
     site.create_service("web", json!({})).await;
     until_only_responder(SECONDARY_V4, "n1-eth1").await;
     let attempt = in_namespace("far", || exchange(&format!("{SECONDARY_V4}:80"), "", 1));
     assert_eq!(attempt.join().unwrap().unwrap_err().kind(), std::io::ErrorKind::TimedOut);
-    set_filter(0);
+    set_rp_filter(0);
     until_reached("far", SECONDARY_V4, |node| node == "n1").await;
 }

@@ -1,4 +1,5 @@
-//! An API server, load-balancer-controller, and an announcer on each node of the network.
+//! The test fixture [`Site`]: an API server, load-balancer-controller, and a network of nodes. Each node runs an announcer, which answers
+//! ARP and NDP requests for load balancer addresses.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -33,6 +34,7 @@ pub(super) const TIMERS: &str = "--heartbeat-interval=200ms --failover-timeout=2
 
 #[derive(Clone, Copy)]
 pub(super) enum Server {
+    /// This project's local API server.
     Lab,
     KubeApiserver,
 }
@@ -142,7 +144,7 @@ impl Site {
         }
     }
 
-    /// Runs the binary on a node, through a program such as `setpriv` if the `prefix` names one.
+    /// Runs the binary on a node. `prefix` is either empty or a wrapper command, such as `setpriv`.
     pub(super) fn spawn(&self, node: &str, prefix: &str, arguments: &str) -> Process {
         self.spawn_program(node, &format!("{prefix} {BINARY}"), arguments)
     }
@@ -159,6 +161,7 @@ impl Site {
     pub(super) async fn announcer(&self, node: &str, flags: &str) -> Process {
         let arguments =
             format!("announce --node-name={node} {TIMERS} --authorization-always-allow-paths=/* {flags}");
+        // `mask` is the hex digit of `CapPrm` that has the bits of `NET_ADMIN` (1) and `NET_RAW` (2).
         let (capabilities, mask) =
             if self.has_net_admin { ("+net_raw,+net_admin", 3) } else { ("+net_raw", 2) };
         let prefix = format!("setpriv --bounding-set=-all,{capabilities} --inh-caps=-all");
@@ -261,7 +264,7 @@ impl Site {
         self.send("PATCH", &format!("/api/v1/nodes/{node}"), patch).await;
     }
 
-    /// Returns the `Announced` condition as "STATUS REASON: MESSAGE", or an empty string if there is none.
+    /// Returns a Service's `Announced` condition as "STATUS REASON: MESSAGE", or an empty string if there is none.
     pub(super) async fn condition(&self, service: &str) -> String {
         condition_of(&self.get(&format!("{SERVICES}/{service}")).await)
     }
@@ -286,7 +289,7 @@ impl Site {
 
     /// Waits until exactly one node answers for the address and the Service's condition names that node. Returns the node's name.
     pub(super) async fn until_holder(&self, service: &str, address: &str) -> String {
-        eventually(&format!("one holder of {address}, which the condition names"), async || {
+        eventually(&format!("the condition to name the only node that answers for {address}"), async || {
             let node = lan::sole_responder(address).await?;
             let condition = self.condition(service).await;
             (condition.starts_with("True") && condition.contains(&format!("node {node} announces {address}")))

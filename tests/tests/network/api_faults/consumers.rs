@@ -1,4 +1,4 @@
-//! Runs every consumer of the API as a process, and checks that each consumer sees changes.
+//! Runs each component that watches the API (a consumer) as a process, and checks that each consumer sees changes.
 
 use std::{path::Path, process::Output};
 
@@ -17,7 +17,7 @@ use tokio::process::Command;
 
 pub(super) const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const POOLS: &str = "/apis/service-control-plane.io/v1alpha1/servicepools";
-const LEDGER: &str = "--controllers=ip-address-audit-controller,node-port-audit-controller,node-port-range-controller,service-pool-controller";
+const LEDGER_CONTROLLERS: &str = "--controllers=ip-address-audit-controller,node-port-audit-controller,node-port-range-controller,service-pool-controller";
 const ALLOW_ALL_PATHS: &str = "--authorization-always-allow-paths=/*";
 
 /// How the consumers are started.
@@ -25,21 +25,23 @@ const ALLOW_ALL_PATHS: &str = "--authorization-always-allow-paths=/*";
 pub(super) struct Setup {
     /// Whether the node proxy runs. It needs a network namespace of its own.
     pub(super) proxy: bool,
-    /// Whether HTTP/2 is disabled, which leaves only TCP keepalive.
+    /// Whether HTTP/2 is disabled. Without HTTP/2 pings, only TCP keepalive can detect a dead connection.
     pub(super) http1: bool,
-    /// Whether the server is kube-apiserver, which offers protobuf. The lab responds only in JSON.
+    /// Whether the server is kube-apiserver, which offers protobuf. The lab (our local API server) responds only in JSON.
     pub(super) protobuf: bool,
 }
 
 pub(super) struct Consumers {
     /// The default controllers and the web UI.
     pub(super) run: Process,
+    /// The controllers that audit IP addresses and node ports, and manage node port ranges and pools.
     pub(super) ledger: Process,
     pub(super) webhook: Process,
     pub(super) proxy: Option<Process>,
     /// The value of `KUBECONFIG`.
-    files: String,
-    round: u16,
+    kubeconfig_paths: String,
+    /// Counts the test Services, so that each Service and pool gets a unique name.
+    service_count: u16,
 }
 
 impl Consumers {
@@ -47,12 +49,12 @@ impl Consumers {
     pub(super) async fn start(kubeconfig: &str, dir: &Path, setup: Setup) -> Self {
         std::fs::write(dir.join("current"), "current-context: c\n").unwrap();
         std::fs::write(dir.join("clusters"), kubeconfig).unwrap();
-        let files = format!("{0}/current:{0}/missing:{0}/clusters", dir.display());
+        let kubeconfig_paths = format!("{0}/current:{0}/missing:{0}/clusters", dir.display());
         let command = |args: &[&str]| {
             let mut command = program();
             command
                 .args(args)
-                .env("KUBECONFIG", &files)
+                .env("KUBECONFIG", &kubeconfig_paths)
                 .env("DISABLE_HTTP2", if setup.http1 { "1" } else { "" });
             command
         };
@@ -61,31 +63,39 @@ impl Consumers {
         let proxy = command(&["proxy", "--hostname-override=node", "--nodeport-addresses=all"]);
         let proxy = setup.proxy.then(|| Process::start(proxy, &dir.join("proxy.log")).unwrap());
         let run = start("run.log", &["run", "--leader-elect=false", "--page", ALLOW_ALL_PATHS]).await;
-        let ledger =
-            start("ledger.log", &["run", "--leader-elect=false", "--context=c", LEDGER, ALLOW_ALL_PATHS])
-                .await;
+        let ledger = start(
+            "ledger.log",
+            &["run", "--leader-elect=false", "--context=c", LEDGER_CONTROLLERS, ALLOW_ALL_PATHS],
+        )
+        .await;
         let webhook =
             start("webhook.log", &["webhook", "--webhook-port=0", "--context=c", ALLOW_ALL_PATHS]).await;
-        Self { run, ledger, webhook, proxy, files, round: 0 }
+        Self { run, ledger, webhook, proxy, kubeconfig_paths, service_count: 0 }
     }
 
     pub(super) fn processes(&self) -> impl Iterator<Item = &Process> {
         [&self.run, &self.ledger, &self.webhook].into_iter().chain(&self.proxy)
     }
 
-    /// The number of watches of Services: one for each process, and one more for the web UI.
-    pub(super) fn watches(&self) -> usize {
+    /// The number of watches on Services. Each process has one watch, and the web UI has another.
+    pub(super) fn watch_count(&self) -> usize {
         self.processes().count() + 1
     }
 
     /// Runs a one-off command.
     pub(super) async fn command(&self, args: &[&str]) -> Output {
-        program().args(args).env("KUBECONFIG", &self.files).kill_on_drop(true).output().await.unwrap()
+        program()
+            .args(args)
+            .env("KUBECONFIG", &self.kubeconfig_paths)
+            .kill_on_drop(true)
+            .output()
+            .await
+            .unwrap()
     }
 
-    pub(super) async fn until_all_logged(&self, words: &str) {
-        eventually(words, async || {
-            self.processes().all(|process| process.output().contains(words)).then_some(())
+    pub(super) async fn until_all_logged(&self, text: &str) {
+        eventually(text, async || {
+            self.processes().all(|process| process.output().contains(text)).then_some(())
         })
         .await;
     }
@@ -104,8 +114,8 @@ impl Consumers {
     }
 
     pub(super) async fn until_service_seen(&mut self, server: &Client) {
-        self.round += 1;
-        let name = format!("round-{}", self.round);
+        self.service_count += 1;
+        let name = format!("round-{}", self.service_count);
         let spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80}]});
         let (code, created) = server.call("POST", SERVICES, &service(&name, &spec)).await.unwrap();
         assert_eq!(code, 201, "{created}");
@@ -122,7 +132,7 @@ impl Consumers {
     }
 
     pub(super) async fn until_pool_seen(&self, server: &Client) {
-        let (name, port) = (format!("round-{}", self.round), 30_000 + 2 * self.round);
+        let (name, port) = (format!("round-{}", self.service_count), 30_000 + 2 * self.service_count);
         let labels = json!({"pool": name});
         let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": name},
             "spec": {"serviceSelector": {"matchLabels": labels}, "nodePorts": [{"firstPort": port, "lastPort": port + 1}]}});

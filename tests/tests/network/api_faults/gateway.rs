@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
-/// What happens to lists and watches of Services.
+/// A fault that the gateway injects into list and watch requests for Services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     None,
@@ -38,8 +38,8 @@ pub(super) enum Fault {
     Throttle,
     /// Watches close immediately.
     ShortWatches,
-    /// Watches close after a protobuf frame header that claims this length.
-    Frame(u32),
+    /// Watches get a protobuf frame header that announces this length, and then close without sending the frame.
+    TruncatedFrame(u32),
     /// Watches get HTTP 410.
     Expired,
     /// Lists contain an object that cannot be decoded.
@@ -52,7 +52,7 @@ struct State {
     backend: Target,
     tls: TlsAcceptor,
     fault: Fault,
-    /// The queries of requests for Services since the fault was set.
+    /// The query strings of the lists and watches of Services since the fault was set.
     requests: Vec<String>,
     client_ports: Vec<u16>,
     carried_protobuf: bool,
@@ -100,7 +100,7 @@ impl Gateway {
     }
 
     /// Applies a fault to new requests.
-    pub(super) fn set(&self, fault: Fault) {
+    pub(super) fn set_fault(&self, fault: Fault) {
         let mut state = self.state.lock();
         state.fault = fault;
         state.requests.clear();
@@ -119,11 +119,11 @@ impl Gateway {
     }
 
     /// Resets all connections.
-    pub(super) fn reset(&self) {
+    pub(super) fn reset_connections(&self) {
         self.state.lock().connections.abort_all();
     }
 
-    /// Stops serving the open connections. The kernel still acknowledges their packets, as a TCP load balancer would.
+    /// Stops serving the open connections. The kernel still acknowledges their packets, like a TCP load balancer in front of a dead server.
     pub(super) fn freeze(&self) {
         std::mem::take(&mut self.state.lock().frozen).cancel();
     }
@@ -178,7 +178,7 @@ async fn respond(
         }
         Fault::Expired if is_watch => return Ok(status(410, "too old resource version")),
         Fault::ShortWatches if is_watch => return Ok(Response::new(Either::Right(Full::default()))),
-        Fault::Frame(length) if is_watch => {
+        Fault::TruncatedFrame(length) if is_watch => {
             let body = Either::Right(length.to_be_bytes().to_vec().into());
             return Ok(Response::builder().header("content-type", PROTOBUF).body(body)?);
         }

@@ -1,6 +1,8 @@
-//! Tests the same API faults against every consumer of the API: controllers, ledger, webhook, node proxy, web UI and commands.
+//! Tests the same API faults against every consumer of the API: the controllers, the ledger (which tracks allocated IP addresses and node
+//! ports), the webhook, the node proxy, the web UI and the commands.
 //!
-//! Each wait in these tests gives up after two minutes. That is well before the five-minute timeout that would close a dead watch anyway.
+//! Each wait in these tests gives up after two minutes. A watch's own timeout is five minutes, so a consumer must detect a dead watch
+//! before that timeout in order to pass.
 
 mod consumers;
 mod gateway;
@@ -57,16 +59,17 @@ impl Fixture {
     /// Applies a fault to all watches for about a second. Returns the number of requests per watch, and how many seconds actually passed.
     async fn apply_fault(&self, fault: Fault) -> (usize, usize) {
         let start = Instant::now();
-        self.gateway.set(fault);
-        self.gateway.reset();
+        self.gateway.set_fault(fault);
+        self.gateway.reset_connections();
         sleep(Duration::from_secs(1)).await;
         (
-            self.gateway.requests().len() / self.consumers.watches(),
+            self.gateway.requests().len() / self.consumers.watch_count(),
             start.elapsed().as_secs().try_into().unwrap(),
         )
     }
 
-    /// Waits until the controllers report stale caches. No liveness check may fail, or an outage would restart every pod.
+    /// Waits until the controllers report stale caches. The liveness checks must still pass, because an outage of the API server
+    /// would otherwise restart every pod.
     async fn until_stale(&self) {
         for process in [&self.consumers.run, &self.consumers.ledger] {
             let secure_port_client = secure_port_client(process);
@@ -107,7 +110,7 @@ async fn server(setup: Setup) -> ApiServer {
 
 /// Drops the packets between the gateway and these client ports, in the test's network namespace.
 ///
-/// Both ends are matched, because a connection to etcd can have the same client port.
+/// The rules match the gateway's port as well as the client's port, because a connection to etcd can have the same client port.
 async fn drop_packets(gateway: &Gateway, clients: &str) {
     let port = gateway.address.port();
     let rules = format!(
@@ -129,14 +132,16 @@ async fn consumers_recover_from_bad_responses(#[case] setup: Setup) {
 
     let (requests, seconds) = fixture.apply_fault(Fault::Throttle).await;
     assert!(requests <= 1 + seconds / 2, "Retry-After is ignored: {requests} requests per watch");
-    fixture.gateway.set(Fault::None);
+    fixture.gateway.set_fault(Fault::None);
     fixture.until_recovered("429").await;
 
-    let bad_frames = [Fault::Frame(1 << 20), Fault::Frame(u32::MAX)].into_iter().filter(|_| setup.protobuf);
+    let bad_frames = [Fault::TruncatedFrame(1 << 20), Fault::TruncatedFrame(u32::MAX)]
+        .into_iter()
+        .filter(|_| setup.protobuf);
     for fault in bad_frames.chain([Fault::ShortWatches]) {
         let (requests, seconds) = fixture.apply_fault(fault).await;
         assert!(requests <= 12 + 2 * seconds, "no backoff: {requests} requests per watch");
-        fixture.gateway.set(Fault::None);
+        fixture.gateway.set_fault(Fault::None);
         fixture.until_recovered("short watches").await;
     }
 
@@ -144,20 +149,20 @@ async fn consumers_recover_from_bad_responses(#[case] setup: Setup) {
     let is_list = |query: &&String| !query.contains("watch=true") && !query.ends_with("limit=1");
     eventually("a relist", async || fixture.gateway.requests().iter().find(is_list).map(drop)).await;
     assert!(fixture.gateway.requests().iter().filter(is_list).all(|query| query.contains("limit=")));
-    fixture.gateway.set(Fault::None);
+    fixture.gateway.set_fault(Fault::None);
     fixture.until_recovered("410").await;
 
-    // A new server has lower resource versions, like a server that was restored from a backup. These writes raise the old server's resource
-    // versions further.
+    // Simulate a restore from backup by switching to a new server, which has lower resource versions. First write to the old server, so
+    // that its resource versions are well ahead.
     for index in 0..50 {
         let patch = serde_json::json!({"metadata": {"labels": {"write": index.to_string()}}});
         fixture.server.send("PATCH", "/api/v1/namespaces/default", &patch).await.unwrap();
     }
     fixture.consumers.until_changes_seen(&fixture.server.client).await;
     let _original = std::mem::replace(&mut fixture.server, server(setup).await);
-    fixture.gateway.set(Fault::Undecodable);
+    fixture.gateway.set_fault(Fault::Undecodable);
     fixture.gateway.switch_to(fixture.server.target.clone());
-    fixture.gateway.reset();
+    fixture.gateway.reset_connections();
     fixture.consumers.until_all_logged("default/broken").await;
     until(&secure_port_client(&fixture.consumers.run), "/page/data", |data| {
         !data["rows"]["services"].to_string().contains("round-")
@@ -166,10 +171,13 @@ async fn consumers_recover_from_bad_responses(#[case] setup: Setup) {
     fixture.until_recovered("restore with an undecodable object").await;
 
     fixture.gateway.rotate_ca();
-    fixture.gateway.reset();
+    fixture.gateway.reset_connections();
     fixture.until_recovered("CA rotation").await;
     for log in fixture.consumers.processes().map(service_tests::servers::process::Process::output) {
-        assert!(!log.contains(" { ") && !log.contains("\"items\""), "debug output or a response body: {log}");
+        assert!(
+            !log.contains(" { ") && !log.contains("\"items\""),
+            "the log contains Debug output or a response body: {log}"
+        );
     }
 }
 
@@ -180,10 +188,10 @@ async fn consumers_recover_from_bad_responses(#[case] setup: Setup) {
 #[tokio::test]
 async fn commands_retry_when_throttled_and_a_missing_permission_is_reported(#[case] setup: Setup) {
     let mut fixture = Fixture::start(setup).await;
-    fixture.gateway.set(Fault::Throttle);
+    fixture.gateway.set_fault(Fault::Throttle);
     let stop_throttling = async {
         eventually("a request", async || fixture.gateway.requests().pop()).await;
-        fixture.gateway.set(Fault::None);
+        fixture.gateway.set_fault(Fault::None);
     };
     let (output, ()) = tokio::join!(fixture.consumers.command(&["ranges"]), stop_throttling);
     assert!(output.status.success(), "{output:?}");
@@ -196,7 +204,7 @@ async fn commands_retry_when_throttled_and_a_missing_permission_is_reported(#[ca
     for process in fixture.consumers.processes() {
         assert_eq!(process.output().matches(r#"lacks="list services""#).count(), 1);
     }
-    fixture.gateway.set(Fault::None);
+    fixture.gateway.set_fault(Fault::None);
     fixture.until_recovered("403").await;
     until(&secure_port_client(&fixture.consumers.run), "/readyz", |text| text == "ok").await;
 }
@@ -234,7 +242,7 @@ async fn pings_detect_a_dead_server_behind_a_load_balancer(#[case] setup: Setup)
 async fn a_power_cut_shows_as_staleness_until_the_server_returns(#[case] setup: Setup) {
     let mut fixture = Fixture::start(setup).await;
     drop_packets(&fixture.gateway, "1-65535").await;
-    fixture.gateway.reset();
+    fixture.gateway.reset_connections();
     fixture.until_stale().await;
     fixture.consumers.until_all_logged("cannot be reached").await;
     nft("delete table inet fault").await;

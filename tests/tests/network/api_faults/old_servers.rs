@@ -1,5 +1,5 @@
-//! Tests every consumer of the API against real API servers that initially lack our CRDs. Servers older than 1.33 also lack ServiceCIDRs
-//! and IPAddresses.
+//! Tests every component that watches the API (a consumer) against real API servers that initially lack our CRDs. Servers older than 1.33
+//! also lack ServiceCIDRs and IPAddresses. The process `ledger` runs the controllers for audits, node port ranges and pools.
 
 use std::path::Path;
 
@@ -14,13 +14,14 @@ use super::{
     consumers::{Consumers, secure_port_client, until},
 };
 
+/// Each component must work with the kinds that the server has, and log each missing kind exactly once.
 #[rstest]
 #[case::v1_30("KUBE_BIN_1_30", false)]
 #[case::v1_32("KUBE_BIN_1_32", false)]
 #[case::v1_33("KUBE_BIN_1_33", true)]
 #[tokio::test]
 #[ignore = "needs root, nft, and kube-apiserver 1.30, 1.32 and 1.33"]
-async fn everything_supported_runs_and_the_rest_is_named_once(
+async fn components_run_on_old_servers_and_log_each_missing_kind_once(
     #[case] binaries: &str,
     #[case] serves_cidrs: bool,
 ) {
@@ -48,8 +49,8 @@ async fn everything_supported_runs_and_the_rest_is_named_once(
             usize::from(!serves_cidrs)
         );
     }
-    for words in ["does not serve ServicePool", "now serves ServicePool"] {
-        assert_eq!(consumers.ledger.output().matches(words).count(), 1, "{words}");
+    for message in ["does not serve ServicePool", "now serves ServicePool"] {
+        assert_eq!(consumers.ledger.output().matches(message).count(), 1, "{message}");
     }
     let served =
         format!(r#"service_controller_kind_served{{kind="servicecidrs"}} {}"#, u8::from(serves_cidrs));

@@ -1,5 +1,5 @@
-//! Tests a freshly booted node, on which kube-proxy has loaded no kernel module. This Rust module's name sorts first, so its test runs
-//! first and gets the fresh kernel.
+//! Tests a freshly booted node, on which kube-proxy has not loaded any kernel modules yet. The tests in `guest` share one virtual
+//! machine and run in alphabetical order, so `boot` runs first and gets the fresh kernel.
 
 use service_tests::cli::user::has;
 

@@ -123,7 +123,8 @@ impl Flow {
     }
 }
 
-/// Waits until each flow has failed or has sent another request successfully. A flow that hangs fails with `WouldBlock`.
+/// Resumes the flows, waits until each has failed or has completed another request, and returns the failures. A flow that hangs fails
+/// with `WouldBlock`.
 pub(super) async fn failures(flows: &[Flow]) -> Vec<(&str, ErrorKind)> {
     let before: Vec<usize> = flows.iter().map(|flow| flow.replies().unwrap_or(0)).collect();
     for flow in flows {

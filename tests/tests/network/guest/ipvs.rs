@@ -1,4 +1,6 @@
-//! Takeovers from a real kube-proxy in mode `ipvs`, on a dual-stack node.
+//! Tests how our proxy takes over a dual-stack node from a real kube-proxy in mode `ipvs`.
+//!
+//! After the takeover, our proxy drains IPVS: it keeps kube-proxy's virtual servers until their connections have closed or a timeout ends.
 
 use std::io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, TimedOut, WouldBlock};
 
@@ -26,7 +28,7 @@ const NETWORK: &str = "
     }
     attach server 10.244.1 fd00:244:0:1; attach pod 10.244.2 fd00:244:0:2; attach outside 192.0.2 2001:db8
     ip route add default via 192.0.2.2; ip route add default via 2001:db8::2";
-/// Without `clusterCIDR`, the proxy's own rules masquerade no connection to a cluster IP.
+/// This configuration has no `clusterCIDR`, so the proxy's own rules do not masquerade connections to cluster IPs.
 const IPVS_CONFIG: &str = "mode: ipvs\nipvs: {strictARP: true}";
 const DRAINING: &str = "draining IPVS";
 const DRAINED: &str = "removed kube-ipvs0";
@@ -82,7 +84,7 @@ async fn start_node() -> Node {
 }
 
 /// Starts kube-proxy and waits for its first sync. In mode `ipvs`, kube-proxy does not log its syncs, so this function checks its metrics.
-async fn kube_proxy(node: &Node) -> Process {
+async fn start_kube_proxy(node: &Node) -> Process {
     let mut process = node.spawn_kube_proxy();
     until_logged(&mut process, "Caches are synced").await;
     until("kube-proxy has its port", || get("127.0.0.1:10249/proxyMode").starts_with("ipvs")).await;
@@ -93,14 +95,14 @@ async fn kube_proxy(node: &Node) -> Process {
     process
 }
 
-async fn waiting_proxy(node: &Node, flags: &str) -> Process {
+async fn start_waiting_proxy(node: &Node, flags: &str) -> Process {
     let ours = node.spawn(BINARY, &format!("proxy --probe-bind-address=127.0.0.1:10300 {flags}"));
     until_status("127.0.0.1:10300/startupz", "200").await;
     ours
 }
 
 async fn take_over(node: &Node, upstream: Process, flags: &str) -> Process {
-    let mut ours = waiting_proxy(node, flags).await;
+    let mut ours = start_waiting_proxy(node, flags).await;
     upstream.terminate().await.unwrap();
     until_logged(&mut ours, SERVING).await;
     ours
@@ -117,7 +119,7 @@ fn assert_new_connections_work() {
     for (host, to) in PATHS {
         for protocol in [Tcp, Udp] {
             let source = request(host, protocol, to);
-            // A pod on another node could not reply to a Service address.
+            // The Service's addresses end in 77. The source must not be such an address, because a pod on another node could not reply.
             assert!(
                 source.as_ref().is_ok_and(|ip| !ip.ends_with("77")),
                 "{protocol:?} from {host} to {to}: {source:?}"
@@ -136,8 +138,8 @@ fn assert_node_is_closed_on_service_addresses() {
 fn assert_nothing_is_left(foreign_servers: &str) {
     assert_eq!(sh("ipvsadm -Sn | sort"), foreign_servers);
     assert_eq!(sh("ipset list -n"), "");
-    let left = sh("ip link; nft list tables");
-    assert!(!left.contains("ipvs"), "{left}");
+    let state = sh("ip link; nft list tables");
+    assert!(!state.contains("ipvs"), "{state}");
 }
 
 fn seconds_left(proxy: &Process) -> u32 {
@@ -147,12 +149,12 @@ fn seconds_left(proxy: &Process) -> u32 {
 
 #[tokio::test]
 #[ignore = "needs hack/guest.sh"]
-async fn connections_survive_until_the_time_limit_and_then_none_hangs() {
+async fn connections_survive_until_the_drain_timeout_and_are_then_reset() {
     let node = start_node().await;
-    let upstream = kube_proxy(&node).await;
+    let upstream = start_kube_proxy(&node).await;
     let mut flows = start_flows();
     flows.extend([OTHER, "192.0.2.1:30078"].map(|to| Flow::start("pod", Tcp, to)));
-    let to_deleted = [Flow::start("node", Udp, OTHER)];
+    let flows_to_deleted_service = [Flow::start("node", Udp, OTHER)];
     let first = take_over(&node, upstream, "--rule-layout=shared").await;
     assert_eq!(failures(&flows).await, []);
     assert_new_connections_work();
@@ -174,11 +176,11 @@ async fn connections_survive_until_the_time_limit_and_then_none_hangs() {
     for (host, to) in [("node", OTHER), ("node", "192.0.2.1:30078"), ("outside", "192.0.2.1:30078")] {
         assert!(request(host, Tcp, to).is_err(), "from {host} to {to}");
     }
-    assert_eq!(failures(&to_deleted).await.len(), 1);
+    assert_eq!(failures(&flows_to_deleted_service).await.len(), 1);
     assert_eq!(failures(&flows).await, []);
 
     flows.truncate(PATHS.len() * 2);
-    // A datagram can be lost at the moment at which its virtual server is deleted.
+    // Pause the flows, because a datagram can be lost while its virtual server is being deleted.
     flows.iter().for_each(Flow::pause);
     second.terminate().await.unwrap();
     let third = node.start_our_proxy("--ipvs-drain-timeout=1s").await;
@@ -197,7 +199,7 @@ async fn connections_survive_until_the_time_limit_and_then_none_hangs() {
 #[ignore = "needs hack/guest.sh"]
 async fn the_drain_follows_changes_and_ends_with_the_last_connection() {
     let node = start_node().await;
-    let upstream = kube_proxy(&node).await;
+    let upstream = start_kube_proxy(&node).await;
     sh("ipvsadm --set 900 5 10");
     let flows = [
         Flow::start("pod", Udp, WEB),
@@ -218,13 +220,16 @@ async fn the_drain_follows_changes_and_ends_with_the_last_connection() {
     })
     .await;
     sh("nft delete table ip ipvs-drain");
-    until("the guard is restored", || request("outside", Tcp, "10.96.0.77:22").is_err()).await;
+    until("the table ipvs-drain blocks the node's ports again", || {
+        request("outside", Tcp, "10.96.0.77:22").is_err()
+    })
+    .await;
     assert_eq!(failures(&flows).await, []);
 
-    // IPVS does not carry this connection, but its source address is on kube-ipvs0.
+    // This connection does not pass through IPVS. It must still delay the end of the drain, because its source address is on kube-ipvs0.
     let late = [Flow::start("node", Tcp, WEB)];
     drop(flows);
-    // IPVS remembers a closed connection for two minutes. The guest's clock skips idle time.
+    // IPVS remembers a closed connection for two minutes. The sleep is cheap, because the virtual machine skips idle time.
     tokio::time::sleep(std::time::Duration::from_mins(2)).await;
     until("IPVS is idle", || sh("ipvsadm -Sn | sort") == excluded).await;
     assert_eq!(failures(&late).await, []);
@@ -240,7 +245,7 @@ async fn exactly_the_virtual_servers_of_kube_proxy_are_removed() {
     let node = start_node().await;
     sh("ip addr add 192.0.2.100/32 dev to-outside");
     node.configure("mode: ipvs\nnodePortAddresses: [192.0.2.0/24, 198.51.100.0/24]", "");
-    let upstream = kube_proxy(&node).await;
+    let upstream = start_kube_proxy(&node).await;
     // kube-proxy treats the Service addresses as addresses of the node only from its second sync onwards, so trigger another sync.
     node.lab.ok("delete endpointslice idle-4").await;
     until("a node port on a load balancer address", || sh("ipvsadm -Sn").contains("198.51.100.77:30078"))
@@ -260,11 +265,12 @@ async fn exactly_the_virtual_servers_of_kube_proxy_are_removed() {
 
 #[tokio::test]
 #[ignore = "needs hack/guest.sh"]
-async fn an_external_address_leaves_the_node_with_its_service() {
+async fn an_external_address_is_removed_from_the_node_when_its_service_stops_using_it() {
     let node = start_node().await;
-    let upstream = kube_proxy(&node).await;
+    let upstream = start_kube_proxy(&node).await;
     let addresses = ["198.51.100.77:80", "[2001:db8:1::77]:80", "203.0.113.78:80"];
-    let _ended = addresses.map(|to| ["pod", "node"].map(|host| Flow::start(host, Tcp, to)));
+    let _flows_to_removed_addresses =
+        addresses.map(|to| ["pod", "node"].map(|host| Flow::start(host, Tcp, to)));
     let kept = [WEB, OTHER, "203.0.113.77:80"].map(|to| Flow::start("pod", Tcp, to));
     let _ours = take_over(&node, upstream, "").await;
 
@@ -288,12 +294,12 @@ async fn an_external_address_leaves_the_node_with_its_service() {
 
 #[tokio::test]
 #[ignore = "needs hack/guest.sh"]
-async fn a_local_policy_that_ipvs_ignores_is_ignored_in_mode_ipvs_and_reported_in_other_modes() {
+async fn pods_bypass_the_local_policy_in_mode_ipvs_and_other_modes_warn_of_the_difference() {
     let node = start_node().await;
     node.lab.ok(r#"patch service web -p {"spec":{"externalTrafficPolicy":"Local"}}"#).await;
     let remote = json!([{"op": "replace", "path": "/endpoints/0/nodeName", "value": "n2"}]);
     node.lab.ok(&format!("patch endpointslice web-4 --type=json -p {remote}")).await;
-    let upstream = kube_proxy(&node).await;
+    let upstream = start_kube_proxy(&node).await;
     request("pod", Tcp, "198.51.100.77:80").unwrap();
     let warning = "default/web have externalTrafficPolicy: Local";
     let ours = take_over(&node, upstream, "--proxy-mode=nftables").await;
@@ -316,7 +322,7 @@ async fn starting_kube_proxy_reverses_the_drain(#[case] flags: &str, #[case] var
     let node = start_node().await;
     node.use_iptables(variant);
     node.configure("mode: ipvs\nipvs: {syncPeriod: 10s}", "");
-    let upstream = kube_proxy(&node).await;
+    let upstream = start_kube_proxy(&node).await;
     let servers = sh("ipvsadm -Sn | sort");
     let mut flows = start_flows();
     let ours = take_over(&node, upstream, flags).await;
@@ -327,7 +333,7 @@ async fn starting_kube_proxy_reverses_the_drain(#[case] flags: &str, #[case] var
     }
     flows.extend(start_flows());
 
-    let upstream = kube_proxy(&node).await;
+    let upstream = start_kube_proxy(&node).await;
     until("the proxy waits again", || ours.output().matches(WAITING).count() == 2).await;
     until("our tables are gone", || sh("nft list tables | grep -e kube-proxy -e ipvs || true").is_empty())
         .await;
@@ -351,9 +357,9 @@ async fn behaviour_that_only_ipvs_provides_is_reported_before_the_takeover() {
     sh("iptables -P FORWARD DROP
         nft 'add table inet own; add chain inet own through { type filter hook forward priority 0; policy drop; }
             add rule inet own through ct state established accept'");
-    let upstream = kube_proxy(&node).await;
+    let upstream = start_kube_proxy(&node).await;
     request("pod", Tcp, WEB).unwrap();
-    let ours = waiting_proxy(&node, "--proxy-mode=nftables").await;
+    let ours = start_waiting_proxy(&node, "--proxy-mode=nftables").await;
     let remedy = "iptables -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT";
     has(&ours.output(), &[remedy, "inet own through", "br_netfilter", "ip_forward", "10.244.2.1"]);
     ours.terminate().await.unwrap();
@@ -374,19 +380,19 @@ async fn behaviour_that_only_ipvs_provides_is_reported_before_the_takeover() {
 #[ignore = "needs hack/guest.sh"]
 async fn virtual_servers_without_their_interface_are_removed() {
     let node = start_node().await;
-    kube_proxy(&node).await.terminate().await.unwrap();
+    start_kube_proxy(&node).await.terminate().await.unwrap();
     sh("ip link delete kube-ipvs0");
     node.lab.ok("delete service other").await;
     let _ours = node.start_our_proxy("").await;
     assert_nothing_is_left("");
 }
 
-/// The control for the other tests: it shows that these flows do not survive a change of mode without our proxy's drain.
+/// The baseline for the other tests: without our proxy's drain, a change of mode breaks some of the same flows.
 #[tokio::test]
 #[ignore = "needs hack/guest.sh"]
 async fn kube_proxy_breaks_connections_when_it_changes_its_own_mode() {
     let node = start_node().await;
-    let upstream = kube_proxy(&node).await;
+    let upstream = start_kube_proxy(&node).await;
     let flows = start_flows();
     upstream.terminate().await.unwrap();
     node.configure("mode: nftables", "");

@@ -1,4 +1,5 @@
-//! Tests that need a distribution's kernel, with IPVS and loadable modules. `hack/guest.sh` runs them one at a time.
+//! Tests that need a distribution's kernel, with IPVS and loadable modules. `hack/guest.sh` runs them one at a time in a virtual
+//! machine, the guest.
 
 mod boot;
 mod flows;
@@ -9,8 +10,8 @@ fn require_guest() {
     service_tests::require::variable("DISPOSABLE_KERNEL");
 }
 
-/// Waits until `holds` returns true. It polls slowly, because the guest's CPU is emulated: each check is expensive, but idle time is
-/// skipped.
+/// Waits until `holds` returns true. It polls slowly, because each check is expensive on the guest's emulated CPU. Sleeping is cheap,
+/// because the virtual machine skips idle time.
 async fn until(what: &str, holds: impl Fn() -> bool) {
     service_tests::eventually::eventually(what, async || {
         if holds() {

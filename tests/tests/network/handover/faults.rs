@@ -1,4 +1,5 @@
-//! Hand-overs to a kube-proxy that is slow or cannot sync, and processes that only look like a proxy.
+//! Tests faults while a node is handed over between our proxy and kube-proxy. For example, kube-proxy is slow or cannot sync, or another
+//! process only looks like a proxy.
 
 use std::{
     io::Write as _,
@@ -23,8 +24,8 @@ const CLUSTER_CIDR_FLAG: &str = "--cluster-cidr=10.244.0.0/16";
 const NOT_SYNCED: &str = "kube-proxy runs but has not synced";
 const HEALTH_CHECK: &str = "192.0.2.1:30078";
 
-/// Puts a wrapper in front of `program` on `PATH`. While the file `fault` exists, the wrapper runs the shell command `fault` whenever its
-/// input is a sync of the proxy's rules.
+/// Puts a wrapper in front of `program` on `PATH`. The wrapper runs the shell command `fault` before each sync of the proxy's rules,
+/// until `end_fault` is called.
 fn inject_sync_fault(node: &Node, program: &str, fault: &str) {
     let dir = node.dir.path().display();
     let real = sh(&format!("command -v {program}"));
@@ -50,7 +51,7 @@ async fn make_local_load_balancer(node: &Node) {
     node.lab.ok(&format!("patch service web -p {spec}")).await;
 }
 
-/// Asserts that a proxy still updates the rules. Rules that no proxy maintains would not follow the endpoint's readiness.
+/// Asserts that a proxy still updates the rules. It toggles the endpoint's readiness, and checks that traffic stops and resumes.
 async fn assert_follows_changes(node: &Node) {
     for ready in [false, true] {
         let endpoint =
@@ -74,7 +75,7 @@ async fn restart(node: &Node, old: Process, flags: &str) -> Process {
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]
 async fn our_proxy_keeps_serving_while_kube_proxy_cannot_sync(#[case] mode: &str, #[case] failing: &[&str]) {
     let node = Node::start().await;
-    // This label makes kube-proxy sync IPv6, which has no Services.
+    // This label makes kube-proxy sync its IPv6 rules, although there is no IPv6 Service.
     node.lab.ok("label node n1 topology.kubernetes.io/zone=z").await;
     node.configure(&format!("mode: {mode}\n{mode}: {{syncPeriod: 1s}}"), "");
     let mut ours = node.start_our_proxy(CLUSTER_CIDR_FLAG).await;
@@ -87,7 +88,7 @@ async fn our_proxy_keeps_serving_while_kube_proxy_cannot_sync(#[case] mode: &str
         assert_follows_changes(&node).await;
         assert!(!ours.output().contains(WAITING), "{}", ours.output());
     } else {
-        // Our proxy notices a kube-proxy that writes no rules only when our proxy next starts, and only after kube-proxy has bound a port.
+        // This kube-proxy writes no rules, so our proxy can detect it only by its ports. Stop our proxy until kube-proxy has bound them.
         until_logged(&mut upstream, "sync failed").await;
         ours.terminate().await.unwrap();
         until_status(METRICS, "200").await;
@@ -106,7 +107,7 @@ async fn our_proxy_keeps_serving_while_kube_proxy_cannot_sync(#[case] mode: &str
     ours.check_running().unwrap();
 }
 
-/// Waits until our proxy has completed this many more searches for kube-proxy, and has acted on them.
+/// Our proxy repeatedly searches for a running kube-proxy. This waits until it has completed `searches` more searches and acted on them.
 ///
 /// Each search connects to the metrics port once, and begins only after the proxy has acted on the result of the previous search.
 async fn until_searched(searches: u64) {
@@ -189,7 +190,7 @@ async fn health_check_node_ports_stay_open_during_a_slow_first_sync() {
         &format!("while [ -e {} ]; do sleep 0.1; done", fault.display()),
     );
     let _upstream = node.spawn_kube_proxy();
-    until("kube-proxy is known to be slow", || {
+    until("our proxy logs that kube-proxy has not synced", || {
         has(&get(HEALTH_CHECK), &["# 200"]);
         ours.output().contains(NOT_SYNCED)
     })
@@ -203,7 +204,9 @@ async fn health_check_node_ports_stay_open_during_a_slow_first_sync() {
 #[rstest]
 #[tokio::test]
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]
-async fn saved_rules_of_kube_proxy_close_no_health_port(#[values("", "--backend=iptables")] backend: &str) {
+async fn health_ports_stay_open_when_saved_kube_proxy_rules_are_restored(
+    #[values("", "--backend=iptables")] backend: &str,
+) {
     let node = Node::start().await;
     make_local_load_balancer(&node).await;
     let saved = node.dir.path().join("saved").display().to_string();

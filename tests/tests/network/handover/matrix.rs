@@ -24,7 +24,7 @@ const NETWORK: &str = "
     done
     ip route add default via 192.0.2.2; ip route add default via 2001:db8::2";
 const PODS: [&str; 2] = ["a", "b"];
-/// The last part of each Service's cluster IPs and node port. The endpoints of `STEADY` never change.
+/// Each test Service is identified by a number, which ends its cluster IPs and its node port. The endpoints of `STEADY` never change.
 const STEADY: u16 = 11;
 const PLAIN: u16 = 12;
 const STICKY: u16 = 13;
@@ -33,7 +33,7 @@ const HEALTH_CHECK: u16 = 15;
 
 struct Family {
     name: &'static str,
-    services: &'static str,
+    cluster_ip_prefix: &'static str,
     pods: [&'static str; 2],
     node: &'static str,
     client: &'static str,
@@ -42,14 +42,14 @@ struct Family {
 const FAMILIES: [Family; 2] = [
     Family {
         name: "IPv4",
-        services: "10.96.0.",
+        cluster_ip_prefix: "10.96.0.",
         pods: ["10.244.1.2", "10.244.2.2"],
         node: "192.0.2.1",
         client: "192.0.2.2",
     },
     Family {
         name: "IPv6",
-        services: "fd00:10:96::",
+        cluster_ip_prefix: "fd00:10:96::",
         pods: ["fd00:244:0:1::2", "fd00:244:0:2::2"],
         node: "2001:db8::1",
         client: "2001:db8::2",
@@ -58,7 +58,7 @@ const FAMILIES: [Family; 2] = [
 
 impl Family {
     fn cluster_ip(&self, service: u16) -> String {
-        address(&format!("{}{service}", self.services), 80)
+        address(&format!("{}{service}", self.cluster_ip_prefix), 80)
     }
 
     fn node_port(&self, service: u16) -> String {
@@ -94,7 +94,8 @@ fn objects(families: &[Family]) -> String {
         json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1", "labels": labels}, "status": node_status(families)}),
     ];
     for service in [STEADY, PLAIN, STICKY, LOCAL] {
-        let ips: Vec<_> = families.iter().map(|family| format!("{}{service}", family.services)).collect();
+        let ips: Vec<_> =
+            families.iter().map(|family| format!("{}{service}", family.cluster_ip_prefix)).collect();
         let mut spec = json!({"type": "NodePort", "clusterIP": ips[0], "clusterIPs": ips,
             "ipFamilyPolicy": if families.len() == 1 { "SingleStack" } else { "RequireDualStack" },
             "sessionAffinity": if service == STICKY { "ClientIP" } else { "None" },
@@ -149,8 +150,8 @@ impl Fixture {
         Self { node, families, pod: 0 }
     }
 
-    /// Starts a proxy. For kube-proxy, it waits for the first sync. For our proxy, it waits until the log contains `awaited`.
-    async fn launch(&self, proxy: Proxy, awaited: &str) -> Process {
+    /// Starts a proxy, and waits until kube-proxy has synced once or until our proxy has logged `awaited_message`.
+    async fn launch(&self, proxy: Proxy, awaited_message: &str) -> Process {
         let mode = if proxy.uses_iptables() { "iptables" } else { "nftables" };
         self.node.configure(
             &format!(
@@ -169,12 +170,13 @@ impl Fixture {
             }
             Proxy::Ours(flag) => {
                 let mut process = self.node.spawn(BINARY, &format!("proxy {flag}"));
-                until_logged(&mut process, awaited).await;
+                until_logged(&mut process, awaited_message).await;
                 process
             }
         }
     }
 
+    /// Replaces the proxy `from` with `to`. With `overlap`, the new proxy starts before the old proxy stops.
     async fn hand_over(&self, mut old: Process, from: Proxy, to: Proxy, overlap: bool) -> Process {
         if !overlap {
             old.terminate().await.unwrap();
@@ -265,8 +267,8 @@ impl Fixture {
     }
 }
 
-/// Runs a sequence of seven hand-overs. The three values of `index` together cover all 21 ordered pairs of proxies that include one of our
-/// proxies.
+/// Runs seven hand-overs that involve the variant `OURS[index]`. Together, the three variants cover all 21 hand-overs to or from our
+/// proxy.
 async fn run_hand_overs(families: &'static [Family], overlap: bool, index: usize) {
     let (ours, other) = (OURS[index], OURS[(index + 1) % OURS.len()]);
     let [iptables, nftables] = ["iptables", "nftables"].map(Proxy::KubeProxy);
@@ -275,7 +277,8 @@ async fn run_hand_overs(families: &'static [Family], overlap: bool, index: usize
     fixture.check_traffic().await;
     for to in [ours, ours, nftables, ours, other, ours, iptables] {
         println!("{from:?} to {to:?}, overlapping: {overlap}");
-        // kube-proxy deletes the rules of the other mode before it writes its own.
+        // If kube-proxy starts in another mode than the previous proxy used, it deletes the old rules before it writes its own. Traffic is
+        // interrupted in between, so it is not checked.
         let seamless = matches!(to, Proxy::Ours(_)) || from.uses_iptables() == to.uses_iptables();
         let traffic = seamless.then(|| fixture.traffic());
         process = fixture.hand_over(process, from, to, overlap).await;

@@ -1,4 +1,4 @@
-//! Each node has only one proxy that writes rules, even when our proxy runs alongside kube-proxy or another instance of itself.
+//! Tests that only one proxy writes a node's rules, even when our proxy runs alongside kube-proxy or another instance of itself.
 
 mod faults;
 mod matrix;
@@ -44,11 +44,11 @@ async fn until_probes(waiting: bool) {
 async fn a_running_kube_proxy_is_found_and_nothing_changes(
     #[case] fields: &str,
     #[case] flags: &str,
-    #[case] visible: bool,
+    #[case] is_process_visible: bool,
 ) {
     let node = Node::start().await;
     node.configure(fields, "");
-    let upstream = if visible {
+    let upstream = if is_process_visible {
         node.start_kube_proxy_as(&require::variable("KUBE_PROXY_BINARY")).await
     } else {
         node.start_kube_proxy().await
@@ -93,13 +93,13 @@ async fn a_waiting_proxy_responds_on_a_health_port_of_its_own() {
 async fn our_table_is_removed_when_kube_proxy_returns(
     #[case] variant: &str,
     #[case] flags: &str,
-    #[case] stop: bool,
+    #[case] stops_immediately: bool,
 ) {
     let node = Node::start().await;
     node.use_iptables(variant);
     let mut ours = node.start_our_proxy(&format!("--probe-bind-address={PROBES} {flags}")).await;
     let _upstream = node.start_kube_proxy().await;
-    if stop {
+    if stops_immediately {
         assert!(ours.terminate().await.unwrap().success());
         assert!(!sh("nft list tables").contains("kube-proxy"));
     } else {
@@ -128,6 +128,8 @@ async fn the_table_of_a_killed_predecessor_is_removed() {
     }
 }
 
+/// A named proxy is started with `--service-proxy-name`. It serves only the Services whose label `service.kubernetes.io/service-proxy-name`
+/// has that name. The main proxy serves the Services without the label.
 #[rstest]
 #[case("")]
 #[case("--backend=iptables")]

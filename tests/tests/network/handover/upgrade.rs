@@ -1,4 +1,4 @@
-//! An upgrade from release 0.4.0 and its rollback move the NAT rules between chains of different priorities.
+//! Tests the proxy's upgrade from release 0.4.0, and the rollback. Both move the NAT rules between nftables chains of different priorities.
 
 use std::{sync::mpsc, time::Duration};
 
@@ -13,7 +13,8 @@ fn has_early_chains() -> bool {
     sh("nft list chains").contains("early/")
 }
 
-/// The first run uses mode `nftables`, which leaves the node in the same state as release 0.4.0 did when it recognized no firewall.
+/// The proxy runs twice. The first run uses mode `nftables` to simulate release 0.4.0, which wrote the same rules if it detected no
+/// firewall. The second run is the upgrade.
 #[rstest]
 #[case::ban("iptables", "-s 192.0.2.2 -j REJECT", false)]
 #[case::legacy_ban("iptables-legacy", "-s 192.0.2.2 -j REJECT", false)]
@@ -23,11 +24,11 @@ fn has_early_chains() -> bool {
 async fn an_upgrade_does_not_bypass_a_rule_that_blocks_a_client(
     #[case] tool: &str,
     #[case] rule: &str,
-    #[case] is_open: bool,
+    #[case] is_node_port_reachable: bool,
 ) {
     let node = Node::start().await;
     node.configure(CLUSTER_CIDR_CONFIG, "");
-    // The kubelet's chain stays in legacy iptables when a node changes to nft.
+    // The kubelet's chain stays in legacy iptables when a node switches to iptables-nft.
     sh(&format!(
         "{tool} -N KUBE-KUBELET-CANARY; {tool} -I FORWARD {rule}
         iptables-legacy -S KUBE-KUBELET-CANARY || iptables-legacy -N KUBE-KUBELET-CANARY"
@@ -40,7 +41,7 @@ async fn an_upgrade_does_not_bypass_a_rule_that_blocks_a_client(
     }
     let rules = sh(&format!("{tool} -S FORWARD"));
     assert!(rules.contains("KUBE-FORWARD"), "{rules}");
-    assert_eq!(from_client(NODE_PORT).is_some(), is_open, "{rules}");
+    assert_eq!(from_client(NODE_PORT).is_some(), is_node_port_reachable, "{rules}");
 }
 
 /// `SCM_OLD_BINARY` names the binary of release 0.4.0. If it is unset, the test uses the current build in mode `nftables`, because that
@@ -62,8 +63,8 @@ async fn a_change_of_the_nat_priorities_loses_no_request(#[case] old_layout: &st
         let mut proxy = node.spawn(binary, &format!("proxy --proxy-mode={mode} --rule-layout={layout}"));
         until_logged(&mut proxy, SERVING).await;
         until("the chains have changed", || has_early_chains() == is_new).await;
-        // Simulate another program's transaction. After such a transaction, the proxy must not mistake a chain that it recreated for
-        // kube-proxy's chain, which would cause a warning.
+        // Simulate another program's transaction. The proxy must still recognize its own recreated chains afterwards. If it took them for
+        // kube-proxy's chains, it would log a warning.
         sh("nft 'add table ip other; delete table ip other'");
         proxy.signal("TERM").await.unwrap();
         let (status, log) = proxy.ended().await.unwrap();

@@ -1,5 +1,5 @@
-//! On a node with a firewall or a network plugin, the proxy passes and blocks the same traffic as kube-proxy in the same mode, or else it
-//! warns about the difference.
+//! Tests our proxy on a node that also runs another program, such as a firewall or a network plugin. Our proxy must pass and block the same
+//! traffic as kube-proxy in the same mode, or else warn about the difference. A probe is one test connection.
 //!
 //! The module `guest` tests mode `ipvs`.
 
@@ -17,12 +17,12 @@ use site::{BLOCKED, Mode, Order, Outcomes, Probe, Site};
 struct Program {
     start: &'static str,
     reload: &'static str,
-    /// A probe and its expected outcome with kube-proxy, when the program starts after kube-proxy. It shows that the program has an effect.
+    /// A probe and its expected outcome, which proves that the program is active. It is checked only if the program starts after
+    /// kube-proxy.
     effect: (Probe, &'static str),
-    /// The probes whose outcomes may differ from their outcomes with kube-proxy, and the warning that our proxy must then log before it
-    /// takes over.
+    /// A known difference from kube-proxy: the affected probes, and the warning that our proxy must log before it takes over.
     difference: Option<(&'static [Probe], &'static str)>,
-    /// Whether mode `nftables` warns that `FORWARD` drops packets.
+    /// Whether our proxy, in mode `nftables`, must warn that the `FORWARD` chain drops packets.
     drops_forwarded: bool,
 }
 

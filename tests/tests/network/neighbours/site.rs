@@ -90,7 +90,7 @@ impl Site {
         node.lab.ok(&format!("patch service web --subresource=status --type=merge -p {status}")).await;
         let name = if mode == Mode::Nftables { "nftables" } else { "iptables" };
         node.configure(&format!("clusterCIDR: 10.244.0.0/16\nmode: {name}\n{name}: {{syncPeriod: 1s}}"), "");
-        // ufw and firewalld ignore `PATH`.
+        // ufw and firewalld ignore `PATH`, so select the iptables variant with a bind mount.
         let variant = if mode == Mode::LegacyIptables { "legacy" } else { "nft" };
         sh(&format!("mount --bind $(command -v xtables-{variant}-multi) $(command -v iptables)"));
         serve("endpoint", "pod", 8080);

@@ -1,5 +1,5 @@
-//! Tests the warnings that the comparison with kube-proxy in the parent module cannot trigger: warnings about another mode, about missing
-//! programs, and about changes after the start.
+//! Tests the proxy's warnings about firewalls and network plugins in cases that the parent module does not cover: the proxy uses another
+//! mode than kube-proxy, the iptables tools are missing, or the node changes after the proxy has started.
 
 use service_tests::cli::user::has;
 

@@ -1,9 +1,10 @@
-//! The steps of the session that check which packets reach which pods, and which packets are rejected or dropped.
+//! Replays steps from the terminal session of a training course about Services. These steps check which packets reach which pods, and
+//! which packets are rejected or dropped. The "laptop" is the host on which the test runs.
 
 use service_tests::cli::transcript::Mismatch;
 
 use super::{
-    manifests::{EXTERNAL_NAME, LEGACY, LEGACY_SLICE, service},
+    manifests::{EXTERNAL_NAME, MANUAL_SLICE, SELECTORLESS_SERVICE, service},
     rules::{pods_on, until_balanced},
     terminal::{At, Terminal},
 };
@@ -18,8 +19,8 @@ async fn cluster_ip(terminal: &Terminal, name: &str) -> String {
 }
 
 /// Repeats a command until it prints `requested` responses that all come from the same pod, and returns that pod's name.
-async fn same_pod(terminal: &Terminal, line: &str, requested: usize) -> String {
-    let printed = terminal
+async fn until_same_pod_responds(terminal: &Terminal, line: &str, requested: usize) -> String {
+    let output = terminal
         .until(Laptop, line, |text| {
             let first = text.lines().next().unwrap_or_default().to_owned();
             let is_complete = text.lines().count() == requested && first.starts_with("hello from hello-");
@@ -30,10 +31,10 @@ async fn same_pod(terminal: &Terminal, line: &str, requested: usize) -> String {
             }
         })
         .await;
-    printed.lines().next().unwrap_or_default().trim_start_matches("hello from ").to_owned()
+    output.lines().next().unwrap_or_default().trim_start_matches("hello from ").to_owned()
 }
 
-pub(crate) async fn requests_are_spread_over_the_pods(terminal: &Terminal) {
+pub(crate) async fn check_load_balancing(terminal: &Terminal) {
     terminal
         .shows(
             Laptop,
@@ -63,7 +64,7 @@ client   1/1     Running   0          {age}   {ip}   k8s-node-1   <none>        
     assert_eq!(seen.len(), 3, "{seen:?}");
 }
 
-pub(crate) async fn connections_are_tracked(terminal: &Terminal) {
+pub(crate) async fn check_conntrack_entries(terminal: &Terminal) {
     let debugger = terminal
         .stdout_of(
             "kubectl debug node/k8s-node-1 -n demo --profile=sysadmin --image=nicolaka/netshoot:v0.16 -- sleep 3600 | \
@@ -88,6 +89,8 @@ pub(crate) async fn connections_are_tracked(terminal: &Terminal) {
         )
         .await;
     let shown = terminal.stdout_of(&entries).await;
+    // Returns the source addresses, destination addresses, source ports and destination ports of a conntrack entry. In each list, index 0
+    // is the original direction and index 1 is the reply direction.
     let entry = |from: &str| {
         let line = shown.lines().find(|line| line.contains(&format!(" src={from} dst={hello} ")));
         let line = line.unwrap_or_else(|| panic!("no {from} in\n{shown}"));
@@ -96,16 +99,21 @@ pub(crate) async fn connections_are_tracked(terminal: &Terminal) {
         };
         (all("src="), all("dst="), all("sport="), all("dport="))
     };
-    let (_, destinations, from, destination_ports) = entry(&client);
-    assert_eq!((&destinations[1], &destination_ports[1], &from[1]), (&client, &from[0], &"8080".to_owned()));
-    let (_, destinations, from, destination_ports) = entry("192.168.10.20");
+    let (_, destinations, source_ports, destination_ports) = entry(&client);
+    assert_eq!(
+        (&destinations[1], &destination_ports[1], &source_ports[1]),
+        (&client, &source_ports[0], &"8080".to_owned())
+    );
+    let (_, destinations, source_ports, destination_ports) = entry("192.168.10.20");
     assert_eq!(destinations[1], "192.168.10.20");
-    assert_ne!(destination_ports[1], from[0], "masqueraded with another port");
+    assert_ne!(destination_ports[1], source_ports[0], "masquerading should change the source port");
     terminal.stdout_of(&format!("kubectl -n demo delete pod {debugger} --wait=false")).await;
 }
 
-pub(crate) async fn rejections(terminal: &Terminal) {
-    terminal.shows_with(Laptop, "kubectl apply -f -", LEGACY, "service/legacy-api created").await;
+pub(crate) async fn check_rejected_connections(terminal: &Terminal) {
+    terminal
+        .shows_with(Laptop, "kubectl apply -f -", SELECTORLESS_SERVICE, "service/legacy-api created")
+        .await;
     let (legacy, hello) = (cluster_ip(terminal, "legacy-api").await, cluster_ip(terminal, "hello").await);
     let map = format!("{legacy} . tcp . 80 comment \"demo/legacy-api:http\" : goto reject-chain");
     let rejected = ["comment \"vmap to drop or reject packets to services with no endpoints\"", &map];
@@ -117,13 +125,13 @@ pub(crate) async fn rejections(terminal: &Terminal) {
     terminal.fails(Laptop, &format!("{wget} http://{hello}:8080/"), &denied(&hello)).await;
     let timed_out = format!("wget: download timed out\n{FAILED}");
     terminal.fails(Laptop, &format!("{wget} http://10.100.0.99/"), &timed_out).await;
-    let bad = LEGACY_SLICE.replace("legacy-api-1", "legacy-bad").replace("192.168.10.40", "0.0.0.0");
-    let printed = terminal.execute(Laptop, "kubectl apply -f -", &bad).await;
+    let bad = MANUAL_SLICE.replace("legacy-api-1", "legacy-bad").replace("192.168.10.40", "0.0.0.0");
+    let output = terminal.execute(Laptop, "kubectl apply -f -", &bad).await;
     let expected_error = "The EndpointSlice \"legacy-bad\" is invalid: endpoints[0].addresses[0]: Invalid value: \"0.0.0.0\": may not be unspecified (0.0.0.0)";
-    assert_eq!(printed.err.trim(), expected_error);
+    assert_eq!(output.err.trim(), expected_error);
 }
 
-pub(crate) async fn node_ports_and_their_policies(terminal: &Terminal) {
+pub(crate) async fn check_node_ports_and_traffic_policies(terminal: &Terminal) {
     let six_requests = "for i in 1 2 3 4 5 6; do curl -s -m 5 http://192.168.10.21:30080/; done";
     terminal.eventually_shows(Laptop, six_requests, &HELLO.repeat(6)).await;
     // The node port also works on a node without pods, but not on the loopback address.
@@ -132,14 +140,17 @@ pub(crate) async fn node_ports_and_their_policies(terminal: &Terminal) {
     let logs = "kubectl -n demo logs -l app.kubernetes.io/name=hello --since=1m";
     terminal.eventually_contains(Laptop, logs, &[" 192.168.10.21:", " GET /"]).await;
     let seen = terminal.stdout_of(logs).await;
-    assert!(!seen.contains(" 192.168.10.50:"), "the laptop's address is seen already:\n{seen}");
+    assert!(
+        !seen.contains(" 192.168.10.50:"),
+        "with the policy Cluster, pods should not see the laptop's address:\n{seen}"
+    );
 
     let local = "kubectl -n demo patch svc hello-np -p '{\"spec\":{\"externalTrafficPolicy\":\"Local\"}}'";
     terminal.shows(Laptop, local, "service/hello-np patched").await;
     let chain = "local-BJ5L76QF-demo/hello-np/tcp/http";
     let local_pods = pods_on(terminal, 1).await;
     until_balanced(terminal, 1, chain, local_pods).await;
-    if terminal.built_in_proxy {
+    if terminal.uses_our_proxy {
         terminal
             .eventually_shows(
                 Node(1),
@@ -169,15 +180,18 @@ table ip kube-proxy {
     for pod in terminal.stdout_of(pods).await.lines() {
         seen += &terminal.stdout_of(&format!("kubectl -n demo logs {pod} --since=20s")).await;
     }
-    assert!(seen.contains(" 192.168.10.50:"), "the laptop's address is not seen:\n{seen}");
+    assert!(
+        seen.contains(" 192.168.10.50:"),
+        "with the policy Local, pods should see the laptop's address:\n{seen}"
+    );
 }
 
-pub(crate) async fn affinity_and_local_pods(terminal: &Terminal) {
-    for (name, more) in
+pub(crate) async fn check_session_affinity_and_local_policy(terminal: &Terminal) {
+    for (name, extra_spec) in
         [("hello-sticky", "sessionAffinity: ClientIP"), ("hello-local", "internalTrafficPolicy: Local")]
     {
         let created = format!("service/{name} created");
-        terminal.shows_with(Laptop, "kubectl apply -f -", &service(name, more), &created).await;
+        terminal.shows_with(Laptop, "kubectl apply -f -", &service(name, extra_spec), &created).await;
     }
     let timeout = "kubectl -n demo get svc hello-sticky -o jsonpath='{.spec.sessionAffinityConfig}{\"\\n\"}'";
     terminal.shows(Laptop, timeout, "{\"clientIP\":{\"timeoutSeconds\":10800}}").await;
@@ -197,8 +211,8 @@ pub(crate) async fn affinity_and_local_pods(terminal: &Terminal) {
             &[&local_entry, &sticky_entry],
         )
         .await;
-    let pod = same_pod(terminal, &six_requests("hello-sticky"), 6).await;
-    assert_eq!(same_pod(terminal, &six_requests("hello-sticky"), 6).await, pod);
+    let pod = until_same_pod_responds(terminal, &six_requests("hello-sticky"), 6).await;
+    assert_eq!(until_same_pod_responds(terminal, &six_requests("hello-sticky"), 6).await, pod);
     // The node remembers the client for three hours.
     let client = terminal.stdout_of("kubectl -n demo get pod client -o jsonpath='{.status.podIP}'").await;
     let address =
@@ -222,7 +236,10 @@ pub(crate) async fn affinity_and_local_pods(terminal: &Terminal) {
     let responses = terminal.stdout_of(&six_requests("hello-local")).await;
     for line in responses.lines() {
         let pod = line.trim_start_matches("hello from ");
-        assert!(local_pods.split(' ').any(|name| name == pod), "{pod} is not of this node: {local_pods}");
+        assert!(
+            local_pods.split(' ').any(|name| name == pod),
+            "{pod} is not among the pods on the client's node: {local_pods}"
+        );
     }
     assert_eq!(responses.lines().count(), 6);
     let dropped = format!("{local} . tcp . 80 comment \"demo/hello-local:http\" : drop");
@@ -232,7 +249,7 @@ pub(crate) async fn affinity_and_local_pods(terminal: &Terminal) {
     terminal.shows(Node(3), &format!("curl -s -m 3 http://{local}/; echo \"rc=$?\""), "rc=28").await;
 }
 
-pub(crate) async fn dns_names(terminal: &Terminal) {
+pub(crate) async fn check_dns_names(terminal: &Terminal) {
     let headless = service("hello-headless", "clusterIP: None");
     terminal.shows_with(Laptop, "kubectl apply -f -", &headless, "service/hello-headless created").await;
     terminal.shows_with(Laptop, "kubectl apply -f -", EXTERNAL_NAME, "service/registry created").await;
@@ -263,26 +280,27 @@ registry         ExternalName   <none>       ghcr.io       <none>    {age}
 }
 
 /// Covers two features outside the course: port forwarding to the laptop, and requests through the API server's proxy.
-pub(crate) async fn forwarded_and_proxied(terminal: &Terminal) {
+pub(crate) async fn check_port_forward_and_api_proxy(terminal: &Terminal) {
     let pod =
         "kubectl -n demo get pods -l app.kubernetes.io/name=hello -o jsonpath='{.items[0].metadata.name}'";
     let pod = terminal.stdout_of(pod).await;
-    let forward = |what: &str, port: u16| {
+    let forward = |target: &str, port: u16| {
         format!(
-            ": > $TMPDIR/forward; kubectl -n demo port-forward {what} :{port} > $TMPDIR/forward & \
+            ": > $TMPDIR/forward; kubectl -n demo port-forward {target} :{port} > $TMPDIR/forward & \
              until grep -q Forwarding $TMPDIR/forward; do kill -0 $! || exit 1; done; \
              local=$(sed -n 's/^Forwarding from 127.0.0.1:\\([0-9]*\\) .*/\\1/p' $TMPDIR/forward); \
              for i in 1 2 3; do curl -s -m 5 http://127.0.0.1:$local/; done; kill $!; wait $! 2>/dev/null; true"
         )
     };
-    for (what, port) in [(format!("pod/{pod}"), 8080), ("service/hello".to_owned(), 80)] {
-        let line = format!("TMPDIR=$(mktemp -d); {}; rm -r $TMPDIR", forward(&what, port));
+    for (target, port) in [(format!("pod/{pod}"), 8080), ("service/hello".to_owned(), 80)] {
+        let line = format!("TMPDIR=$(mktemp -d); {}; rm -r $TMPDIR", forward(&target, port));
         terminal.shows(Laptop, &line, &HELLO.repeat(3)).await;
     }
-    let raw = |what: &str| format!("kubectl get --raw /api/v1/namespaces/demo/{what}/proxy/");
+    let raw = |target: &str| format!("kubectl get --raw /api/v1/namespaces/demo/{target}/proxy/");
     terminal.shows(Laptop, &raw(&format!("pods/{pod}:8080")), &format!("hello from {pod}")).await;
     terminal.shows(Laptop, &raw("services/hello:http"), HELLO).await;
     terminal.shows(Laptop, &raw("services/hello:80"), HELLO).await;
-    let none = "Error from server (ServiceUnavailable): no endpoints available for service \"legacy-api\"";
-    terminal.fails(Laptop, &raw("services/legacy-api:http"), none).await;
+    let no_endpoints_error =
+        "Error from server (ServiceUnavailable): no endpoints available for service \"legacy-api\"";
+    terminal.fails(Laptop, &raw("services/legacy-api:http"), no_endpoints_error).await;
 }

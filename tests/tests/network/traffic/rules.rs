@@ -1,4 +1,5 @@
-//! The steps of the session that check the rules that the proxies program on the nodes.
+//! Replays steps from the terminal session of a training course about Services. These steps check the nftables rules on the nodes. The
+//! "laptop" is the host on which the test runs.
 
 use super::{
     manifests::{DEPLOYMENT, service, with_node_port},
@@ -31,7 +32,7 @@ table ip kube-proxy {{
 /// Waits until a chain of a node balances over this many endpoints.
 pub(crate) async fn until_balanced(terminal: &Terminal, node: u8, chain: &str, endpoints: usize) {
     let list = format!("nft list chain ip kube-proxy '{chain}'");
-    if terminal.built_in_proxy {
+    if terminal.uses_our_proxy {
         terminal.eventually_shows(Node(node), &list, &expected_chain(chain, endpoints)).await;
     } else {
         terminal.eventually_contains(Node(node), &list, &[&format!("numgen random mod {endpoints} ")]).await;
@@ -46,7 +47,7 @@ pub(crate) async fn pods_on(terminal: &Terminal, node: u8) -> usize {
     terminal.stdout_of(&line).await.lines().count()
 }
 
-pub(crate) async fn a_service_and_the_proxys_configuration(terminal: &Terminal) {
+pub(crate) async fn create_services_and_check_proxy_config(terminal: &Terminal) {
     // This node is the control plane node in the course, so no pod of the Deployment may run on it.
     terminal.shows(Laptop, "kubectl cordon k8s-node-3", "node/k8s-node-3 cordoned").await;
     let expected = "namespace/demo created\ndeployment.apps/hello created";
@@ -160,7 +161,7 @@ goto service-BJ5L76QF-demo/hello-np/tcp/http
         .await;
 }
 
-pub(crate) async fn the_map_follows_the_pods(terminal: &Terminal) {
+pub(crate) async fn check_rules_after_scaling(terminal: &Terminal) {
     let scaled = "deployment.apps/hello scaled";
     terminal.shows(Laptop, "kubectl -n demo scale deployment hello --replicas=2", scaled).await;
     until_balanced(terminal, 1, CHAIN, 2).await;
@@ -168,7 +169,7 @@ pub(crate) async fn the_map_follows_the_pods(terminal: &Terminal) {
     until_balanced(terminal, 1, CHAIN, 3).await;
 }
 
-pub(crate) async fn unready_and_terminating_pods(terminal: &Terminal) {
+pub(crate) async fn check_unready_and_terminating_pods(terminal: &Terminal) {
     let patch = "kubectl -n demo patch deployment hello --type=json -p='[{\"op\":\"add\",\
         \"path\":\"/spec/template/spec/containers/0/readinessProbe\",\
         \"value\":{\"httpGet\":{\"path\":\"/nope\",\"port\":\"http\"},\"periodSeconds\":5}}]'";
@@ -191,8 +192,8 @@ pub(crate) async fn unready_and_terminating_pods(terminal: &Terminal) {
     let annotate_exit_delay =
         format!("kubectl -n demo annotate pod {pod} lab.service-controller-manager.io/ends-after");
     terminal.stdout_of(&format!("{annotate_exit_delay}=10m")).await;
-    let gone = format!("pod \"{pod}\" deleted{{from}}");
-    terminal.shows(Laptop, &format!("kubectl -n demo delete pod {pod} --wait=false"), &gone).await;
+    let deleted = format!("pod \"{pod}\" deleted{{from}}");
+    terminal.shows(Laptop, &format!("kubectl -n demo delete pod {pod} --wait=false"), &deleted).await;
     let terminating = READY.repeat(3) + "{ip} ready=false serving=true terminating=true";
     terminal.eventually_shows_unordered(Laptop, CONDITIONS, &terminating).await;
     until_balanced(terminal, 1, CHAIN, 3).await;
@@ -213,7 +214,7 @@ pub(crate) async fn ensure_pod_on_first_node(terminal: &Terminal) {
     assert!(pods_on(terminal, 1).await > 0);
 }
 
-pub(crate) async fn health_checks(terminal: &Terminal) {
+pub(crate) async fn check_health_check_node_port(terminal: &Terminal) {
     let local = "kubectl -n demo patch svc hello-lb -p '{\"spec\":{\"externalTrafficPolicy\":\"Local\"}}'";
     terminal.shows(Laptop, local, "service/hello-lb patched").await;
     let port = "kubectl -n demo get svc hello-lb -o jsonpath='{.spec.healthCheckNodePort}{\"\\n\"}'";
@@ -242,7 +243,7 @@ pub(crate) async fn health_checks(terminal: &Terminal) {
     }
 }
 
-pub(crate) async fn nearby_pods(terminal: &Terminal) {
+pub(crate) async fn check_prefer_same_node(terminal: &Terminal) {
     let near = service("hello-near", "trafficDistribution: PreferSameNode");
     terminal.shows_with(Laptop, "kubectl apply -f -", &near, "service/hello-near created").await;
     terminal
@@ -258,8 +259,8 @@ pub(crate) async fn nearby_pods(terminal: &Terminal) {
     for (node, endpoints) in [(1, local_pods), (3, 3)] {
         until_balanced(terminal, node, chain, endpoints).await;
     }
-    let gone = "service \"hello-near\" deleted{from}";
-    terminal.shows(Laptop, "kubectl -n demo delete svc hello-near", gone).await;
+    let deleted = "service \"hello-near\" deleted{from}";
+    terminal.shows(Laptop, "kubectl -n demo delete svc hello-near", deleted).await;
 }
 
 pub(crate) async fn list_ip_addresses(terminal: &Terminal) {

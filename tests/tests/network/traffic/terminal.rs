@@ -1,4 +1,5 @@
-//! Runs shell commands on the laptop and on the nodes, and compares their output with a transcript.
+//! Runs shell commands and compares their output with a transcript. A command runs on the "laptop", which is the test's host, or on a node
+//! of the lab, which is the local cluster that `lab --network` starts.
 
 use std::{
     path::PathBuf,
@@ -10,7 +11,7 @@ use service_tests::cli::transcript::{Mismatch, compare, compare_unordered};
 use tempfile::TempDir;
 use tokio::{io::AsyncWriteExt as _, process::Command};
 
-use service_tests::cli::user::Person;
+use service_tests::cli::user::LabUser;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// How long pods, controllers and proxies may take to react to a command.
@@ -18,24 +19,24 @@ const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The output and the exit status of a command.
 #[derive(Debug)]
-pub(crate) struct Printed {
+pub(crate) struct CommandOutput {
     pub(crate) out: String,
     pub(crate) err: String,
     pub(crate) code: Option<i32>,
 }
 
-impl Printed {
-    fn all(&self) -> String {
+impl CommandOutput {
+    fn combined(&self) -> String {
         format!("{}{}", self.err, self.out)
     }
 }
 
 /// Runs a command line in a shell.
-pub(crate) async fn sh(line: &str, environment: &[(&str, String)]) -> Printed {
+pub(crate) async fn sh(line: &str, environment: &[(&str, String)]) -> CommandOutput {
     sh_with(line, environment, "").await
 }
 
-async fn sh_with(line: &str, environment: &[(&str, String)], input: &str) -> Printed {
+async fn sh_with(line: &str, environment: &[(&str, String)], input: &str) -> CommandOutput {
     let mut command = Command::new("sh");
     command.args(["-c", line]).envs(environment.iter().map(|(name, value)| (*name, value)));
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
@@ -45,7 +46,7 @@ async fn sh_with(line: &str, environment: &[(&str, String)], input: &str) -> Pri
     tokio::spawn(async move { stdin.write_all(input.as_bytes()).await });
     let output = child.wait_with_output().await.unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    Printed { out: text(output.stdout), err: text(output.stderr), code: output.status.code() }
+    CommandOutput { out: text(output.stdout), err: text(output.stderr), code: output.status.code() }
 }
 
 /// Where a command runs.
@@ -56,7 +57,8 @@ pub(crate) enum At {
 }
 
 pub(crate) struct Laptop {
-    pub(crate) person: Person,
+    /// The running lab, and a kubectl that is configured for it.
+    pub(crate) person: LabUser,
     environment: Vec<(&'static str, String)>,
     _dir: TempDir,
 }
@@ -66,16 +68,16 @@ pub(crate) struct Terminal {
     pub(crate) laptop: Laptop,
     /// Whether our proxy writes the rules. Its rules have exactly the same text as the rules of kube-proxy 1.36. Other versions of
     /// kube-proxy write different text.
-    pub(crate) built_in_proxy: bool,
-    id: u32,
+    pub(crate) uses_our_proxy: bool,
+    lab_pid: u32,
 }
 
 impl Terminal {
-    /// Starts a lab with three nodes and a network, and with the additional arguments in `more`.
-    pub(crate) async fn start(program: PathBuf, more: &[&str]) -> Self {
-        let arguments = [&["--nodes", "3", "--network"], more].concat();
-        let person = Person::start_in(BINARY, program.clone(), &["10.96.0.0/12"], &arguments).await;
-        let id = person.server.process.id().unwrap();
+    /// Starts a lab with three nodes and a network, and with the additional arguments in `extra_args`.
+    pub(crate) async fn start(program: PathBuf, extra_args: &[&str]) -> Self {
+        let arguments = [&["--nodes", "3", "--network"], extra_args].concat();
+        let person = LabUser::start_in(BINARY, program.clone(), &["10.96.0.0/12"], &arguments).await;
+        let lab_pid = person.server.process.id().unwrap();
         let dir = tempfile::tempdir().unwrap();
         let program = sh(&format!("command -v {}", program.display()), &[]).await.out;
         std::os::unix::fs::symlink(program.trim(), dir.path().join("kubectl")).unwrap();
@@ -87,27 +89,27 @@ impl Terminal {
         ];
         Self {
             laptop: Laptop { person, environment, _dir: dir },
-            built_in_proxy: !more.contains(&"--proxy-command"),
-            id,
+            uses_our_proxy: !extra_args.contains(&"--proxy-command"),
+            lab_pid,
         }
     }
 
-    pub(crate) async fn execute(&self, at: At, line: &str, input: &str) -> Printed {
+    pub(crate) async fn execute(&self, at: At, line: &str, input: &str) -> CommandOutput {
         let line = match at {
             At::Laptop => line.to_owned(),
             At::Node(number) => {
                 let quoted = line.replace('\'', r"'\''");
-                format!("ip netns exec scm-lab-{}-k8s-node-{number} sh -c '{quoted}'", self.id)
+                format!("ip netns exec scm-lab-{}-k8s-node-{number} sh -c '{quoted}'", self.lab_pid)
             }
         };
         sh_with(&line, &self.laptop.environment, input).await
     }
 
-    /// Runs a command on the laptop that must succeed, and returns its standard output without trailing whitespace.
+    /// Runs a command on the laptop, asserts that it succeeds, and returns its standard output without trailing whitespace.
     pub(crate) async fn stdout_of(&self, line: &str) -> String {
-        let printed = self.execute(At::Laptop, line, "").await;
-        assert_eq!(printed.code, Some(0), "$ {line}\n{}", printed.all());
-        printed.out.trim_end().to_owned()
+        let output = self.execute(At::Laptop, line, "").await;
+        assert_eq!(output.code, Some(0), "$ {line}\n{}", output.combined());
+        output.out.trim_end().to_owned()
     }
 
     /// Asserts that a command exits with status 0 and prints the transcript, with standard error before standard output.
@@ -117,17 +119,17 @@ impl Terminal {
 
     /// Like `shows`, but with `input` as standard input.
     pub(crate) async fn shows_with(&self, at: At, line: &str, input: &str, transcript: &str) {
-        let printed = self.execute(at, line, input).await;
-        let text = printed.all();
-        assert_eq!(printed.code, Some(0), "$ {line}\n{text}");
+        let output = self.execute(at, line, input).await;
+        let text = output.combined();
+        assert_eq!(output.code, Some(0), "$ {line}\n{text}");
         compare(transcript, &text).unwrap_or_else(|mismatch| panic!("{mismatch} in\n$ {line}\n{text}"));
     }
 
     /// Asserts that a command fails and prints the transcript.
     pub(crate) async fn fails(&self, at: At, line: &str, transcript: &str) {
-        let printed = self.execute(at, line, "").await;
-        let text = printed.all();
-        assert_ne!(printed.code, Some(0), "$ {line}\n{text}");
+        let output = self.execute(at, line, "").await;
+        let text = output.combined();
+        assert_ne!(output.code, Some(0), "$ {line}\n{text}");
         compare(transcript, &text).unwrap_or_else(|mismatch| panic!("{mismatch} in\n$ {line}\n{text}"));
     }
 
@@ -159,7 +161,7 @@ impl Terminal {
     ) -> String {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let text = self.execute(at, line, "").await.all();
+            let text = self.execute(at, line, "").await.combined();
             let Err(mismatch) = check(&text) else { return text };
             assert!(Instant::now() < deadline, "still {mismatch} in\n$ {line}\n{text}");
             tokio::time::sleep(Duration::from_millis(50)).await;

@@ -2,19 +2,29 @@
 //! holder that it outranks.
 //!
 //! The two cases differ only in the checks that come first. Both cases finish with `take`.
+//!
+//! * The *holder* of an address is the process that answers ARP or NDP for it. The *candidates* are the nodes that may hold the address.
+//! * A *claim* is the entry in a heartbeat with which a peer states that it holds the address.
+//! * The *term* is a number that increases with each move of the address. Of two holders, the holder with the higher term wins.
+//! * A node's *attachment* says how directly the node is connected to the address's subnet.
+//! * A node's *rank* says how well the node can serve the address. Its *placement* is the part of the rank that follows from the cluster's
+//!   objects.
+//! * A *rival* is a host that answers for the address but is not an announcer.
+//! * A process *hears* a host when a frame from that host arrives.
+//! * A *round* is one pass of the election over all addresses.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
 
-use super::{Address, HolderState, Phase, REPROBE_INTERVAL, RIVAL_PROBE_INTERVAL, should_offer};
+use super::{AddressElection, HolderState, Phase, REPROBE_INTERVAL, RIVAL_PROBE_INTERVAL, should_offer};
 use crate::plan::election::peers::PeerClaim;
 use crate::plan::election::round::{OutgoingFrame, Round};
 use crate::plan::model::{Holder, Intent, ProcessId, Stage};
 use crate::plan::rank::{Attachment, Rank};
 use crate::plan::timers::Millis;
 
-/// Candidates try to take an address in turns. All candidates from this position on share the last turn, so that many nodes without a
-/// suitable interface cannot delay a failover further.
+/// Candidates try to take an address one after the other, each in its own time slot (its *turn*). All candidates from this position on
+/// share the last turn. Otherwise, a long list of candidates without a suitable interface would delay a failover.
 const LAST_TURN: usize = 10;
 /// How many candidates probe a new address concurrently. The remaining candidates wait for the outcome of those probes.
 const EARLY_TURNS: usize = 3;
@@ -23,6 +33,7 @@ const EARLY_TURNS: usize = 3;
 struct CheckOutcome {
     /// The phase of the process until it takes the address.
     phase: Phase,
+    /// `None` if the process may not take the address yet.
     term: Option<TermChoice>,
 }
 
@@ -52,8 +63,7 @@ struct Probes {
 impl Probes {
     /// RFC 5227, section 2.1.1.
     const FIRST_USE: Self = Self { count: 3, interval: 1000, wait: 2000 };
-    /// Used if another host is known to use the address. The probes go on for long enough that a short absence of that host does not cost
-    /// it the address.
+    /// Used if another host is known to use the address. Probing takes longer, so that a brief absence does not cost the host its address.
     const AFTER_CONFLICT: Self = Self { count: 9, ..Self::FIRST_USE };
 
     fn duration(self) -> Millis {
@@ -61,7 +71,7 @@ impl Probes {
     }
 }
 
-impl Address {
+impl AddressElection {
     pub(super) fn compete(
         &mut self,
         address: IpAddr,
@@ -84,9 +94,9 @@ impl Address {
         claim: Option<PeerClaim>,
         round: &mut Round<'_>,
     ) -> CheckOutcome {
-        let outranked = self.outranks.take();
+        let previously_outranked = self.outranked_holder.take();
         let competing_since = self.competing_since.take();
-        if round.stage != Stage::Running || self.setup.links.is_empty() || self.answered.is_some() {
+        if round.stage != Stage::Running || self.setup.links.is_empty() || self.answering_holder.is_some() {
             return self.stand_by();
         }
         if self.placement(round.own.node).is_none() {
@@ -104,12 +114,16 @@ impl Address {
                     return self.stand_by();
                 };
                 let holder = claim.holder.process;
-                let since =
-                    outranked.filter(|(before, _)| *before == holder).map_or(round.now, |(_, since)| since);
-                self.outranks = Some((holder, since));
+                let since = previously_outranked
+                    .filter(|(before, _)| *before == holder)
+                    .map_or(round.now, |(_, since)| since);
+                self.outranked_holder = Some((holder, since));
                 // A stale cache may lack the best candidates, so nodes with a fresh cache go first.
-                let extra_delay =
-                    if round.health.is_fresh || delay == 0 { 0 } else { round.timers.vacancy_timeout() };
+                let extra_delay = if round.health.has_fresh_cache || delay == 0 {
+                    0
+                } else {
+                    round.timers.vacancy_timeout()
+                };
                 if round.is_due(since + delay + extra_delay) {
                     self.check_planned_move(address, claim, round)
                 } else {
@@ -131,7 +145,7 @@ impl Address {
         Phase::Standby.into()
     }
 
-    /// Whether to wait for the last holder. If this node has lost its carrier since it heard the holder, the switch may have restarted, so
+    /// Whether to wait for the last holder. If this node lost its carrier after it last heard the holder, the switch may have restarted, so
     /// the holder gets time to return.
     fn awaits_last_holder(&mut self, round: &mut Round<'_>) -> bool {
         let links = &self.setup.links;
@@ -146,11 +160,11 @@ impl Address {
         is_awaited
     }
 
-    /// Probes the address if this process receives no heartbeats at all, because then only a probe can show that the address has a holder.
+    /// Probes the address if this process receives no heartbeats at all, because only a probe can then reveal the address's holder.
     fn probe_for_unheard_holder(&mut self, address: IpAddr, round: &mut Round<'_>) {
         let is_alone = round.connected_since.is_none();
         if is_alone
-            && !self.setup.eligible.candidates.is_empty()
+            && !self.setup.eligibility.candidates.is_empty()
             && round.may_send_at(self.next_standby_probe)
         {
             round.send(address, &self.setup.links, OutgoingFrame::Probe(self.blocked_by));
@@ -168,32 +182,34 @@ impl Address {
     ) -> Option<Millis> {
         if claim.intent == Intent::Release {
             // If this node's cache is outdated, this node may no longer be a candidate.
-            return (round.health.is_fresh || claim.is_leaving).then_some(0);
+            return (round.health.has_fresh_cache || claim.is_leaving).then_some(0);
         }
         let node = claim.holder.process.node;
         let can_forward = round.can_forward_to(address, &self.setup.links, node);
-        let compare = |mut holder_rank: Rank| {
-            // The holder may be about to recover from the same outage of the API server from which this node has just recovered.
-            holder_rank.health.is_fresh |= rank.health.is_fresh && !round.trusts_cache;
-            // A move would reset the connections of a terminating pod that still serves.
+        let delay_against = |mut holder_rank: Rank| {
+            // If this node has only just recovered from an outage of the API server, assume that the holder is about to recover too.
+            holder_rank.health.has_fresh_cache |= rank.health.has_fresh_cache && !round.is_recovery_over;
+            // Without forwarding, a move would reset the connections of a terminating pod that still serves. So having more ready
+            // endpoints than the holder is no reason to take over.
             if !can_forward {
                 holder_rank.placement.ready_services =
                     holder_rank.placement.ready_services.max(rank.placement.ready_services);
             }
             rank.takeover_delay(holder_rank, round.timers)
         };
-        let as_claimed = if let Some(holder_rank) = claim.rank {
-            compare(holder_rank)
+        let delay_from_claim = if let Some(holder_rank) = claim.rank {
+            delay_against(holder_rank)
         } else {
-            (claim.intent == Intent::Offer && round.health.is_fresh && !should_offer(rank, round))
+            (claim.intent == Intent::Offer && round.health.has_fresh_cache && !should_offer(rank, round))
                 .then_some(0)
         };
-        // The holder may not have noticed yet that its cache is outdated.
+        // The holder may not have noticed yet that its cache is outdated, so also compute the holder's rank from this node's cache.
         let is_outranked_in_cache = self.placement(node).is_none_or(|placement| {
-            claim.rank.is_some_and(|holder_rank| compare(Rank { placement, ..holder_rank }).is_some())
+            claim.rank.is_some_and(|holder_rank| delay_against(Rank { placement, ..holder_rank }).is_some())
         });
-        let is_cache_reliable = round.health.is_fresh && !self.is_cache_suspect;
-        as_claimed.or((is_outranked_in_cache && is_cache_reliable).then(|| round.timers.handover_timeout()))
+        let is_cache_reliable = round.health.has_fresh_cache && !self.is_cache_suspect;
+        delay_from_claim
+            .or((is_outranked_in_cache && is_cache_reliable).then(|| round.timers.handover_timeout()))
     }
 
     /// Checks whether a planned move may proceed. The holder keeps answering until it hears this process.
@@ -217,14 +233,14 @@ impl Address {
             }
         };
         let has_answered = self.last_answer >= Some(since);
-        let holder_receives = claim.rank.is_none_or(|holder_rank| holder_rank.receives);
+        let holder_receives = claim.rank.is_none_or(|holder_rank| holder_rank.receives_frames);
         let may_proceed = match claim.rank {
             _ if claim.intent == Intent::Release => true,
             // The holder's reply proves that the frames of this node reach the link.
             _ if holder_receives => has_answered,
-            // The holder does receive frames, and has only missed some broadcasts.
+            // The holder reported that it receives no frames, yet it answered the probe. It has only missed some broadcasts, so it stays.
             _ if has_answered => {
-                self.outranks = None;
+                self.outranked_holder = None;
                 round.next = round.now;
                 return Phase::Standby.into();
             }
@@ -240,8 +256,8 @@ impl Address {
         }
     }
 
-    /// Checks whether this process may take an address that no announcer holds on this link. The address may be taken unless a host answers
-    /// the probes for it.
+    /// Checks whether this process may take an address that has no holder on this link. It may do so if its probes for the address get no
+    /// reply.
     fn check_vacancy(
         &mut self,
         address: IpAddr,
@@ -253,8 +269,8 @@ impl Address {
         self.competing_since = Some(competing_since);
         self.rival = self.rival.filter(|rival| round.now < rival.heard + RIVAL_PROBE_INTERVAL);
         // A peer on the address's own link may have found a host that this node cannot hear.
-        let is_reported = self.rival.is_none() && round.peers.conflicts(address).next().is_some();
-        if is_reported && rank.attachment != Attachment::Attached && self.is_new_or_given_back() {
+        let peer_reports_conflict = self.rival.is_none() && round.peers.conflicts(address).next().is_some();
+        if peer_reports_conflict && rank.attachment != Attachment::Attached && self.is_new_or_given_back() {
             return Phase::Standby.into();
         }
         let probes = self.probes(round);
@@ -279,8 +295,9 @@ impl Address {
             }
         }
         if sent < probes.count && round.may_send_at(next) {
-            // A known host is probed by unicast, and the last probe is a broadcast that looks for a different host. If the known host is a
-            // node, the last probe is unicast too, because a switch with ARP suppression answers broadcasts on behalf of an earlier holder.
+            // The host that blocked the address is probed by unicast. Only the last probe is a broadcast, to find any other host.
+            // If the blocking host is a node, all probes are unicast, because a switch with ARP suppression would answer a broadcast on
+            // behalf of an earlier holder.
             let host =
                 self.blocked_by.filter(|mac| sent + 1 < probes.count || round.peers.node_of(*mac).is_some());
             round.send(address, &self.setup.links, OutgoingFrame::Probe(host));
@@ -297,7 +314,7 @@ impl Address {
         let has_received = round.links.is_heard_since(&self.setup.links, competing_since);
         let is_held_elsewhere =
             other_claim.is_some_and(|claim| !claim.is_less_attached_than(rank.attachment));
-        if (is_held_elsewhere && !has_received) || (self.blocked_by.is_some() && !rank.receives) {
+        if (is_held_elsewhere && !has_received) || (self.blocked_by.is_some() && !rank.receives_frames) {
             // The address is known to be in use, so the lack of replies may only mean that this node is cut off.
             round.next = round.now;
             return Phase::Waiting { since: round.now + REPROBE_INTERVAL }.into();
@@ -311,15 +328,14 @@ impl Address {
         CheckOutcome { phase: Phase::Probing { sent, next }, term: Some(term) }
     }
 
-    /// Whether the address has never been announced, or was given back to another host. Only in these two cases can another host keep the
-    /// announcers from taking the address.
+    /// Whether the address has never been announced, or was given back to a rival. A rival can block the address only in these two cases.
     pub(super) const fn is_new_or_given_back(&self) -> bool {
-        self.blocked_by.is_some() || (self.last_holder.is_none() && !self.setup.eligible.was_announced)
+        self.blocked_by.is_some() || (self.last_holder.is_none() && !self.setup.eligibility.was_announced)
     }
 
     fn probes(&self, round: &Round<'_>) -> Probes {
-        // The longer probing allows for a host that is briefly unplugged. If the conflicting host is a node and stops answering, the cause
-        // is rather that another load balancer was stopped on it, so nodes do not get the longer probing.
+        // A rival may be only briefly unplugged, so it is probed for longer. A rival that is a node gets no extra time, because its silence
+        // most likely means that another load balancer on that node was stopped.
         if self.blocked_by.is_some_and(|mac| round.peers.node_of(mac).is_none()) {
             Probes::AFTER_CONFLICT
         } else if self.is_new_or_given_back() {
@@ -330,18 +346,18 @@ impl Address {
         }
     }
 
-    /// How long the candidates may need to fill a vacancy.
+    /// How long the candidates may need to take an address that has no holder.
     pub(super) fn longest_election(&self, round: &Round<'_>) -> Millis {
         round.timers.vacancy_timeout()
             + if self.is_new_or_given_back() { 2 * self.probes(round).duration() } else { 0 }
     }
 
-    /// How long this process waits for the better candidates to take an address. `probing_time` is how long those candidates need to probe a new
-    /// address.
+    /// How long this process waits for the better candidates to take an address. `probing_time` is how long those candidates need to probe
+    /// a new address.
     fn delay_until_turn(&self, holder: Option<ProcessId>, probing_time: Millis, round: &Round<'_>) -> Millis {
         let interval = round.timers.interval;
-        // Peers do not report their attachment. So a node whose attachment is worse than the last holder's lets all other candidates go
-        // first.
+        // The attachment of the other candidates is unknown. If this node's attachment is worse than the last holder's, a better candidate
+        // may exist, so this node goes last.
         let is_less_attached = self.setup.attachment < self.last_attachment;
         let extra_delay = if is_less_attached { (LAST_TURN as Millis + 1) * interval } else { 0 };
         // The node that last held the address gets the first chance to take it again, for example after an upgrade or a restart of the
@@ -355,11 +371,11 @@ impl Address {
         };
         let candidates = self.candidates().map(|candidate| candidate.node);
         let own_place = candidates.clone().take_while(|node| *node != round.own.node).count();
-        let is_before = |(place, node): &(usize, _)| {
+        let goes_before_this_node = |(place, node): &(usize, _)| {
             let health = round.best_peer_health_on(*node, holder).filter(|_| *place != own_place);
             health.is_some_and(|health| (health, Reverse(*place)) > (round.health, Reverse(own_place)))
         };
-        let turn = candidates.enumerate().filter(is_before).take(LAST_TURN).count();
+        let turn = candidates.enumerate().filter(goes_before_this_node).take(LAST_TURN).count();
         extra_delay
             + head_start
             + turn as Millis * interval
@@ -369,7 +385,7 @@ impl Address {
     fn take(&mut self, term: TermChoice, replaced: Option<Holder>, round: &mut Round<'_>) -> Phase {
         self.record_move(round.own.node, round.now);
         round.next = round.now;
-        self.outranks = None;
+        self.outranked_holder = None;
         self.competing_since = None;
         Phase::Holding(HolderState {
             term: match term {

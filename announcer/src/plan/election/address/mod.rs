@@ -1,18 +1,21 @@
 //! The election for one address. The module `holder` has the election step of the process that answers for the address, and the module
 //! `candidate` has the step of all other processes.
 //!
+//! The *holder* is the process that answers for the address, and the *candidates* are the nodes that may hold it. The holder lists the
+//! address in its heartbeats. That entry is its *claim*, and includes the *term*, a number that increases with each move of the address. A
+//! node's *rank* says how well the node can serve the address. Its *attachment* says how directly it is connected to the address's subnet.
+//!
 //! ```text
-//! Standby -> Waiting (for its turn) -> Probing (it has no holder) ----> `take` -> Holding
+//! Standby -> Waiting (for its turn) -> Probing (there is no holder) --> `take` -> Holding
 //!                                   `> Preparing (a planned move) --^
 //! ```
 //!
-//! * Each node computes only its own rank. There is one exception, because a holder may not know yet that its cache is stale. If another
-//!   node's cache shows that the holder should rank below that node, the node takes over after 10 s. The replaced holder does not use this
-//!   exception to take the address back until its own cache has changed.
+//! * Each node computes only its own rank, with one exception. A holder may not know yet that its cache is stale, so a candidate also
+//!   computes the holder's rank from the candidate's cache. If the candidate ranks higher, it takes over after 10 s. The replaced holder
+//!   may take the address back in the same way, but only after its own cache has changed.
 //! * Of two holders on one link, the higher term wins. If only one of the two holders has an interface in the address's subnet,
 //!   it raises its term so that it wins.
-//! * Claims are also sent on the link of the default route, so that nodes that are not connected to the address's link know that
-//!   the address has a holder.
+//! * Claims are also sent on the link of the default route. That way, even nodes outside the address's link know the holder.
 
 mod candidate;
 mod forwarding;
@@ -25,25 +28,25 @@ use forwarding::Forwarding;
 
 use super::peers::{PeerClaim, Peers};
 use super::round::Round;
-use crate::plan::candidates::Eligible;
+use crate::plan::candidates::Eligibility;
 use crate::plan::model::{
-    Candidate, Caveat, Claim, ElectionResult, Forward, Holder, Intent, LinkId, Mac, NodeId, Predecessor,
-    ProcessId, Stage,
+    Candidate, Caveat, Claim, ElectionResult, ForwardingRule, Holder, Intent, LinkId, Mac, NodeId,
+    Predecessor, ProcessId, Stage,
 };
 use crate::plan::rank::{Attachment, Placement, ProxyState, Rank};
 use crate::plan::timers::{Millis, Timers};
 
-/// The time between two probes of an address if a host answers for the address but no heartbeats arrive from that host.
+/// The time between probes of an address if a host answers for the address but sends no heartbeats.
 const REPROBE_INTERVAL: Millis = 1000;
-/// The time between two probes of a host that answers for a held address. The host is forgotten after three intervals without a reply.
+/// How often the holder probes another host that answers for its address. The host is forgotten after three intervals without a reply.
 const RIVAL_PROBE_INTERVAL: Millis = 3000;
 /// Real terms stay far below this limit. A higher term is not remembered, because the terms that follow it could soon reach `u32::MAX`.
 const MAX_PLAUSIBLE_TERM: u32 = u32::MAX / 2;
 
 /// The inputs of an address's election, which come from the cluster's objects and this node's interfaces.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Setup {
-    pub(crate) eligible: Eligible,
+pub(crate) struct AddressSetup {
+    pub(crate) eligibility: Eligibility,
     /// The links with carrier on which this process would answer.
     pub(crate) links: Vec<LinkId>,
     pub(crate) link_names: Vec<String>,
@@ -51,10 +54,10 @@ pub(crate) struct Setup {
     /// Whether the address is the broadcast address of one of those links.
     pub(crate) is_broadcast: bool,
     /// Whether those links were chosen only because they have a direct route to the address.
-    pub(crate) is_routed: bool,
+    pub(crate) is_direct_route_only: bool,
     /// The interface of this node on which the address is configured, if any.
     pub(crate) configured_on: Option<String>,
-    /// Whether this node's proxy has not yet reported that it has rules for a new local endpoint.
+    /// Whether this node is waiting for its Service proxy to report that the rules for a new local endpoint are installed.
     pub(crate) awaits_proxy: bool,
 }
 
@@ -90,9 +93,9 @@ struct HolderState {
     must_repeat: bool,
     last_defended: Millis,
     rivals_last_probed: Millis,
-    /// A stronger holder whose ARP or NDP message has arrived.
+    /// The second holder that has won against this process. It is set when that holder's ARP or NDP message arrives.
     beaten_by: Option<Holder>,
-    /// The time since which a weaker holder has kept the address although this process claims it.
+    /// The time since which a second holder has kept the address although it should have yielded to this process.
     ignored_since: Option<Millis>,
 }
 
@@ -112,8 +115,8 @@ struct Rival {
 
 /// The election state of one address in one process.
 #[derive(Debug, Default)]
-pub(super) struct Address {
-    setup: Setup,
+pub(super) struct AddressElection {
+    setup: AddressSetup,
     election_result: Option<ElectionResult>,
     phase: Phase,
     highest_term: u32,
@@ -127,16 +130,16 @@ pub(super) struct Address {
     vacant_since: Option<Millis>,
     /// The time since which the current candidates could have taken the address.
     electing_since: Option<Millis>,
-    /// The time since which this process has tried to fill a vacancy.
+    /// The time since which this process has tried to take the address while it has no holder.
     competing_since: Option<Millis>,
-    /// The time since which this process has been waiting only for its forwarding rules before it takes the address.
+    /// When this process began to wait for its forwarding rules, which is the last step before it takes the address.
     installing_since: Option<Millis>,
     /// The holder that this process outranks, and since when.
-    outranks: Option<(ProcessId, Millis)>,
+    outranked_holder: Option<(ProcessId, Millis)>,
     /// Whether this process has lost the address since the candidates last changed, which suggests that its cache is wrong.
     is_cache_suspect: bool,
     /// A peer that answered for the address, and the time until which that peer counts as its holder.
-    answered: Option<(Holder, Millis)>,
+    answering_holder: Option<(Holder, Millis)>,
     last_answer: Option<Millis>,
     /// The earliest time for the next probe while this process is not trying to take the address.
     next_standby_probe: Millis,
@@ -146,12 +149,12 @@ pub(super) struct Address {
     /// The host that kept the announcers from taking the address.
     blocked_by: Option<Mac>,
     /// The last host that blocked the address. It gets the address back whenever it returns.
-    earlier_user: Option<Mac>,
+    earlier_host: Option<Mac>,
     forwarding: Forwarding,
 }
 
-impl Address {
-    pub(super) fn set(&mut self, setup: Setup, now: Millis) {
+impl AddressElection {
+    pub(super) fn set(&mut self, setup: AddressSetup, now: Millis) {
         // If the address was vacant, forget that result so that it is reported again. Restart the timer too, so that new candidates have
         // time to take the address before it is reported as vacant.
         if self
@@ -161,24 +164,26 @@ impl Address {
         {
             self.electing_since = None;
         }
-        if setup.links.iter().any(|link| !self.is_on(*link)) {
+        if setup.links.iter().any(|link| !self.uses_link(*link)) {
             self.announce_again(now);
         }
         if !setup.links.is_empty() {
             self.forwarding.links.clone_from(&setup.links);
         } else if let Some(node) = self.last_connected_holder.filter(|_| self.term() == Some(0)) {
-            // The kernel can report a loss of carrier so late that this process has mistaken it for a failure of the holder.
+            // The kernel can report a loss of carrier late. This process has then mistaken its own outage for a failure of the holder, so
+            // record that holder again.
             self.record_move(node, now);
         }
-        self.is_cache_suspect &= setup.eligible.candidates == self.setup.eligible.candidates;
+        self.is_cache_suspect &= setup.eligibility.candidates == self.setup.eligibility.candidates;
         self.setup = setup;
     }
 
     /// Whether this process would answer on a link.
-    pub(super) fn is_on(&self, link: LinkId) -> bool {
+    pub(super) fn uses_link(&self, link: LinkId) -> bool {
         self.setup.links.contains(&link)
     }
 
+    /// This process's term, if it currently answers for the address.
     pub(super) const fn term(&self) -> Option<u32> {
         match self.phase {
             Phase::Holding(HolderState { term, beaten_by: None, .. }) => Some(term),
@@ -198,34 +203,33 @@ impl Address {
     /// The nodes and the host that had the address earlier. Empty unless this process holds it.
     pub(super) fn predecessors(&self) -> impl Iterator<Item = Predecessor> {
         let nodes = self.forwarding.previous_holders().map(Predecessor::Node);
-        nodes.chain(self.earlier_user.map(Predecessor::Host)).filter(|_| self.term().is_some())
+        nodes.chain(self.earlier_host.map(Predecessor::Host)).filter(|_| self.term().is_some())
     }
 
-    pub(super) fn forwards(&self) -> &[Forward] {
+    pub(super) fn forwarding_rules(&self) -> &[ForwardingRule] {
         &self.forwarding.rules
     }
 
     /// The address's forwarding rules that are installed in the kernel.
-    pub(super) const fn installed_mut(&mut self) -> &mut Vec<Forward> {
+    pub(super) const fn installed_mut(&mut self) -> &mut Vec<ForwardingRule> {
         &mut self.forwarding.installed
     }
 
     /// Starts a new series of announcements, if this process holds the address.
     pub(super) const fn announce_again(&mut self, now: Millis) {
-        if let Phase::Holding(hold) = &mut self.phase {
-            hold.restart_series(now);
+        if let Phase::Holding(state) = &mut self.phase {
+            state.restart_series(now);
         }
     }
 
-    /// Schedules one announcement if this process holds the address and receives frames, so that it would have heard if another node had
-    /// taken over.
-    pub(super) fn refresh(&mut self, peers: &Peers) {
-        // If the host that had the address earlier returns, it would treat the announcement as a conflict, even before it has sent anything
-        // itself.
+    /// Schedules one announcement if this process holds the address. A holder that receives no frames does not announce, because another
+    /// node may have taken over without its knowledge.
+    pub(super) fn schedule_announcement(&mut self, peers: &Peers) {
+        // A host that had the address earlier may be returning unnoticed, and would treat the announcement as a conflict.
         if self.earlier_foreign_host(peers).is_none()
-            && let Phase::Holding(hold) = &mut self.phase
+            && let Phase::Holding(state) = &mut self.phase
         {
-            hold.must_repeat |= hold.rank.receives;
+            state.must_repeat |= state.rank.receives_frames;
         }
     }
 
@@ -243,31 +247,37 @@ impl Address {
     }
 
     /// Records that another announcer has answered for the address.
-    pub(super) fn hear_holder(&mut self, other: Holder, own: ProcessId, timers: Timers, now: Millis) {
+    pub(super) fn record_holder_answer(
+        &mut self,
+        other: Holder,
+        own: ProcessId,
+        timers: Timers,
+        now: Millis,
+    ) {
         self.remember_term(other.term);
         self.last_answer = Some(now);
         match &mut self.phase {
-            Phase::Holding(hold) if other > (Holder { term: hold.term, process: own }) => {
-                hold.beaten_by = Some(other);
+            Phase::Holding(state) if other > (Holder { term: state.term, process: own }) => {
+                state.beaten_by = Some(other);
             }
-            Phase::Holding(hold) => return hold.restart_series(now),
+            Phase::Holding(state) => return state.restart_series(now),
             _ => {}
         }
         let was_requested = matches!(self.phase, Phase::Probing { .. });
         let lifetime = if was_requested { REPROBE_INTERVAL.max(timers.timeout) } else { timers.timeout };
-        self.answered = Some((other, now + lifetime));
+        self.answering_holder = Some((other, now + lifetime));
     }
 
     fn candidates(&self) -> impl Iterator<Item = &Candidate> + Clone {
-        self.setup.eligible.candidates.iter()
+        self.setup.eligibility.candidates.iter()
     }
 
-    /// Whether a running peer could take the address over.
+    /// Whether a running peer could take over the address.
     pub(super) fn has_successor(&self, peers: &Peers) -> bool {
         self.candidates().any(|candidate| peers.processes_on(candidate.node, Stage::Running).next().is_some())
     }
 
-    /// The placement of a node, if it is a candidate.
+    /// The part of a node's rank that follows from the cluster's objects, or `None` if the node is not a candidate.
     fn placement(&self, node: NodeId) -> Option<Placement> {
         self.candidates().find(|candidate| candidate.node == node).map(|candidate| candidate.placement)
     }
@@ -276,7 +286,7 @@ impl Address {
     fn rank(&self, round: &Round<'_>) -> Rank {
         Rank {
             attachment: self.setup.attachment,
-            receives: round.links.receives(&self.setup.links),
+            receives_frames: round.links.receives_frames(&self.setup.links),
             health: round.health,
             placement: self.placement(round.own.node).unwrap_or_default(),
         }
@@ -287,15 +297,15 @@ impl Address {
         let claims = round.peers.claims(address, &self.setup.links);
         let claim = claims.iter().copied().max_by_key(|claim| (claim.is_on_link, claim.holder));
         self.remember_term(claim.map_or(0, |claim| claim.holder.term));
-        if self.answered.is_some_and(|(answered, until)| {
-            let is_listed = claim.is_some_and(|claim| claim.is_on_link && claim.holder >= answered);
+        if self.answering_holder.is_some_and(|(answering_holder, until)| {
+            let is_listed = claim.is_some_and(|claim| claim.is_on_link && claim.holder >= answering_holder);
             is_listed || round.is_due(until)
         }) {
-            self.answered = None;
+            self.answering_holder = None;
         }
-        if let Phase::Holding(hold) = self.phase {
+        if let Phase::Holding(state) = self.phase {
             self.phase =
-                self.advance_holder(address, hold, &claims, round).map_or(Phase::Standby, Phase::Holding);
+                self.advance_holder(address, state, &claims, round).map_or(Phase::Standby, Phase::Holding);
         }
         if !matches!(self.phase, Phase::Holding(_)) {
             match claim {
@@ -313,7 +323,7 @@ impl Address {
     /// Records what this process needs from the holder's claim, either to succeed the holder or to act as a previous holder.
     fn learn_from_holder(&mut self, address: IpAddr, claim: PeerClaim, round: &Round<'_>) {
         let is_fallback = !self.setup.links.is_empty() && claim.is_less_attached_than(self.setup.attachment);
-        if !claim.is_current || self.answered.is_some() || is_fallback {
+        if !claim.is_current || self.answering_holder.is_some() || is_fallback {
             return;
         }
         let holder = claim.holder.process;
@@ -324,7 +334,7 @@ impl Address {
         for predecessor in round.peers.predecessors(holder, address) {
             match *predecessor {
                 Predecessor::Node(node) => nodes.push(node),
-                Predecessor::Host(mac) => self.earlier_user = Some(mac),
+                Predecessor::Host(mac) => self.earlier_host = Some(mac),
             }
         }
         self.forwarding.adopt(nodes.into_iter(), round.now);
@@ -342,19 +352,19 @@ impl Address {
             self.set_holder(Holder { term, process: round.own }, rank.attachment, round.now);
             let is_attached = rank.attachment == Attachment::Attached;
             let caveat = if round.links.is_cut_off(&self.setup.links) {
-                Some(Caveat::Reception)
+                Some(Caveat::ReceivesNothing)
             } else if round.proxy == ProxyState::Failed {
-                Some(Caveat::Proxy)
+                Some(Caveat::UnhealthyProxy)
             } else if self.setup.is_broadcast {
-                Some(Caveat::HostAddress)
+                Some(Caveat::BroadcastAddress)
             } else {
                 self.subnet_caveat(rank.attachment)
             };
             let interfaces = self.setup.link_names.clone();
-            let is_doubtful = !is_attached || !rank.receives;
+            let is_doubtful = !is_attached || !rank.receives_frames;
             return ElectionResult::Held { interfaces, rival, caveat, is_doubtful };
         }
-        let holder = claim.map(|claim| claim.holder).max(self.answered.map(|(holder, _)| holder));
+        let holder = claim.map(|claim| claim.holder).max(self.answering_holder.map(|(holder, _)| holder));
         if let Some(holder) = holder {
             let rank = claim.and_then(|claim| claim.rank);
             let attachment = rank.map_or(self.setup.attachment, |rank| rank.attachment);
@@ -379,7 +389,7 @@ impl Address {
         }
         let is_competing = !matches!(self.phase, Phase::Standby);
         let timeout =
-            if self.setup.eligible.candidates.is_empty() { 0 } else { self.longest_election(round) };
+            if self.setup.eligibility.candidates.is_empty() { 0 } else { self.longest_election(round) };
         if !is_competing && round.stage != Stage::Starting && round.is_due(since + timeout) {
             let interface = self.setup.configured_on.clone();
             return interface.map_or(ElectionResult::Vacant { has_candidate }, ElectionResult::Configured);
@@ -389,15 +399,15 @@ impl Address {
         last.unwrap_or(ElectionResult::Electing)
     }
 
-    /// Returns why the interface of a holder with this attachment may not lead to the clients.
+    /// Returns a caveat if the holder's interface might not lead to the clients. `attachment` is the holder's attachment.
     ///
     /// Heartbeats do not say whether a holder is in the address's subnet or only has a direct route to it. If the holder is another node,
     /// it is therefore assumed to have the same routes as this node.
     fn subnet_caveat(&self, attachment: Attachment) -> Option<Caveat> {
         if attachment == Attachment::Attached {
-            self.setup.is_routed.then_some(Caveat::RoutedSubnet)
+            self.setup.is_direct_route_only.then_some(Caveat::DirectRouteOnly)
         } else {
-            Some(Caveat::Subnet)
+            Some(Caveat::DefaultRouteOnly)
         }
     }
 
@@ -409,11 +419,12 @@ impl Address {
         self.last_attachment = attachment;
         self.vacant_since = None;
         self.electing_since = None;
-        self.earlier_user = self.blocked_by.take().or(self.earlier_user);
+        self.earlier_host = self.blocked_by.take().or(self.earlier_host);
     }
 }
 
-/// Whether announcers of release 0.2 should take an address from a holder with this rank.
+/// Whether a holder with this rank should offer its address to other nodes. Only announcers of release 0.2 need such an offer, because they
+/// cannot compare ranks.
 fn should_offer(rank: Rank, round: &Round<'_>) -> bool {
-    !rank.placement.is_schedulable || !rank.receives || round.proxy == ProxyState::Failed
+    !rank.placement.is_schedulable || !rank.receives_frames || round.proxy == ProxyState::Failed
 }

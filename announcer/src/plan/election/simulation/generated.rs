@@ -1,5 +1,7 @@
 //! Tests random topologies and faults. If any node could serve an address, the clients of that address must be served within `MAX_OUTAGE`.
 //!
+//! The *holder* of an address is the node that announces it. A *rival* is a host outside the cluster that uses the same address.
+//!
 //! `ELECTION_SEEDS=10000` runs more seeds, and `ELECTION_SEEDS=7..8` replays only seed 7.
 
 use std::net::IpAddr;
@@ -7,8 +9,8 @@ use std::ops::Range;
 
 use rand::RngExt as _;
 
-use super::world::{LAN, SIDE, Service, World, ipv4, ipv6};
-use crate::plan::candidates::Endpoint;
+use super::world::{LAN, SECOND_LINK, Service, World, ipv4, ipv6};
+use crate::plan::candidates::EndpointState;
 use crate::plan::election::REANNOUNCE_INTERVAL;
 use crate::plan::model::{ElectionResult, NodeId};
 use crate::plan::timers::Millis;
@@ -23,14 +25,14 @@ fn seeds() -> Range<u64> {
     first.parse().unwrap()..end.parse().unwrap()
 }
 
-/// Every fourth cluster includes announcers of release 0.2, which has no ranks. Such a cluster gets only the faults that the older release
-/// could handle.
+/// Every fourth cluster includes announcers of release 0.2, which do not compare how well nodes can serve an address. Such a cluster gets
+/// only the faults that the older release could handle.
 const fn has_mixed_releases(seed: u64) -> bool {
     seed % 4 == 3
 }
 
-/// In every fourth cluster, foreign hosts use some of the addresses. Such a cluster gets no link faults, because a host behind a link fault
-/// cannot be detected.
+/// In every fourth cluster, rivals use some of the addresses. Such a cluster gets no link faults, because a node with a faulty link cannot
+/// detect a rival.
 const fn has_rivals(seed: u64) -> bool {
     seed % 4 == 1
 }
@@ -41,11 +43,11 @@ fn topology(seed: u64) -> World {
     world.has_gateway = world.random.random_bool(0.8);
     for node in world.nodes.values_mut() {
         node.is_unranked = has_mixed_releases(seed) && world.random.random();
-        node.has_side_link = has_mixed_releases(seed) || world.random.random();
+        node.has_second_link = has_mixed_releases(seed) || world.random.random();
         node.lacks_ipv6 = world.random.random_bool(0.2);
         node.cannot_forward = world.random.random_bool(0.2);
     }
-    for link in [LAN, SIDE] {
+    for link in [LAN, SECOND_LINK] {
         for address in [ipv4(link, 1), ipv4(link, 2), ipv6(link, 1)] {
             let has_rival = has_rivals(seed) && world.random.random_bool(0.3);
             world.services.insert(address, Service { link, endpoints: None, has_rival });
@@ -56,7 +58,7 @@ fn topology(seed: u64) -> World {
 }
 
 fn move_endpoints(world: &mut World, address: IpAddr) {
-    let states = [None, None, Some(Endpoint::Ready), Some(Endpoint::Terminating)];
+    let states = [None, None, Some(EndpointState::Ready), Some(EndpointState::Terminating)];
     let endpoints =
         world.nodes.keys().filter_map(|node| Some((*node, states[world.random.random_range(0..4)]?)));
     let endpoints: Vec<_> = endpoints.collect();
@@ -66,7 +68,7 @@ fn move_endpoints(world: &mut World, address: IpAddr) {
 /// Starts or ends a fault, and describes it.
 fn inject_fault(world: &mut World, seed: u64) -> String {
     let node = world.random.random_range(0..world.nodes.len() as u64);
-    let pause = world.now + world.random.random_range(400..3000);
+    let resume_at = world.now + world.random.random_range(400..3000);
     let kinds = if has_mixed_releases(seed) {
         7
     } else if has_rivals(seed) {
@@ -79,47 +81,47 @@ fn inject_fault(world: &mut World, seed: u64) -> String {
         0 => world.kill(node),
         1 => world.terminate(node),
         2 => world.start_all(),
-        3 => world.processes_on(node).for_each(|process| process.paused_until = pause),
+        3 => world.processes_on(node).for_each(|process| process.paused_until = resume_at),
         4 => world.edit_node(node, |node| node.is_cordoned ^= true),
         5 => move_endpoints(world, ipv4(LAN, 2)),
-        6 => move_endpoints(world, ipv4(SIDE, 2)),
+        6 => move_endpoints(world, ipv4(SECOND_LINK, 2)),
         7 => world.edit_node(node, |node| node.has_dead_proxy ^= true),
         8 => world.edit_node(node, |node| node.is_stale ^= true),
-        9 => world.edit_node(node, |node| node.is_deaf ^= true),
-        10 => world.edit_node(node, |node| node.is_mute ^= true),
-        11 => world.edit_node(node, |node| node.lacks_side_address ^= true),
-        12 => world.edit_node(node, |node| node.is_cut ^= true),
+        9 => world.edit_node(node, |node| node.cannot_receive ^= true),
+        10 => world.edit_node(node, |node| node.cannot_send ^= true),
+        11 => world.edit_node(node, |node| node.lacks_second_link_address ^= true),
+        12 => world.edit_node(node, |node| node.is_isolated ^= true),
         _ => world.edit_node(node, |node| node.weight ^= 1),
     }
     format!("fault {kind} on node {node} at {}", world.now)
 }
 
 /// Whether a node would deliver a client's connection to a pod.
-fn delivers(world: &World, number: u64, address: IpAddr) -> bool {
+fn would_deliver(world: &World, number: u64, address: IpAddr) -> bool {
     let node = &world.nodes[&number];
     let service = &world.services[&address];
     world.is_connected(number)
-        && (service.link == LAN || (node.has_side_link && !node.lacks_side_address))
+        && (service.link == LAN || (node.has_second_link && !node.lacks_second_link_address))
         && (address.is_ipv4() || !node.lacks_ipv6)
         && !node.has_dead_proxy
         && service.endpoints.as_ref().is_none_or(|all| all.contains_key(&NodeId(number)))
 }
 
-fn check(world: &World, address: IpAddr) -> Result<(), &'static str> {
+fn check_address(world: &World, address: IpAddr) -> Result<(), &'static str> {
     if world.services[&address].has_rival {
         return if world.holders(address).is_empty() {
             Ok(())
         } else {
-            Err("it was taken from another host")
+            Err("the address was taken from another host")
         };
     }
     let with_fresh_cache = || world.processes.values().filter(|process| !world.nodes[&process.node].is_stale);
-    let could_be_served = with_fresh_cache().any(|process| delivers(world, process.node, address));
-    if world.is_reached(address) && delivers(world, world.client_cache[&address], address) {
+    let could_be_served = with_fresh_cache().any(|process| would_deliver(world, process.node, address));
+    if world.is_reached(address) && would_deliver(world, world.client_cache[&address], address) {
         return Ok(());
     }
     if could_be_served {
-        return Err("its clients are not served");
+        return Err("a node could serve the address, but the clients are not served");
     }
     // These processes write the condition as `True`, without any caveat in the message.
     let mut reporting_success = with_fresh_cache().filter(|process| {
@@ -128,10 +130,10 @@ fn check(world: &World, address: IpAddr) -> Result<(), &'static str> {
             ElectionResult::Held { caveat: None, is_doubtful: false, .. }
         )
     });
-    // A node that hears other nodes cannot know that a partition or a one-way fault hides it from the clients.
-    let cannot_know = |node: u64| world.nodes[&node].is_cut || world.nodes[&node].is_mute;
+    // A partition or a one-way fault can hide a node from the clients. The node cannot notice this while it still receives heartbeats.
+    let cannot_know = |node: u64| world.nodes[&node].is_isolated || world.nodes[&node].cannot_send;
     if reporting_success.any(|process| !cannot_know(process.node)) {
-        return Err("it is reported as announced, but not served");
+        return Err("the address is reported as announced, but the clients are not served");
     }
     Ok(())
 }
@@ -142,9 +144,12 @@ fn run(seed: u64) -> Result<(), String> {
     world.settle();
     for _ in 0..FAULTS {
         for address in world.services.keys() {
-            check(&world, *address).map_err(|problem| {
-                let election_results: Vec<_> =
-                    world.processes.values().map(|one| (one.node, &one.election_results[address])).collect();
+            check_address(&world, *address).map_err(|problem| {
+                let election_results: Vec<_> = world
+                    .processes
+                    .values()
+                    .map(|process| (process.node, &process.election_results[address]))
+                    .collect();
                 let cached = world.client_cache.get(address);
                 format!(
                     "seed {seed}: {address}: {problem}\n{history:?}\n{election_results:?}\n{cached:?}\n{:?}",
@@ -152,20 +157,21 @@ fn run(seed: u64) -> Result<(), String> {
                 )
             })?;
         }
-        let mute_nodes = |world: &World| world.nodes.values().filter(|node| node.is_mute).count();
-        let mute_before = mute_nodes(&world);
+        let count_blocked_senders =
+            |world: &World| world.nodes.values().filter(|node| node.cannot_send).count();
+        let blocked_senders_before = count_blocked_senders(&world);
         history.push(inject_fault(&mut world, seed));
-        // A sole candidate cannot know that its announcements were dropped: it receives frames throughout, and nothing acknowledges an
-        // announcement. In this simulation only an announcement repairs the clients' neighbour entry, so wait for the periodic
-        // announcement.
-        let can_send_again = mute_nodes(&world) < mute_before;
+        // A node cannot notice that the switch drops its outgoing frames, because nothing acknowledges an announcement. If it is the only
+        // node that may announce an address, only its next periodic announcement repairs the clients' neighbour entry. So wait for that
+        // announcement once the node can send again.
+        let can_send_again = count_blocked_senders(&world) < blocked_senders_before;
         world.run(if can_send_again { REANNOUNCE_INTERVAL + MAX_OUTAGE } else { MAX_OUTAGE });
     }
     Ok(())
 }
 
 #[test]
-fn a_node_with_a_fresh_cache_replaces_a_failed_holder_before_a_stale_node() {
+fn a_failover_prefers_a_node_with_a_fresh_cache() {
     run(2598).unwrap();
     run(3644).unwrap();
 }

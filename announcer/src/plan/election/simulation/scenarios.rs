@@ -1,15 +1,18 @@
-//! Tests of specific faults and planned moves.
+//! Tests of specific faults, and of planned moves of an address from one node to another.
+//!
+//! The *holder* of an address is the node that announces it. A *rival* is another host that answers for the same address. A node is *stale*
+//! if it cannot reach the API server. All times are in milliseconds.
 
 use std::net::IpAddr;
 
 use rand::RngExt as _;
 
-use super::world::{LAN, RIVAL, SETTLE_TIME, SIDE, Service, World, ipv4, neighbour};
-use crate::plan::candidates::Endpoint::{NotServing, Ready, Terminating};
+use super::world::{LAN, RIVAL, SECOND_LINK, SETTLE_TIME, Service, World, ipv4, neighbour};
+use crate::plan::candidates::EndpointState::{NotServing, Ready, Terminating};
 use crate::plan::election::REANNOUNCE_INTERVAL;
 use crate::plan::model::{
-    Caveat, Claim, ElectionResult, Families, Forward, Heartbeat, Host, Intent, Mac, NodeId, Page, ProcessId,
-    Stage,
+    Caveat, Claim, ClaimPage, ElectionResult, Families, ForwardingRule, Heartbeat, Host, Intent, Mac, NodeId,
+    ProcessId, Stage,
 };
 
 fn first_address() -> IpAddr {
@@ -17,7 +20,7 @@ fn first_address() -> IpAddr {
 }
 
 /// A world with one address, and the node that holds it.
-fn with_holder(nodes: u64) -> (World, u64) {
+fn world_with_holder(nodes: u64) -> (World, u64) {
     let world = World::settled(0, nodes, 1);
     let holder = world.client_cache[&first_address()];
     (world, holder)
@@ -40,8 +43,8 @@ fn after_any_faults_each_address_has_one_holder_and_announcements_stop() {
             let resume = world.now + world.random.random_range(50..2000);
             match world.random.random_range(0..9) {
                 0 => world.loss = world.random.random_range(0.0..0.6),
-                1 => world.edit_node(node, |node| node.is_cut = true),
-                2 => world.edit_nodes(|node| node.is_cut = false),
+                1 => world.edit_node(node, |node| node.is_isolated = true),
+                2 => world.edit_nodes(|node| node.is_isolated = false),
                 3 => world.processes_on(node).for_each(|process| process.paused_until = resume),
                 4 => world.kill(node),
                 5 => world.start(node),
@@ -54,11 +57,12 @@ fn after_any_faults_each_address_has_one_holder_and_announcements_stop() {
         }
         world.loss = 0.0;
         world.blocks_heartbeats = false;
-        world.edit_nodes(|node| node.is_cut = false);
+        world.edit_nodes(|node| node.is_isolated = false);
         world.run(SETTLE_TIME);
         world.settle();
         assert!(world.services.keys().all(|address| world.holders(*address).len() == 1), "seed {seed}");
-        // A holder that was cut off together with its peers cannot know that the gateway has cached another holder.
+        // If a holder was cut off together with its peers, it cannot know that the gateway now sends the traffic to another node. Only
+        // the next periodic announcement corrects that.
         world.run(if world.clients_reach_all_addresses() { 0 } else { REANNOUNCE_INTERVAL });
         assert!(world.clients_reach_all_addresses(), "seed {seed}");
         let outgoing_frames = world.outgoing_frames;
@@ -73,14 +77,14 @@ fn a_failed_holder_is_replaced_in_time_and_no_address_moves_when_it_returns() {
         let mut world = World::settled(seed, nodes, addresses);
         let failed = world.client_cache[&first_address()];
         let held = world.client_cache.values().filter(|node| **node == failed).count();
-        world.edit_node(failed, |node| node.is_cut = true);
+        world.edit_node(failed, |node| node.is_isolated = true);
         if seed % 2 == 1 {
             world.kill(failed);
         }
         world.run(450);
         assert!(world.clients_reach_all_addresses(), "seed {seed}");
         world.run(SETTLE_TIME);
-        world.edit_node(failed, |node| node.is_cut = false);
+        world.edit_node(failed, |node| node.is_isolated = false);
         world.start_all();
         world.run(SETTLE_TIME);
         assert!(world.clients_reach_all_addresses(), "seed {seed}");
@@ -91,9 +95,9 @@ fn a_failed_holder_is_replaced_in_time_and_no_address_moves_when_it_returns() {
 #[test]
 fn a_node_whose_bridge_regains_its_uplink_does_not_displace_the_holder() {
     let cases = [(2, false, false), (3, false, false), (3, true, false), (2, true, true), (3, false, true)];
-    for (nodes, has_side_link, was_holder) in cases {
-        let (mut world, first) = with_holder(nodes);
-        world.edit_nodes(|node| node.has_side_link = has_side_link);
+    for (nodes, has_second_link, was_holder) in cases {
+        let (mut world, first) = world_with_holder(nodes);
+        world.edit_nodes(|node| node.has_second_link = has_second_link);
         world.settle();
         let isolated = if was_holder { first } else { (first + 1) % nodes };
         world.edit_node(isolated, |node| node.lacks_uplink = true);
@@ -118,7 +122,10 @@ fn no_address_moves_during_blocked_heartbeats_light_loss_or_a_stall_of_all_nodes
         match seed / 4 {
             0 => world.blocks_heartbeats = true,
             1 => world.loss = 0.02,
-            _ => world.processes.values_mut().for_each(|one| one.paused_until = resume + 20 * one.node),
+            _ => world
+                .processes
+                .values_mut()
+                .for_each(|process| process.paused_until = resume + 20 * process.node),
         }
         world.run_checking(20_000, |world| assert!(world.clients_reach_all_addresses(), "seed {seed}"));
         assert_eq!(world.moves, 0);
@@ -169,42 +176,43 @@ fn planned_moves_leave_no_gap_and_install_forwarding_before_announcing() {
             assert_eq!(world.moves, 0);
         },
     ];
-    for (index, begin) in moves.into_iter().enumerate() {
-        let (mut world, holder) = with_holder(3);
-        let rule = Forward {
+    for (index, start_move) in moves.into_iter().enumerate() {
+        let (mut world, holder) = world_with_holder(3);
+        let rule = ForwardingRule {
             address: first_address(),
             link: LAN,
             previous: vec![(NodeId(holder), neighbour(holder, LAN).ipv4.into())],
             holder: None,
         };
-        begin(&mut world, holder);
+        start_move(&mut world, holder);
         world.run_checking(500, |world| {
             assert!(!world.holders(first_address()).is_empty(), "move {index}");
             let successors = world.processes.values().filter(|process| process.node != holder);
             for process in
                 successors.filter(|process| process.election.answer(LAN, first_address()).is_some())
             {
-                assert_eq!(process.forwards, std::slice::from_ref(&rule), "move {index}");
+                assert_eq!(process.forwarding_rules, std::slice::from_ref(&rule), "move {index}");
             }
         });
         assert!(world.clients_reach_all_addresses(), "move {index}");
         assert_eq!(world.moves, 1, "move {index}");
         world.kill(holder);
-        world.edit_node(holder, |node| node.is_cut = true);
+        world.edit_node(holder, |node| node.is_isolated = true);
         world.run(3000);
-        assert!(world.processes.values().all(|process| process.forwards.is_empty()), "move {index}");
+        assert!(world.processes.values().all(|process| process.forwarding_rules.is_empty()), "move {index}");
     }
 }
 
-/// The nodes to which the holder offers the packets of connections that it does not know.
+/// Returns the nodes to which the holder forwards the packets of unknown connections.
 fn forwarding_targets(world: &mut World) -> Vec<u64> {
-    let rules =
-        world.processes_on(world.client_cache[&first_address()]).flat_map(|process| &process.forwards);
+    let rules = world
+        .processes_on(world.client_cache[&first_address()])
+        .flat_map(|process| &process.forwarding_rules);
     rules.flat_map(|rule| &rule.previous).map(|(node, _)| node.0).collect()
 }
 
 #[test]
-fn previous_holders_are_offered_packets_only_while_they_would_serve_return_or_reset_them() {
+fn the_holder_forwards_only_to_previous_holders_that_would_not_drop_the_packets() {
     let mut world = World::new(0, 3, 1);
     world.set_endpoints(first_address(), &[(0, Ready)]);
     world.settle();
@@ -217,12 +225,12 @@ fn previous_holders_are_offered_packets_only_while_they_would_serve_return_or_re
         assert_eq!(forwarding_targets(&mut world), expected);
         for node in expected {
             assert_eq!(
-                world.processes_on(*node).next().unwrap().forwards[0].holder,
+                world.processes_on(*node).next().unwrap().forwarding_rules[0].holder,
                 Some((neighbour(holder, LAN).mac, neighbour(holder, LAN).ipv4.into()))
             );
         }
     }
-    // Without its announcer, a node sends no packets back.
+    // Without its announcer, a node sends no packets back, so it becomes the last target.
     world.kill(0);
     world.run(5000);
     assert_eq!(forwarding_targets(&mut world), [2, 0]);
@@ -235,7 +243,7 @@ fn previous_holders_are_offered_packets_only_while_they_would_serve_return_or_re
     world.run(100);
     assert_eq!(forwarding_targets(&mut world), [0]);
     world.run(3_600_000);
-    assert!(world.processes.values().all(|process| process.forwards.is_empty()));
+    assert!(world.processes.values().all(|process| process.forwarding_rules.is_empty()));
 }
 
 #[test]
@@ -243,7 +251,7 @@ fn a_node_that_is_not_ready_gets_packets_only_while_its_announcer_reaches_the_ap
     let failures: [fn(&mut World, u64); 2] =
         [World::kill, |world, node| world.edit_node(node, |node| node.is_stale = true)];
     for (fail, is_excluded) in failures.into_iter().flat_map(|fail| [(fail, false), (fail, true)]) {
-        let (mut world, holder) = with_holder(3);
+        let (mut world, holder) = world_with_holder(3);
         world.edit_node(holder, |node| (node.is_not_ready, node.is_excluded) = (true, is_excluded));
         world.run(SETTLE_TIME);
         assert_eq!(forwarding_targets(&mut world), [holder]);
@@ -255,7 +263,7 @@ fn a_node_that_is_not_ready_gets_packets_only_while_its_announcer_reaches_the_ap
 
 #[test]
 fn a_previous_holder_keeps_returning_packets_while_the_holder_restarts() {
-    let (mut world, first) = with_holder(3);
+    let (mut world, first) = world_with_holder(3);
     world.edit_node(first, |node| node.is_cordoned = true);
     world.settle();
     let second = world.client_cache[&first_address()];
@@ -263,7 +271,7 @@ fn a_previous_holder_keeps_returning_packets_while_the_holder_restarts() {
     world.spawn(second);
     world.run_checking(2000, |world| {
         let processes = world.processes.values().filter(|process| process.node == first);
-        assert!(processes.flat_map(|process| &process.forwards).any(|rule| rule.holder.is_some()));
+        assert!(processes.flat_map(|process| &process.forwarding_rules).any(|rule| rule.holder.is_some()));
     });
     assert_eq!(forwarding_targets(&mut world), [first, second]);
 }
@@ -271,9 +279,9 @@ fn a_previous_holder_keeps_returning_packets_while_the_holder_restarts() {
 #[test]
 fn a_failover_forwards_only_to_a_kernel_that_answers() {
     for has_power in [true, false] {
-        let (mut world, holder) = with_holder(3);
+        let (mut world, holder) = world_with_holder(3);
         world.kill(holder);
-        world.edit_node(holder, |node| node.is_cut = !has_power);
+        world.edit_node(holder, |node| node.is_isolated = !has_power);
         world.run(400);
         assert!(world.clients_reach_all_addresses());
         assert_eq!(forwarding_targets(&mut world), has_power.then_some(holder).as_slice());
@@ -294,7 +302,7 @@ fn a_restart_of_the_switch_moves_nothing_and_keeps_the_forwarding_rules() {
             let time = times[world.random.random_range(0..times.len())];
             world.run_checking(time, |world| {
                 let processes = world.processes.values().filter(|process| process.node == holder);
-                let mut rules = processes.flat_map(|process| &process.forwards);
+                let mut rules = processes.flat_map(|process| &process.forwarding_rules);
                 assert!(
                     rules.any(|rule| rule.address == first_address() && !rule.previous.is_empty()),
                     "seed {seed}"
@@ -303,14 +311,16 @@ fn a_restart_of_the_switch_moves_nothing_and_keeps_the_forwarding_rules() {
         };
         // The loss of carrier may be reported late. The switch ports may start to forward frames long after the carrier has returned, and
         // one port after the other.
-        world.edit_nodes(|node| (node.is_deaf, node.is_mute) = (true, true));
+        world.edit_nodes(|node| (node.cannot_receive, node.cannot_send) = (true, true));
         run(&mut world, &[0, 1000]);
         world.edit_nodes(|node| node.lacks_carrier = true);
         run(&mut world, &[100, 5000, 90_000]);
         world.edit_nodes(|node| node.lacks_carrier = false);
         run(&mut world, &[0, 4000, 30_000]);
         for node in 0..3 {
-            world.edit_node((node + seed) % 3, |node| (node.is_deaf, node.is_mute) = (false, false));
+            world.edit_node((node + seed) % 3, |node| {
+                (node.cannot_receive, node.cannot_send) = (false, false);
+            });
             run(&mut world, &[0, 1500]);
         }
         run(&mut world, &[SETTLE_TIME]);
@@ -321,7 +331,7 @@ fn a_restart_of_the_switch_moves_nothing_and_keeps_the_forwarding_rules() {
 
 #[test]
 fn a_holder_that_stays_down_after_a_switch_restart_is_replaced() {
-    let (mut world, holder) = with_holder(2);
+    let (mut world, holder) = world_with_holder(2);
     world.edit_nodes(|node| node.lacks_carrier = true);
     world.kill(holder);
     world.run(5000);
@@ -331,7 +341,7 @@ fn a_holder_that_stays_down_after_a_switch_restart_is_replaced() {
 }
 
 #[test]
-fn the_earlier_user_gets_its_address_back_after_every_announcer_has_restarted() {
+fn a_returning_rival_gets_its_address_back_after_every_announcer_has_restarted() {
     let mut world = World::new(0, 3, 1);
     for has_rival in [true, false] {
         set_rival(&mut world, has_rival);
@@ -344,15 +354,15 @@ fn the_earlier_user_gets_its_address_back_after_every_announcer_has_restarted() 
     world.run(400_000);
     for (mac, holders) in [(Mac([2; 6]), 1), (RIVAL, 0)] {
         for process in world.processes.values_mut() {
-            process.election.hear_conflict_check(LAN, first_address(), mac, world.now);
+            process.election.record_conflict_check(LAN, first_address(), mac, world.now);
         }
         world.run_checking(8000, |world| assert_eq!(world.holders(first_address()).len(), holders));
     }
 }
 
 #[test]
-fn without_forwarding_a_terminating_pod_keeps_its_address_while_it_serves() {
-    let (mut world, holder) = with_holder(2);
+fn without_forwarding_the_address_stays_on_the_node_of_a_terminating_pod() {
+    let (mut world, holder) = world_with_holder(2);
     world.edit_nodes(|node| node.cannot_forward = true);
     world.set_endpoints(first_address(), &[(holder, Terminating), (1 - holder, Ready)]);
     world.run_without_gap(30_000);
@@ -371,7 +381,7 @@ fn an_upgrade_moves_nothing_even_if_the_old_process_is_stopped_early() {
         world.terminate(0);
         world.run_without_gap(3000);
         // The new process's second link comes up late, so the process has to listen for a while longer before it takes part.
-        world.nodes.get_mut(&0).unwrap().has_side_link = true;
+        world.nodes.get_mut(&0).unwrap().has_second_link = true;
         world.update(new);
         world.run_without_gap(1000);
         assert!(world.clients_reach_all_addresses() && world.processes_on(0).count() == 1, "{nodes} nodes");
@@ -381,7 +391,7 @@ fn an_upgrade_moves_nothing_even_if_the_old_process_is_stopped_early() {
 
 #[test]
 fn no_address_moves_if_a_proxy_restarts_or_all_nodes_have_the_same_fault() {
-    let (mut world, holder) = with_holder(3);
+    let (mut world, holder) = world_with_holder(3);
     world.edit_node(holder, |node| node.has_dead_proxy = true);
     world.run_without_gap(9000);
     world.edit_node(holder, |node| node.has_dead_proxy = false);
@@ -393,10 +403,10 @@ fn no_address_moves_if_a_proxy_restarts_or_all_nodes_have_the_same_fault() {
     world.edit_nodes(|node| node.is_stale = true);
     world.run_without_gap(30_000);
     assert!(
-        world
-            .election_results(first_address())
-            .iter()
-            .any(|one| matches!(one, ElectionResult::Held { caveat: Some(Caveat::Proxy), .. }))
+        world.election_results(first_address()).iter().any(|result| matches!(
+            result,
+            ElectionResult::Held { caveat: Some(Caveat::UnhealthyProxy), .. }
+        ))
     );
     // The holder is the last to reach the API server again.
     world.edit_node((holder + 1) % 3, |node| node.is_stale = false);
@@ -408,7 +418,7 @@ fn no_address_moves_if_a_proxy_restarts_or_all_nodes_have_the_same_fault() {
 
 #[test]
 fn a_node_with_a_failed_proxy_does_not_replace_a_cordoned_holder() {
-    let (mut world, holder) = with_holder(2);
+    let (mut world, holder) = world_with_holder(2);
     world.edit_node(1 - holder, |node| node.has_dead_proxy = true);
     world.edit_node(holder, |node| node.is_cordoned = true);
     world.run_without_gap(30_000);
@@ -416,11 +426,11 @@ fn a_node_with_a_failed_proxy_does_not_replace_a_cordoned_holder() {
 }
 
 #[test]
-fn the_only_attached_node_keeps_or_regains_its_address_on_a_quiet_link() {
-    let address = ipv4(SIDE, 0);
+fn the_only_node_in_the_subnet_keeps_or_regains_the_address_on_an_idle_link() {
+    let address = ipv4(SECOND_LINK, 0);
     let mut world = World::new(0, 3, 0);
-    world.services.insert(address, Service { link: SIDE, endpoints: None, has_rival: false });
-    world.edit_node(0, |node| node.has_side_link = true);
+    world.services.insert(address, Service { link: SECOND_LINK, endpoints: None, has_rival: false });
+    world.edit_node(0, |node| node.has_second_link = true);
     world.start(1);
     world.start(2);
     world.run(SETTLE_TIME);
@@ -436,8 +446,8 @@ fn the_only_attached_node_keeps_or_regains_its_address_on_a_quiet_link() {
 }
 
 #[test]
-fn a_stale_node_takes_only_an_address_that_would_go_unanswered() {
-    let (mut world, holder) = with_holder(2);
+fn a_stale_node_takes_over_only_when_the_holder_exits() {
+    let (mut world, holder) = world_with_holder(2);
     world.edit_node(1 - holder, |node| node.is_stale = true);
     world.edit_node(holder, |node| node.is_excluded = true);
     world.run(5000);
@@ -448,7 +458,7 @@ fn a_stale_node_takes_only_an_address_that_would_go_unanswered() {
 }
 
 #[test]
-fn a_holder_that_does_not_know_that_its_cache_is_stale_is_replaced_once() {
+fn a_holder_with_an_undetected_stale_cache_is_replaced_and_does_not_take_the_address_back() {
     let mut world = World::new(0, 2, 1);
     world.set_endpoints(first_address(), &[(0, Ready)]);
     world.settle();
@@ -464,10 +474,10 @@ fn a_holder_that_does_not_know_that_its_cache_is_stale_is_replaced_once() {
 }
 
 #[test]
-fn a_claim_from_another_link_or_from_an_unknown_node_moves_nothing() {
-    for (link, sender) in [(SIDE, 2), (LAN, 9)] {
+fn a_heartbeat_from_another_link_or_an_unknown_node_does_not_displace_the_holder() {
+    for (link, sender) in [(SECOND_LINK, 2), (LAN, 9)] {
         let mut world = World::new(0, 3, 1);
-        world.edit_nodes(|node| node.has_side_link = true);
+        world.edit_nodes(|node| node.has_second_link = true);
         world.start(0);
         world.start(1);
         world.run(SETTLE_TIME);
@@ -483,7 +493,7 @@ fn a_claim_from_another_link_or_from_an_unknown_node_moves_nothing() {
             wants_reply: false,
             has_yielded: false,
             generation: 0,
-            page: Some(Page {
+            page: Some(ClaimPage {
                 index: 0,
                 count: 1,
                 claims: vec![(first_address(), claim)],
@@ -492,7 +502,7 @@ fn a_claim_from_another_link_or_from_an_unknown_node_moves_nothing() {
         };
         for process in world.processes.values_mut() {
             process.election.set_nodes((0..3).map(NodeId).collect());
-            process.election.hear_heartbeat(link, neighbour(sender, link), heartbeat.clone(), world.now);
+            process.election.record_heartbeat(link, neighbour(sender, link), heartbeat.clone(), world.now);
         }
         world.run_checking(5000, |world| assert_eq!(world.holders(first_address()), [holder]));
         for cordoned in [holder, 1 - holder] {
@@ -505,11 +515,11 @@ fn a_claim_from_another_link_or_from_an_unknown_node_moves_nothing() {
 }
 
 #[test]
-fn a_node_that_cannot_hear_the_other_host_does_not_take_its_address() {
+fn a_node_that_receives_no_frames_does_not_take_the_address_of_a_rival() {
     let mut world = World::new(0, 2, 1);
     set_rival(&mut world, true);
     world.settle();
-    world.edit_node(0, |node| node.is_deaf = true);
+    world.edit_node(0, |node| node.cannot_receive = true);
     world.run(60_000);
     assert!(world.client_cache.is_empty());
 }
@@ -518,8 +528,8 @@ fn a_node_that_cannot_hear_the_other_host_does_not_take_its_address() {
 fn a_conflicting_host_blocks_a_new_address_but_not_an_announced_address() {
     let host = Host { mac: RIVAL, node: None };
     let rivals = |world: &World| {
-        let rival = |one: &ElectionResult| {
-            if let ElectionResult::Held { rival, .. } = one { Some(*rival) } else { None }
+        let rival = |result: &ElectionResult| {
+            if let ElectionResult::Held { rival, .. } = result { Some(*rival) } else { None }
         };
         world.election_results(first_address()).into_iter().filter_map(rival).collect::<Vec<_>>()
     };
@@ -555,7 +565,7 @@ fn a_conflicting_host_blocks_a_new_address_but_not_an_announced_address() {
     world.run_without_gap(30_000);
     assert!(
         world.outgoing_frames - outgoing_frames <= 2 * 10 + 3 + 1,
-        "{}",
+        "{} frames were sent",
         world.outgoing_frames - outgoing_frames
     );
     set_rival(&mut world, false);
@@ -566,7 +576,7 @@ fn a_conflicting_host_blocks_a_new_address_but_not_an_announced_address() {
 #[test]
 fn a_reply_from_a_node_blocks_an_address_unless_it_comes_from_arp_suppression() {
     for node_really_answers in [false, true] {
-        let (mut world, holder) = with_holder(2);
+        let (mut world, holder) = world_with_holder(2);
         world.suppresses_arp = true;
         world.rival = neighbour(holder, LAN).mac;
         set_rival(&mut world, node_really_answers);
@@ -605,13 +615,13 @@ fn a_starting_candidate_is_not_reported_as_lacking_an_interface() {
 
 #[test]
 fn a_lone_holder_on_a_silent_link_announces_after_a_client_request() {
-    let (mut world, holder) = with_holder(2);
+    let (mut world, holder) = world_with_holder(2);
     world.has_gateway = false;
-    world.edit_node(1 - holder, |node| node.is_mute = true);
+    world.edit_node(1 - holder, |node| node.cannot_send = true);
     world.kill(holder);
-    world.edit_node(holder, |node| node.is_cut = true);
+    world.edit_node(holder, |node| node.is_isolated = true);
     world.run(SETTLE_TIME);
-    world.edit_node(1 - holder, |node| node.is_mute = false);
+    world.edit_node(1 - holder, |node| node.cannot_send = false);
     // The remaining node does not announce, because its announcements could take the traffic from a holder that it cannot hear.
     world.run(2 * REANNOUNCE_INTERVAL);
     assert_eq!(world.client_cache[&first_address()], holder);
@@ -623,7 +633,7 @@ fn a_lone_holder_on_a_silent_link_announces_after_a_client_request() {
 #[test]
 fn a_host_that_appears_after_the_first_announcement_cannot_block_the_address() {
     for (nodes, restarts) in [(1, true), (3, true), (1, false), (3, false)] {
-        let (mut world, holder) = with_holder(nodes);
+        let (mut world, holder) = world_with_holder(nodes);
         set_rival(&mut world, true);
         world.set_endpoints(first_address(), &[]);
         world.run(100_000);
@@ -634,7 +644,7 @@ fn a_host_that_appears_after_the_first_announcement_cannot_block_the_address() {
         world.set_endpoints(first_address(), &[(holder, Ready), (0, Ready), (1, Ready)]);
         world.run(1000);
         for process in world.processes.values_mut() {
-            process.election.hear_conflict_check(LAN, first_address(), RIVAL, world.now);
+            process.election.record_conflict_check(LAN, first_address(), RIVAL, world.now);
         }
         world.run_without_gap(SETTLE_TIME);
     }
@@ -648,11 +658,11 @@ fn a_device_that_only_probes_delays_the_first_announcement_but_is_not_a_conflict
         world.run(3000);
         while world.now < 120_000 {
             for process in world.processes.values_mut() {
-                process.election.hear_conflict_check(LAN, first_address(), RIVAL, world.now);
+                process.election.record_conflict_check(LAN, first_address(), RIVAL, world.now);
             }
             world.run_checking(period, |world| {
                 let election_results = world.election_results(first_address());
-                assert!(!election_results.iter().any(|one| matches!(one, ElectionResult::Conflict(_))));
+                assert!(!election_results.iter().any(|result| matches!(result, ElectionResult::Conflict(_))));
                 assert!(world.now > 9000 || world.client_cache.is_empty(), "period {period}");
                 assert!(world.now < 40_000 || world.clients_reach_all_addresses(), "period {period}");
             });
@@ -662,10 +672,10 @@ fn a_device_that_only_probes_delays_the_first_announcement_but_is_not_a_conflict
 
 #[test]
 fn a_holder_sends_frequent_heartbeats_only_if_the_cluster_has_another_node() {
-    for (nodes, pace) in [(1, (1000, 3000)), (2, (100, 300))] {
-        let (mut world, holder) = with_holder(1);
+    for (nodes, interval_and_lifetime) in [(1, (1000, 3000)), (2, (100, 300))] {
+        let (mut world, holder) = world_with_holder(1);
         let election = &mut world.processes_on(holder).next().unwrap().election;
         election.set_nodes((0..nodes).map(NodeId).collect());
-        assert_eq!(election.heartbeat_timing(), pace);
+        assert_eq!(election.heartbeat_timing(), interval_and_lifetime);
     }
 }

@@ -1,4 +1,6 @@
-//! Two links, the nodes on them, and the neighbour caches that decide where the traffic of each address goes.
+//! Simulates two links, the nodes on them, and the clients' neighbour caches, which decide where the traffic of each address goes.
+//!
+//! The *holder* of an address is the node that announces it. A *rival* is another host that answers for the same address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -8,19 +10,19 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use service_allocators::load_balancer::{Advertisement, Labels};
 
-use crate::plan::candidates::{CachedNode, Eligible, Endpoint, User, eligible};
-use crate::plan::election::{Election, OutgoingFrame, Setup};
-use crate::plan::interfaces::{Allowed, Interface};
+use crate::plan::candidates::{CachedNode, Eligibility, EndpointState, ServiceInputs, find_candidates};
+use crate::plan::election::{AddressSetup, Election, OutgoingFrame};
+use crate::plan::interfaces::{AllowedInterfaces, Interface};
 use crate::plan::model::{
-    Candidate, Claim, ElectionResult, Families, Forward, Heartbeat, Holder, LinkId, Mac, Neighbour, NodeId,
-    ProcessId,
+    Candidate, Claim, ElectionResult, Families, ForwardingRule, Heartbeat, Holder, LinkId, Mac, Neighbour,
+    NodeId, ProcessId,
 };
 use crate::plan::rank::ProxyState;
 use crate::plan::timers::{Millis, Timers};
 
-/// `LAN` is the link of every node's default route. `SIDE` is a second link, which has no gateway.
+/// `LAN` is the link of every node's default route. `SECOND_LINK` is a second link, which has no gateway.
 pub(super) const LAN: LinkId = 1;
-pub(super) const SIDE: LinkId = 2;
+pub(super) const SECOND_LINK: LinkId = 2;
 pub(super) const RIVAL: Mac = Mac([2, 0, 0, 0, 1, 0]);
 /// The sender of all frames from the gateway and the clients.
 const CLIENT: Mac = Mac([2, 0, 0, 0, 2, 0]);
@@ -53,9 +55,9 @@ pub(super) fn neighbour(node: u64, link: LinkId) -> Neighbour {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Node {
-    pub(super) has_side_link: bool,
+    pub(super) has_second_link: bool,
     /// The node's interface on the second link has carrier, but no address.
-    pub(super) lacks_side_address: bool,
+    pub(super) lacks_second_link_address: bool,
     pub(super) lacks_ipv6: bool,
     pub(super) has_dead_proxy: bool,
     /// The node cannot reach the API server, so its cache is not updated.
@@ -66,16 +68,17 @@ pub(super) struct Node {
     pub(super) is_not_ready: bool,
     pub(super) is_excluded: bool,
     pub(super) weight: i32,
-    /// The switch drops all frames to the node (`is_deaf`), or from it (`is_mute`).
-    pub(super) is_deaf: bool,
-    pub(super) is_mute: bool,
+    /// The switch drops all frames to the node.
+    pub(super) cannot_receive: bool,
+    /// The switch drops all frames from the node.
+    pub(super) cannot_send: bool,
     /// A partition separates the node from the clients and the gateway.
-    pub(super) is_cut: bool,
+    pub(super) is_isolated: bool,
     /// The node's bridge on the first link has lost its uplink. The bridge keeps its carrier, and a guest on the bridge keeps sending
     /// frames.
     pub(super) lacks_uplink: bool,
     pub(super) lacks_carrier: bool,
-    /// The node neither sends nor reads ranks, like release 0.2.
+    /// Like release 0.2, the node neither sends nor reads ranks, which say how well a node can serve an address.
     pub(super) is_unranked: bool,
     pub(super) cannot_forward: bool,
 }
@@ -85,7 +88,7 @@ pub(super) struct Service {
     /// The link on which the Service's clients are.
     pub(super) link: LinkId,
     /// The nodes with endpoints of the Service, if it has the `Local` policy.
-    pub(super) endpoints: Option<BTreeMap<NodeId, Endpoint>>,
+    pub(super) endpoints: Option<BTreeMap<NodeId, EndpointState>>,
     /// Whether a foreign host answers for the Service's address.
     pub(super) has_rival: bool,
 }
@@ -93,9 +96,13 @@ pub(super) struct Service {
 #[derive(Clone)]
 enum Frame {
     Heartbeat(Heartbeat),
+    /// A request for an address, from the process with this ID.
     Probe(usize, IpAddr),
+    /// A reply or an announcement from an announcer. The frame is *signed*, which means that it names the holder.
     Signed(IpAddr, Holder),
-    Rival(IpAddr, Mac),
+    /// A reply that does not come from an announcer.
+    Reply(IpAddr, Mac),
+    /// The gateway's reply to a probe.
     Gateway,
     /// A client's ARP or NDP request.
     Request,
@@ -104,12 +111,12 @@ enum Frame {
 pub(super) struct Process {
     pub(super) node: u64,
     pub(super) election: Election,
-    /// Each frame with its link, and its sender if that is a node.
+    /// The frames that have arrived. Each entry has the link, the sending node (`None` for other hosts) and the frame.
     inbox: Vec<(LinkId, Option<u64>, Frame)>,
     pub(super) paused_until: Millis,
     candidates: BTreeMap<IpAddr, Vec<Candidate>>,
     pub(super) election_results: BTreeMap<IpAddr, ElectionResult>,
-    pub(super) forwards: Vec<Forward>,
+    pub(super) forwarding_rules: Vec<ForwardingRule>,
     pub(super) blocked_peers: usize,
 }
 
@@ -119,7 +126,7 @@ pub(super) struct World {
     pub(super) nodes: BTreeMap<u64, Node>,
     pub(super) services: BTreeMap<IpAddr, Service>,
     pub(super) processes: BTreeMap<usize, Process>,
-    started: usize,
+    last_process_id: usize,
     pub(super) loss: f64,
     pub(super) broadcast_loss: f64,
     pub(super) blocks_heartbeats: bool,
@@ -128,22 +135,23 @@ pub(super) struct World {
     pub(super) suppresses_arp: bool,
     /// Whether the Services record which addresses have been announced.
     pub(super) records_announcements: bool,
-    /// The host that answers for the Services that have a rival.
+    /// The MAC address of the rival. All Services with `has_rival` share this rival.
     pub(super) rival: Mac,
     /// The node to which the clients send the traffic of each address. Only an announcement changes it.
     pub(super) client_cache: BTreeMap<IpAddr, u64>,
     /// Whether clients broadcast requests for an address once their neighbour entry for it has failed. They still ignore the replies.
     pub(super) clients_send_requests: bool,
-    /// When the node in each entry of the cache last answered for the address.
+    /// When the node in each entry of `client_cache` last answered for the address.
     confirmed: BTreeMap<IpAddr, Millis>,
     next_requests: Millis,
-    /// How often an entry of the cache has changed.
+    /// How often an entry of `client_cache` has changed.
     pub(super) moves: usize,
+    /// How many probes and announcements the processes have sent.
     pub(super) outgoing_frames: usize,
 }
 
 impl World {
-    /// Healthy nodes without processes, and IPv4 addresses on the first link.
+    /// Creates healthy nodes that run no announcer yet, and IPv4 addresses on the first link.
     pub(super) fn new(seed: u64, nodes: u64, addresses: u32) -> Self {
         let service = Service { link: LAN, endpoints: None, has_rival: false };
         Self {
@@ -152,7 +160,7 @@ impl World {
             nodes: (0..nodes).map(|node| (node, Node::default())).collect(),
             services: (0..addresses).map(|index| (ipv4(LAN, index), service.clone())).collect(),
             processes: BTreeMap::new(),
-            started: 0,
+            last_process_id: 0,
             loss: 0.0,
             broadcast_loss: 0.0,
             blocks_heartbeats: false,
@@ -197,7 +205,7 @@ impl World {
         let own = ProcessId { node: NodeId(node), instance: self.random.random() };
         let mut election = Election::new(own, Timers::default(), self.now);
         election.set_links(&[(LAN, true)].into(), self.now);
-        self.started += 1;
+        self.last_process_id += 1;
         let process = Process {
             node,
             election,
@@ -205,11 +213,11 @@ impl World {
             paused_until: 0,
             candidates: BTreeMap::new(),
             election_results: BTreeMap::new(),
-            forwards: Vec::new(),
+            forwarding_rules: Vec::new(),
             blocked_peers: 0,
         };
-        self.processes.insert(self.started, process);
-        self.started
+        self.processes.insert(self.last_process_id, process);
+        self.last_process_id
     }
 
     pub(super) fn start(&mut self, node: u64) {
@@ -242,7 +250,7 @@ impl World {
     }
 
     /// Gives a Service the `Local` policy and these endpoints.
-    pub(super) fn set_endpoints(&mut self, address: IpAddr, endpoints: &[(u64, Endpoint)]) {
+    pub(super) fn set_endpoints(&mut self, address: IpAddr, endpoints: &[(u64, EndpointState)]) {
         let endpoints = endpoints.iter().map(|(node, endpoint)| (NodeId(*node), *endpoint));
         self.services.get_mut(&address).unwrap().endpoints = Some(endpoints.collect());
         self.update_all();
@@ -264,10 +272,13 @@ impl World {
             is_ready: !node.is_not_ready,
         });
         let cached_nodes: Vec<_> = cached_nodes.collect();
-        let user =
-            User { labels: &Labels::new(), local_endpoints: self.services[&address].endpoints.clone() };
+        let service = ServiceInputs {
+            labels: &Labels::new(),
+            local_endpoints: self.services[&address].endpoints.clone(),
+        };
         let seed = xxhash_rust::xxh3::xxh3_64(address.to_string().as_bytes());
-        let found = eligible(&[user], &[Advertisement::default()], cached_nodes.iter(), (NodeId(0), seed));
+        let found =
+            find_candidates(&[service], &[Advertisement::default()], cached_nodes.iter(), (NodeId(0), seed));
         let mut candidates = found.unwrap_or_default().candidates;
         for candidate in &mut candidates {
             candidate.placement.weight = self.nodes[&candidate.node.0].weight;
@@ -283,20 +294,20 @@ impl World {
             let mut subnets =
                 vec![IpNet::new(own.ipv4.into(), 16).unwrap(), IpNet::new(own.ipv6.into(), 64).unwrap()];
             subnets.retain(|subnet| subnet.addr().is_ipv4() || !node.lacks_ipv6);
-            subnets.retain(|_| link == LAN || !node.lacks_side_address);
+            subnets.retain(|_| link == LAN || !node.lacks_second_link_address);
             Interface {
                 index: link,
                 name: format!("eth{link}"),
                 mac: own.mac,
                 has_carrier: true,
-                routed: subnets.clone(),
+                routed_subnets: subnets.clone(),
                 subnets,
                 gateways: if link == LAN { vec![ipv4(LAN, 0xfffe)] } else { Vec::new() },
             }
         };
-        [LAN, SIDE]
+        [LAN, SECOND_LINK]
             .into_iter()
-            .filter(|link| !node.lacks_carrier && (*link == LAN || node.has_side_link))
+            .filter(|link| !node.lacks_carrier && (*link == LAN || node.has_second_link))
             .map(interface)
             .collect()
     }
@@ -312,13 +323,17 @@ impl World {
             process.candidates = current;
         }
         let election = &mut process.election;
-        election.set_links(&interfaces.iter().map(|one| (one.index, one.index == LAN)).collect(), self.now);
+        election.set_links(
+            &interfaces.iter().map(|process| (process.index, process.index == LAN)).collect(),
+            self.now,
+        );
         election.set_stale(node.is_stale && !node.seems_fresh, self.now);
         election.set_proxy(if node.has_dead_proxy { ProxyState::Failed } else { ProxyState::Healthy });
         election.set_can_forward(Families { ipv4: !node.cannot_forward, ipv6: !node.cannot_forward });
         for (address, candidates) in &process.candidates {
-            let chosen = Allowed { automatic: true, ..Allowed::default() }.choose(*address, &interfaces);
-            let eligible = Eligible {
+            let chosen = AllowedInterfaces { automatic: true, ..AllowedInterfaces::default() }
+                .choose(*address, &interfaces);
+            let eligibility = Eligibility {
                 candidates: candidates.clone(),
                 was_announced: self.records_announcements && self.client_cache.contains_key(address),
                 local_endpoints: self.services[address].endpoints.clone(),
@@ -328,13 +343,13 @@ impl World {
                     .filter(|(_, node)| node.is_not_ready)
                     .map(|(number, _)| NodeId(*number))
                     .collect(),
-                ..Eligible::default()
+                ..Eligibility::default()
             };
-            let setup = Setup {
-                eligible,
+            let setup = AddressSetup {
+                eligibility,
                 links: chosen.iter().map(|(link, _)| *link).collect(),
                 attachment: chosen.iter().map(|(_, attachment)| *attachment).max().unwrap_or_default(),
-                ..Setup::default()
+                ..AddressSetup::default()
             };
             election.set_address(*address, setup, self.now);
         }
@@ -342,15 +357,17 @@ impl World {
     }
 
     /// Delivers a frame from one process to all other processes on a link, or only to the processes in `addressed` if that is given.
+    /// `from` is the ID of the sending process and the number of its node.
     fn send(&mut self, from: (usize, u64), link: LinkId, addressed: Option<&BTreeSet<usize>>, frame: &Frame) {
         let sender = &self.nodes[&from.1];
         let loss = if addressed.is_some() { self.loss } else { self.loss.max(self.broadcast_loss) };
-        let is_blocked = sender.is_mute || (self.blocks_heartbeats && matches!(frame, Frame::Heartbeat(_)));
+        let is_blocked =
+            sender.cannot_send || (self.blocks_heartbeats && matches!(frame, Frame::Heartbeat(_)));
         for (id, process) in self.processes.iter_mut().filter(|(id, _)| **id != from.0) {
             let node = &self.nodes[&process.node];
             let is_on_link =
-                if link == LAN { !sender.lacks_uplink && !node.lacks_uplink } else { node.has_side_link };
-            let is_reached = is_on_link && sender.is_cut == node.is_cut && !node.is_deaf;
+                if link == LAN { !sender.lacks_uplink && !node.lacks_uplink } else { node.has_second_link };
+            let is_reached = is_on_link && sender.is_isolated == node.is_isolated && !node.cannot_receive;
             let arrives =
                 process.node == from.1 || (is_reached && !is_blocked && !self.random.random_bool(loss));
             if arrives && addressed.is_none_or(|addressed| addressed.contains(id)) {
@@ -366,7 +383,7 @@ impl World {
     }
 
     fn processes_at(&self, link: LinkId, mac: Mac) -> BTreeSet<usize> {
-        let addressed = self.processes.iter().filter(|(_, one)| neighbour(one.node, link).mac == mac);
+        let addressed = self.processes.iter().filter(|(_, process)| neighbour(process.node, link).mac == mac);
         addressed.map(|(id, _)| *id).collect()
     }
 
@@ -377,26 +394,26 @@ impl World {
         let node = self.nodes[&number].clone();
         let election = &mut process.election;
         if node.lacks_uplink {
-            election.hear_link(LAN, CLIENT, now);
+            election.record_frame_from_host(LAN, CLIENT, now);
         }
         let mut queries = Vec::new();
         for (link, from, frame) in std::mem::take(&mut process.inbox) {
             if from != Some(number) {
                 let source = match frame {
-                    Frame::Rival(_, mac) => mac,
+                    Frame::Reply(_, mac) => mac,
                     _ => from.map_or(CLIENT, |node| neighbour(node, link).mac),
                 };
-                election.hear_link(link, source, now);
+                election.record_frame_from_host(link, source, now);
             }
             let sender = neighbour(from.unwrap_or_default(), link);
             match frame {
-                Frame::Heartbeat(heartbeat) => election.hear_heartbeat(link, sender, heartbeat, now),
+                Frame::Heartbeat(heartbeat) => election.record_heartbeat(link, sender, heartbeat, now),
                 Frame::Probe(requester, address) => queries.push((link, requester, address)),
                 Frame::Signed(address, holder) => {
-                    election.hear_answer(link, address, sender.mac, Some(holder), now);
+                    election.record_answer(link, address, sender.mac, Some(holder), now);
                 }
-                Frame::Rival(address, mac) => election.hear_answer(link, address, mac, None, now),
-                Frame::Gateway => election.hear_gateway(link),
+                Frame::Reply(address, mac) => election.record_answer(link, address, mac, None, now),
+                Frame::Gateway => election.record_gateway_reply(link),
                 Frame::Request => {}
             }
         }
@@ -410,16 +427,16 @@ impl World {
             ))
         });
         let mut frames: Vec<_> = answers.collect();
-        if let Some(forwards) = output.forwards {
-            election.set_installed(&forwards);
-            process.forwards = forwards;
-            // The report of the installation wakes the process.
+        if let Some(forwarding_rules) = output.forwarding_rules {
+            election.set_installed(&forwarding_rules);
+            process.forwarding_rules = forwarding_rules;
+            // A real process wakes up when its rules have been installed. This dummy frame has the same effect.
             process.inbox.push((LAN, Some(number), Frame::Request));
         }
         process.election_results.extend(output.election_results);
-        process.blocked_peers = output.membership.map_or(process.blocked_peers, |now| now.blocked_peers);
-        let reaches_hosts = !node.is_cut && !node.is_mute && !node.lacks_uplink;
-        let gets_replies = reaches_hosts && !node.is_deaf;
+        process.blocked_peers = output.membership.map_or(process.blocked_peers, |new| new.blocked_peers);
+        let reaches_hosts = !node.is_isolated && !node.cannot_send && !node.lacks_uplink;
+        let gets_replies = reaches_hosts && !node.cannot_receive;
         let mut replies = Vec::new();
         if output.gateway_probes.contains(&LAN) && self.has_gateway && gets_replies {
             replies.push((LAN, None, Frame::Gateway));
@@ -427,7 +444,7 @@ impl World {
         for (link, address, outgoing) in output.outgoing_frames {
             if let OutgoingFrame::Resolve(mac) = outgoing {
                 if gets_replies && self.is_connected(mac.0[5].into()) {
-                    replies.push((link, None, Frame::Rival(address, mac)));
+                    replies.push((link, None, Frame::Reply(address, mac)));
                 }
                 continue;
             }
@@ -438,17 +455,17 @@ impl World {
             match outgoing {
                 OutgoingFrame::Probe(None) => {
                     if gets_replies && service.has_rival && link == service.link {
-                        replies.push((link, None, Frame::Rival(address, self.rival)));
+                        replies.push((link, None, Frame::Reply(address, self.rival)));
                     }
                     let cached = self.client_cache.get(&address).filter(|cached| **cached != number);
                     if let Some(cached) = cached.filter(|_| self.suppresses_arp) {
-                        replies.push((link, None, Frame::Rival(address, neighbour(*cached, link).mac)));
+                        replies.push((link, None, Frame::Reply(address, neighbour(*cached, link).mac)));
                     }
                     frames.push((link, None, Frame::Probe(id, address)));
                 }
                 OutgoingFrame::Probe(Some(mac)) => {
                     if gets_replies && service.has_rival && link == service.link && mac == self.rival {
-                        replies.push((link, None, Frame::Rival(address, mac)));
+                        replies.push((link, None, Frame::Reply(address, mac)));
                     }
                     frames.push((link, Some(self.processes_at(link, mac)), Frame::Probe(id, address)));
                 }
@@ -471,8 +488,8 @@ impl World {
             self.processes.remove(&id);
         }
         for heartbeat in output.heartbeats.into_iter().chain(final_heartbeat) {
-            if node.has_side_link {
-                frames.push((SIDE, None, Frame::Heartbeat(heartbeat.clone())));
+            if node.has_second_link {
+                frames.push((SECOND_LINK, None, Frame::Heartbeat(heartbeat.clone())));
             }
             frames.push((LAN, None, Frame::Heartbeat(heartbeat)));
         }
@@ -492,8 +509,8 @@ impl World {
             }
             for process in self.processes.values_mut() {
                 let node = &self.nodes[&process.node];
-                let is_on_link = if service.link == LAN { !node.lacks_uplink } else { node.has_side_link };
-                if is_on_link && !node.is_cut && !node.is_deaf {
+                let is_on_link = if service.link == LAN { !node.lacks_uplink } else { node.has_second_link };
+                if is_on_link && !node.is_isolated && !node.cannot_receive {
                     process.inbox.push((service.link, None, Frame::Request));
                 }
             }
@@ -528,7 +545,7 @@ impl World {
         self.run_checking(time, |_| {});
     }
 
-    /// Runs for a time in which a node must answer for each address at every moment.
+    /// Runs for a time, and asserts that at every moment some node answers for each address.
     pub(super) fn run_without_gap(&mut self, time: Millis) {
         self.run_checking(time, |world| {
             for address in world.services.keys() {
@@ -551,7 +568,7 @@ impl World {
 
     pub(super) fn is_connected(&self, node: u64) -> bool {
         let node = &self.nodes[&node];
-        !node.is_cut && !node.is_deaf && !node.is_mute && !node.lacks_uplink
+        !node.is_isolated && !node.cannot_receive && !node.cannot_send && !node.lacks_uplink
     }
 
     /// Whether an address has one holder, to which the clients send its traffic.

@@ -1,4 +1,7 @@
-//! Compares the cluster IPs of one Service with the IPAddresses and ServiceCIDRs, and plans the repairs. Pure.
+//! Compares the cluster IPs of one Service with the IPAddresses and ServiceCIDRs, and plans the repairs. This module does no I/O.
+//!
+//! A record is a cached IPAddress object. It names a Service as its parent, and is *leaked* if that Service does not use the address.
+//! A record is *managed* if kube-apiserver or our controllers created it, and *assumed* while our create request awaits its response.
 
 use std::net::IpAddr;
 
@@ -10,7 +13,7 @@ use super::plan::{AuditPlan, is_about_to_be_assigned, limits};
 use crate::allocation::desired::DesiredRecord;
 use crate::ledger::{CachedService, LedgerCache, Record, RecordKind};
 
-/// How long an IPAddress that an API server created may exist without its Service. Upstream allows the same time.
+/// An unused IPAddress from kube-apiserver counts as leaked only once it is this old. Upstream allows the same time.
 pub(super) const LEAK_GRACE: Seconds = 60;
 
 /// Audits the addresses of a Service. With `protect`, a finalizer keeps each IPAddress for as long as the Service has the address.
@@ -21,7 +24,7 @@ pub(super) fn audit_addresses(
     now: Seconds,
 ) -> AuditPlan {
     let mut plan = AuditPlan::default();
-    // A Service that is being deleted keeps its values until it is gone.
+    // A Service that is being deleted keeps its addresses until it is gone.
     if !cache.knows_addresses() || cache.service(key).is_some_and(CachedService::is_being_deleted) {
         return plan;
     }
@@ -33,8 +36,7 @@ pub(super) fn audit_addresses(
     plan
 }
 
-/// Whether a Service has exactly the addresses of the IPAddresses that name it, and all those addresses are in a range. That holds for
-/// nearly every Service.
+/// Whether the cluster IPs of a Service match its records exactly, and are all in a range. This is true of nearly every Service.
 fn is_consistent(cache: &LedgerCache, key: &ServiceKey) -> bool {
     let Some(service) = cache.service(key) else { return false };
     let addresses = service.addresses();
@@ -52,9 +54,10 @@ fn is_consistent(cache: &LedgerCache, key: &ServiceKey) -> bool {
 fn find_inconsistencies(cache: &LedgerCache, key: &ServiceKey, now: Seconds, plan: &mut AuditPlan) {
     let service = cache.service(key);
     let addresses = service.map(CachedService::addresses).unwrap_or_default();
-    let of_addresses = addresses.iter().filter_map(|ip| cache.record(RecordKind::Address, &ip.to_string()));
+    let records_of_own_addresses =
+        addresses.iter().filter_map(|ip| cache.record(RecordKind::Address, &ip.to_string()));
     let mut compared: Vec<AddressRecord> = Vec::new();
-    for record in of_addresses.chain(address_records_of(cache, key)) {
+    for record in records_of_own_addresses.chain(address_records_of(cache, key)) {
         let Some(address) = record.address() else { continue };
         let is_unused = !addresses.contains(&address);
         if compared.iter().any(|earlier| earlier.address == address)
@@ -62,15 +65,17 @@ fn find_inconsistencies(cache: &LedgerCache, key: &ServiceKey, now: Seconds, pla
         {
             continue;
         }
-        let grace_left = LEAK_GRACE - (now - record.created);
-        if is_unused && record.managed && grace_left > 0 {
-            // The grace period protects kube-apiserver's requests in flight. Those requests never depend on a record that we created, so a
-            // record of ours is released immediately. Such a record is left over if a slow update deletes an IPAddress, we recreate it as
-            // missing, and the update is then stored without the address.
+        let remaining_grace = LEAK_GRACE - (now - record.created);
+        if is_unused && record.managed && remaining_grace > 0 {
+            // The grace period protects kube-apiserver's requests in flight. Those requests never depend on an IPAddress from our
+            // controllers, so such an IPAddress is released immediately. Only our controllers set `parent_uid`.
+            //
+            // Example: a slow update of the Service deletes the IPAddress, and the audit recreates it. The update is then stored
+            // without the address, so the new IPAddress is unused.
             if record.parent_uid.is_some() && !record.is_assumed() && !record.is_being_deleted() {
                 plan.releases.push(record.clone());
             }
-            plan.recheck_after = Some(plan.recheck_after.unwrap_or(LEAK_GRACE).min(grace_left));
+            plan.recheck_after = Some(plan.recheck_after.unwrap_or(LEAK_GRACE).min(remaining_grace));
             continue;
         }
         let managed = record.managed && !record.is_being_deleted();

@@ -1,4 +1,6 @@
-//! The reason and message of a finding's Event, and the identity by which a finding is recognised again. Pure.
+//! Builds the reason and message of a finding's Event, and a key that identifies the finding across audits. This module does no I/O.
+//!
+//! A *finding* is an inconsistency that an audit has found in the allocation of a cluster IP or node port.
 
 use service_allocators::Finding;
 
@@ -12,9 +14,9 @@ pub(crate) fn reason(cache: &LedgerCache, finding: &Finding) -> &'static str {
     }
 }
 
-/// The message of a finding's Event. It describes the repair only if `repairs` is true, which means that the audit makes the repair.
-pub(crate) fn message(cache: &LedgerCache, finding: &Finding, repairs: bool) -> String {
-    let message = if repairs || finding.remedy().is_none() {
+/// The message of a finding's Event. It describes the repair only if the audit will make that repair.
+pub(crate) fn message(cache: &LedgerCache, finding: &Finding, will_repair: bool) -> String {
+    let message = if will_repair || finding.remedy().is_none() {
         finding.repair_message()
     } else {
         format!("{finding}; use --repair=safe to repair it")
@@ -24,7 +26,7 @@ pub(crate) fn message(cache: &LedgerCache, finding: &Finding, repairs: bool) -> 
             cache.service(service).and_then(|cached| cached.non_canonical_spelling(*address))
     {
         return format!(
-            "{message}. The Service writes it as {spelling:?}, so kube-apiserver keeps deleting its IPAddress; \
+            "{message}. The Service writes the address as {spelling:?}, so kube-apiserver keeps deleting the IPAddress; \
              recreate the Service with the canonical form {address}"
         );
     }

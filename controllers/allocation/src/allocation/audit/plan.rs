@@ -1,4 +1,5 @@
-//! The result of an audit, and the helpers that both audits use. Pure.
+//! The result of an audit, and the helpers that the address audit and the node port audit share.
+//! A record is an IPAddress or NodePort object. This module does no I/O.
 
 use std::net::IpAddr;
 
@@ -35,7 +36,7 @@ impl AuditPlan {
         !self.needs_confirmation() && self.add_finalizers.is_empty()
     }
 
-    /// Whether the objects must be read from the API server first. That applies to everything but adding a finalizer.
+    /// Whether a fresh read from the API server must confirm the plan. Only adding a finalizer needs no confirmation.
     pub(super) fn needs_confirmation(&self) -> bool {
         let has_repairs = !self.creates.is_empty() || !self.reclaims.is_empty() || !self.releases.is_empty();
         has_repairs || !self.findings.is_empty() || !self.remove_finalizers.is_empty()
@@ -56,15 +57,15 @@ pub(super) fn names(records: &[Record]) -> Vec<&str> {
     records.iter().map(|record| &*record.name).collect()
 }
 
-/// Whether the allocation controller created the record for a Service that is still pending. However old the record is, that
-/// controller may be about to assign the record's address or port to the Service.
+/// Whether the allocation controller created the record for a Service that still lacks a cluster IP or node port. The controller may be
+/// about to assign the record's address or port to the Service, even if the record is old.
 pub(super) fn is_about_to_be_assigned(service: Option<&CachedService>, record: &Record) -> bool {
     service.is_some_and(|service| {
         service.pending().is_some() && record.parent_uid.as_ref() == Some(&service.uid)
     })
 }
 
-/// The ranges in which values are valid, including ranges that are being deleted.
+/// The ranges in which cluster IPs and node ports are valid, including ranges that are being deleted.
 pub(super) fn limits(cache: &LedgerCache) -> Limits {
     let mut limits = Limits::of(cache.allocations());
     let prefixes =
@@ -75,8 +76,8 @@ pub(super) fn limits(cache: &LedgerCache) -> Limits {
         .values()
         .filter(|range| range.metadata.deletion_timestamp.is_some() && range.spec.role != Role::Excluded);
     let span = |range: &service_api::crds::NodePortRange| {
-        let end = |port: i32| u16::try_from(port).ok();
-        service_allocators::NodePortRange::new(end(range.spec.first_port)?, end(range.spec.last_port)?)
+        let to_u16 = |port: i32| u16::try_from(port).ok();
+        service_allocators::NodePortRange::new(to_u16(range.spec.first_port)?, to_u16(range.spec.last_port)?)
     };
     let PortRanges(ranges) = &mut limits.node_ports;
     ranges.extend(being_deleted.filter_map(span));

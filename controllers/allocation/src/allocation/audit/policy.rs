@@ -1,4 +1,6 @@
 //! Emits one Event for each persistent violation of a pool, a reservation or an excluded range.
+//!
+//! A *violation* means that a Service uses a cluster IP or node port that one of those rules forbids.
 
 use std::time::Duration;
 
@@ -22,7 +24,7 @@ type Schedule = Vec<(Violation, Option<Instant>)>;
 #[derive(Debug, Default)]
 pub(crate) struct PolicyAudit(Mutex<HashMap<ServiceKey, Schedule>>);
 
-/// The Service's violations that this controller reports: port violations for the node port audit, and all others for the address audit.
+/// Returns the violations that `controller` reports for a Service. The node port audit reports those of ports, the address audit the rest.
 fn violations(controller: Controller, cache: &LedgerCache, key: &ServiceKey) -> Vec<Violation> {
     let mut found = cache.violations_of(key, now());
     found.retain(|violation| (violation.value.kind() == Kind::Port) == (controller == Controller::NodePorts));
@@ -30,7 +32,7 @@ fn violations(controller: Controller, cache: &LedgerCache, key: &ServiceKey) -> 
 }
 
 impl PolicyAudit {
-    /// Forgets which Events were emitted.
+    /// Forgets all violations, so that their Events are emitted again.
     pub(crate) fn forget(&self) {
         self.0.lock().clear();
     }
@@ -51,12 +53,12 @@ impl PolicyAudit {
         let (found, uid) = ledger.with(|cache| {
             (violations(controller, cache, key), cache.service(key).map(|cached| cached.uid.clone()))
         });
-        let before = self.0.lock().remove(key).unwrap_or_default();
+        let previous_schedule = self.0.lock().remove(key).unwrap_or_default();
         let uid = uid.filter(|_| !found.is_empty())?;
         let (mut schedule, now) = (Schedule::new(), Instant::now());
         for violation in found {
             // The delay lets the watches of namespaces and pools catch up with the watch of Services.
-            let mut due = before
+            let mut due = previous_schedule
                 .iter()
                 .find(|(seen, _)| *seen == violation)
                 .map_or(Some(now + REPORT_DELAY), |(_, due)| *due);

@@ -1,4 +1,7 @@
-//! Compares the node ports of one Service with the NodePort objects and the ranges, and plans the repairs. Pure.
+//! Compares the node ports of one Service with the NodePort objects and the ranges, and plans the repairs. This module does no I/O.
+//!
+//! A record is a NodePort object. It names its parent, the Service that the port is allocated to. A record is *managed* if our
+//! controllers created it, and *assumed* while our create request awaits its response.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +47,8 @@ fn find_conflicts(cache: &LedgerCache, key: &ServiceKey, service: &CachedService
     let audit_port = |(port, _): &(u16, _)| audit(&claims_by_precedence(cache, key, *port), &[], &limits);
     let mut findings: Vec<Finding> = service.ports().iter().flat_map(audit_port).collect();
     findings.retain(|finding| finding.service() == Some(key));
-    // A NodePort that a user created may name a holder that is not an existing Service with this port. The audit above misses that.
+    // A NodePort that a user created may name any object as its parent. The audit above compares only existing Services that use the
+    // port, so it misses a conflict with any other parent.
     for (port, _) in service.ports().iter().filter(|(port, _)| cache.manual_port(*port, key).is_some()) {
         let holder = cache.allocations().ports.holders(*port).iter().find(|holder| holder.owner != *key);
         let finding = holder.map(|holder| Finding::PortOfAnother {
@@ -70,14 +74,16 @@ fn ensure_record(cache: &LedgerCache, desired: &DesiredRecord, plan: &mut AuditP
         plan.creates.push(desired.clone());
         return;
     };
-    let is_recreated = record.parent_uid.as_ref().is_some_and(|uid| *uid != desired.parent_uid);
-    if record.parent.as_ref() == Some(&desired.parent) && (is_recreated || record.port != desired.port) {
+    let is_service_recreated = record.parent_uid.as_ref().is_some_and(|uid| *uid != desired.parent_uid);
+    if record.parent.as_ref() == Some(&desired.parent)
+        && (is_service_recreated || record.port != desired.port)
+    {
         plan.reclaims.push((record.clone(), desired.clone()));
     }
 }
 
-/// The claims to one port by this Service and by the other Services that use the port, in order of precedence. The Service that holds the
-/// port's record comes first, then the other Services from oldest to newest.
+/// Builds the input of `audit`: one `Claim` for each Service that uses the port, including this Service. The parent of the port's record
+/// comes first, then the other Services from oldest to newest.
 fn claims_by_precedence(cache: &LedgerCache, key: &ServiceKey, port: u16) -> Vec<Claim> {
     let holders = cache.allocations().ports.holders(port).iter().map(|holder| &holder.owner);
     let keys: BTreeSet<&ServiceKey> = holders.chain([key]).collect();
@@ -95,8 +101,8 @@ fn claims_by_precedence(cache: &LedgerCache, key: &ServiceKey, port: u16) -> Vec
     services.into_iter().map(claim).collect()
 }
 
-/// Whether a NodePort that the Service needs for this port belongs to another object. With `PerProtocol`, one port can need several
-/// NodePorts.
+/// Whether another object owns a NodePort that the Service needs for this port. With `PortSharing::PerProtocol`, one port can
+/// need several NodePorts.
 fn is_recorded_for_another(
     cache: &LedgerCache,
     key: &ServiceKey,

@@ -1,5 +1,8 @@
 //! The reconciler of an audit: wait until a finding persists, confirm it with fresh reads, report it once, and repair it.
-//! A write that repairs no finding, such as recording a new node port, skips the wait.
+//! Routine writes, such as recording a new node port, skip the wait.
+//!
+//! A record is an IPAddress or NodePort object. A finding is an inconsistency, such as a missing record or a cluster IP outside every
+//! range. A violation is a breach of the rules of a ServicePool or NodePortRange.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,12 +37,12 @@ pub enum Repair {
     Off,
     /// Also emit Events.
     Report,
-    /// Also repair the findings whose repair cannot harm an existing object.
+    /// Also make the repairs that cannot harm an existing object.
     #[default]
     Safe,
 }
 
-/// One of the two audits.
+/// The address audit or the node port audit, depending on `controller`.
 pub(crate) struct Audit {
     pub(crate) controller: Controller,
     pub(crate) server: Server,
@@ -49,7 +52,7 @@ pub(crate) struct Audit {
     pub(crate) repair: Repair,
     /// Whether IPAddresses in use get a finalizer.
     pub(crate) protect: bool,
-    /// The findings of each Service, by their identity.
+    /// The findings of each Service, keyed by `messages::identity`.
     pub(crate) findings: Mutex<HashMap<ServiceKey, BTreeMap<String, TrackedFinding>>>,
 }
 
@@ -61,7 +64,7 @@ pub(crate) struct TrackedFinding {
     due: Instant,
     reported: bool,
     /// Whether its Event is about to expire and has to be emitted again.
-    repeat: bool,
+    needs_repeat: bool,
 }
 
 impl Reconciler for Audit {
@@ -76,10 +79,10 @@ impl Reconciler for Audit {
                 Ok(None)
             }
             Subject::One(service) => {
-                let violations = (self.repair != Repair::Off)
+                let next_policy_check = (self.repair != Repair::Off)
                     .then(|| self.policy.reconcile(attempt, &self.ledger, &service));
-                let findings = self.audit(attempt, &service).await?;
-                Ok(findings.into_iter().chain(violations.flatten()).min())
+                let next_audit = self.audit(attempt, &service).await?;
+                Ok(next_audit.into_iter().chain(next_policy_check.flatten()).min())
             }
         }
     }
@@ -90,7 +93,7 @@ impl Reconciler for Audit {
             .lock()
             .values_mut()
             .flat_map(BTreeMap::values_mut)
-            .for_each(|tracked| tracked.repeat = true);
+            .for_each(|tracked| tracked.needs_repeat = true);
         self.queues.enqueue_everything(self.controller, Urgency::Now, Event::Time);
     }
 }
@@ -168,7 +171,7 @@ impl Audit {
                 reason: messages::reason(cache, finding),
                 due: now + REPORT_DELAY,
                 reported: false,
-                repeat: false,
+                needs_repeat: false,
             };
             findings.iter().map(|finding| (messages::identity(finding), tracked(finding))).collect()
         });
@@ -184,14 +187,14 @@ impl Audit {
     /// Reads the records and then the Service, in the order in which an API server writes them. Returns whether the cache
     /// is now current for all of them.
     async fn confirm(&self, key: &ServiceKey, plan: &AuditPlan) -> Answer<bool> {
-        let of_findings = plan.findings.iter().filter_map(plan::record_of);
-        let of_releases = plan
+        let finding_records = plan.findings.iter().filter_map(plan::record_of);
+        let released_records = plan
             .releases
             .iter()
             .chain(&plan.remove_finalizers)
             .map(|record| (record.kind, record.name.to_string()));
         let mut is_current = true;
-        for (kind, name) in of_findings.chain(of_releases) {
+        for (kind, name) in finding_records.chain(released_records) {
             if kind == RecordKind::Address || self.ledger.with(|cache| cache.serves("nodeports")) {
                 is_current &= self.server.refresh_record(&self.ledger, kind, &name).await?.is_cache_current;
             }
@@ -208,10 +211,10 @@ impl Audit {
                 .get_mut(key)
                 .and_then(|service_findings| service_findings.get_mut(&messages::identity(finding)));
             let Some(tracked) = tracked else { continue };
-            if (!tracked.reported || tracked.repeat) && self.repair != Repair::Off {
+            if (!tracked.reported || tracked.needs_repeat) && self.repair != Repair::Off {
                 attempt.emit(event);
             }
-            (tracked.reported, tracked.repeat) = (true, false);
+            (tracked.reported, tracked.needs_repeat) = (true, false);
         }
     }
 
@@ -256,7 +259,7 @@ impl Audit {
             if self.server.release(attempt, record).await? {
                 self.ledger.with(|cache| {
                     cache.forget_record(record, now());
-                    cache.deleted_by_audit(record);
+                    cache.note_deletion_by_audit(record);
                 });
             }
         }
@@ -272,10 +275,10 @@ impl Audit {
 
 /// The UID of the object that gets the Event about a finding.
 fn uid_of(cache: &LedgerCache, finding: &Finding) -> Uid {
-    let of_service = finding.service().and_then(|key| cache.service(key)).map(|service| &service.uid);
-    let of_record = || {
+    let service_uid = finding.service().and_then(|key| cache.service(key)).map(|service| &service.uid);
+    let record_uid = || {
         let (kind, name) = plan::record_of(finding)?;
         Some(&cache.record(kind, &name)?.uid)
     };
-    of_service.or_else(of_record).cloned().unwrap_or(Uid::Absent)
+    service_uid.or_else(record_uid).cloned().unwrap_or(Uid::Absent)
 }

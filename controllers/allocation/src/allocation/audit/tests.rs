@@ -1,4 +1,5 @@
-//! Tests of the audits' plans and messages.
+//! Tests of the audits' plans and messages. A record is an IPAddress or NodePort object. A Service is pending while it lacks a cluster IP
+//! or node port that it needs.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -50,14 +51,15 @@ fn reasons(cache: &LedgerCache, plan: &AuditPlan) -> Vec<&'static str> {
     plan.findings.iter().map(|finding| reason(cache, finding)).collect()
 }
 
+/// `record` describes the IPAddress: the name of its parent, whether kube-apiserver manages it, and its age.
 #[rstest]
 #[case::consistent("10.96.0.5", Some(("a", true, 0)), &[])]
 #[case::created_by_a_user("10.96.0.5", Some(("a", false, 0)), &[])]
 #[case::missing("10.96.0.5", None, &["ClusterIPNotAllocated"])]
 #[case::held_by_another("10.96.0.5", Some(("z", true, 100)), &["ClusterIPAlreadyAllocated"])]
-#[case::outside("10.97.0.5", Some(("a", true, 0)), &["ClusterIPOutOfRange"])]
-#[case::network("10.96.0.0", Some(("a", true, 0)), &["ClusterIPOutOfRange"])]
-#[case::broadcast("10.96.0.255", Some(("a", true, 0)), &["ClusterIPOutOfRange"])]
+#[case::outside_the_range("10.97.0.5", Some(("a", true, 0)), &["ClusterIPOutOfRange"])]
+#[case::network_address("10.96.0.0", Some(("a", true, 0)), &["ClusterIPOutOfRange"])]
+#[case::broadcast_address("10.96.0.255", Some(("a", true, 0)), &["ClusterIPOutOfRange"])]
 #[case::not_an_address("ten", None, &["ClusterIPNotValid"])]
 fn audit_addresses_compares_a_service_with_its_record(
     #[case] ip: &str,
@@ -94,7 +96,7 @@ fn message_names_a_non_canonical_spelling(#[case] ip: &str, #[case] is_named: bo
     });
 }
 
-/// Upstream reports a false alarm here (kubernetes/kubernetes#92928).
+/// Upstream wrongly reports a finding for such a Service (kubernetes/kubernetes#92928).
 #[test]
 fn audits_skip_a_service_that_is_being_deleted() {
     ledger().with(|cache| {
@@ -108,11 +110,11 @@ fn audits_skip_a_service_that_is_being_deleted() {
 }
 
 #[rstest]
-#[case::young("gone", true, LEAK_GRACE - 20, &[], Some(20))]
-#[case::old("gone", true, LEAK_GRACE, &["IPAddressNotAllocated"], None)]
+#[case::within_the_grace_period("gone", true, LEAK_GRACE - 20, &[], Some(20))]
+#[case::after_the_grace_period("gone", true, LEAK_GRACE, &["IPAddressNotAllocated"], None)]
 #[case::created_by_a_user("gone", false, LEAK_GRACE, &[], None)]
 #[case::update_in_flight("a", true, LEAK_GRACE - 20, &[], Some(20))]
-#[case::wrong("a", true, LEAK_GRACE, &["IPAddressWrongReference"], None)]
+#[case::parent_lacks_the_address("a", true, LEAK_GRACE, &["IPAddressWrongReference"], None)]
 fn audit_addresses_releases_an_unused_record_after_the_grace_period(
     #[case] parent: &str,
     #[case] managed: bool,
@@ -178,6 +180,7 @@ fn audit_addresses_keeps_the_old_record_of_a_pending_service(
     });
 }
 
+/// `changes` is the number of finalizers to add, and the number to remove.
 #[rstest]
 #[case::added(true, false, false, true, (1, 0))]
 #[case::already_present(true, true, false, true, (0, 0))]
@@ -201,6 +204,7 @@ fn audit_addresses_keeps_a_finalizer_on_addresses_in_use(
         }
         add_address(cache, "10.96.0.5", "a", true, 0);
         let mut record = cache.record(RecordKind::Address, "10.96.0.5").unwrap().clone();
+        // `guarded` means that the record has the finalizer, and `going` that it is being deleted.
         (record.guarded, record.going, record.version) = (has_finalizer, is_being_deleted, 9);
         cache.set_record(record, NOW);
         let plan = audit_addresses(cache, &key("a"), protect, NOW);
@@ -215,8 +219,8 @@ fn audit_node_ports_prefers_the_older_of_two_services() {
                 "ports": [{"port": 80, "nodePort": 30005}]});
         add_service(cache, "a", &json!({"creationTimestamp": "2026-01-02T00:00:00Z"}), &spec);
         add_service(cache, "b", &json!({"creationTimestamp": "2026-01-01T00:00:00Z"}), &spec);
-        let (a, b) = (audit_node_ports(cache, &key("a")), audit_node_ports(cache, &key("b")));
-        assert_eq!((reasons(cache, &a), reasons(cache, &b)), (vec!["PortAlreadyAllocated"], vec![]));
+        let (newer, older) = (audit_node_ports(cache, &key("a")), audit_node_ports(cache, &key("b")));
+        assert_eq!((reasons(cache, &newer), reasons(cache, &older)), (vec!["PortAlreadyAllocated"], vec![]));
         let outside = json!({"type": "NodePort", "clusterIP": "10.96.0.6", "clusterIPs": ["10.96.0.6"],
                 "ports": [{"port": 80, "nodePort": 32000}]});
         add_service(cache, "c", &json!({}), &outside);

@@ -1,4 +1,4 @@
-//! Decides the finalizer and the status of a NodePortRange. Pure.
+//! Decides the finalizer and the status of a NodePortRange. This module does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -13,23 +13,23 @@ use service_api::crds::{BandFill, Fill, NodePortRange, NodePortRangeStatus, Role
 
 use crate::ledger::LedgerCache;
 
-/// The maximum number of Services that a condition's message names.
+/// The message of a condition names at most this many Services.
 const MAX_NAMED_SERVICES: usize = 3;
 const COMPLIANT: &str = "Compliant";
 /// The reason of the Ready condition of a range that is being deleted.
 pub(crate) const TERMINATING: &str = "Terminating";
 
-/// The writes for a NodePortRange or a ServicePool.
+/// The patches and the Event that a reconcile decided on for a NodePortRange or a ServicePool.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct RangeDecision {
-    pub(crate) finalizers: Option<Write>,
-    pub(crate) status: Option<Write>,
+    pub(crate) finalizers: Option<PlannedPatch>,
+    pub(crate) status: Option<PlannedPatch>,
     /// The reason and message of a warning Event, which is emitted once the status is stored.
     pub(crate) event: Option<(&'static str, String)>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Write {
+pub(crate) struct PlannedPatch {
     /// A merge patch.
     pub(crate) patch: Value,
     /// The change for the log, such as `Ready is true (InUse), 3 of 2768 ports used`.
@@ -39,11 +39,14 @@ pub(crate) struct Write {
 /// Decides the finalizer, the status and the Event of one range.
 pub(crate) fn decide(cache: &LedgerCache, range: &NodePortRange, now: Timestamp) -> RangeDecision {
     let is_being_deleted = range.metadata.deletion_timestamp.is_some();
-    // Inside kube-apiserver's range every port stays valid without this object. A finalizer would only block an uninstall.
-    let needs_finalizer =
-        cache.allocations().ports.limit().is_none() && !is_default_range_within_flag(cache, range);
-    let blockers = if is_being_deleted && needs_finalizer { blockers(cache, range) } else { Vec::new() };
-    if is_being_deleted && blockers.is_empty() {
+    // If the ports stay valid without this object, a finalizer protects nothing and merely blocks an uninstall. There are two such cases:
+    // * kube-apiserver limits all ports to `--service-node-port-range`.
+    // * This is the default range, and it lies within `--service-node-port-range`.
+    let needs_finalizer = cache.allocations().ports.limit().is_none()
+        && !is_default_range_within_configured_ports(cache, range);
+    let blocking_ports =
+        if is_being_deleted && needs_finalizer { blocking_ports(cache, range) } else { Vec::new() };
+    if is_being_deleted && blocking_ports.is_empty() {
         return RangeDecision {
             finalizers: set_finalizer(&range.metadata, false),
             ..RangeDecision::default()
@@ -51,7 +54,7 @@ pub(crate) fn decide(cache: &LedgerCache, range: &NodePortRange, now: Timestamp)
     }
     let before = range.status.clone().unwrap_or_default();
     let ready =
-        if is_being_deleted { terminating_condition(&blockers) } else { ready_condition(cache, range) };
+        if is_being_deleted { terminating_condition(&blocking_ports) } else { ready_condition(cache, range) };
     let ports = if is_being_deleted { before.ports } else { band_usage(cache, range) };
     let event = event_for(range, &before, &ready, ports);
     let summary = status_summary(&ready, ports);
@@ -60,7 +63,7 @@ pub(crate) fn decide(cache: &LedgerCache, range: &NodePortRange, now: Timestamp)
     RangeDecision {
         // The API server accepts no new finalizer on an object that is being deleted.
         finalizers: set_finalizer(&range.metadata, needs_finalizer).filter(|_| !is_being_deleted),
-        status: differs.then(|| Write { patch: json!({"status": status}), summary }),
+        status: differs.then(|| PlannedPatch { patch: json!({"status": status}), summary }),
         event,
     }
 }
@@ -108,8 +111,8 @@ fn conditions(
 
 /// Whether this is the default range, and all its ports are within `--service-node-port-range`. That flag applies when there is no default
 /// range.
-fn is_default_range_within_flag(cache: &LedgerCache, range: &NodePortRange) -> bool {
-    range.metadata.name.as_deref() == Some(DEFAULT_RANGE) && is_within(range, cache.flag_ports())
+fn is_default_range_within_configured_ports(cache: &LedgerCache, range: &NodePortRange) -> bool {
+    range.metadata.name.as_deref() == Some(DEFAULT_RANGE) && is_within(range, cache.configured_ports())
 }
 
 fn is_within(range: &NodePortRange, ports: service_allocators::NodePortRange) -> bool {
@@ -152,7 +155,7 @@ fn status_summary(wanted: &WantedCondition, ports: Option<BandFill>) -> String {
 }
 
 /// The write that adds or removes our finalizer, or `None` if no change is needed.
-fn set_finalizer(meta: &ObjectMeta, is_wanted: bool) -> Option<Write> {
+fn set_finalizer(meta: &ObjectMeta, is_wanted: bool) -> Option<PlannedPatch> {
     let mut finalizers = meta.finalizers.clone().unwrap_or_default();
     if finalizers.iter().any(|name| name == FINALIZER) == is_wanted {
         return None;
@@ -160,7 +163,7 @@ fn set_finalizer(meta: &ObjectMeta, is_wanted: bool) -> Option<Write> {
     finalizers.retain(|name| name != FINALIZER);
     finalizers.extend(is_wanted.then(|| FINALIZER.to_owned()));
     let summary = if is_wanted { "add the finalizer" } else { "remove the finalizer" };
-    Some(Write { patch: json!({"metadata": {"finalizers": finalizers}}), summary: summary.to_owned() })
+    Some(PlannedPatch { patch: json!({"metadata": {"finalizers": finalizers}}), summary: summary.to_owned() })
 }
 
 /// The wanted state of a condition.
@@ -188,9 +191,9 @@ pub(crate) fn with_condition(
 ) -> Vec<Condition> {
     let mut conditions = before.to_vec();
     let status = if wanted.is_true { "True" } else { "False" };
-    let at = conditions.iter().position(|condition| condition.type_ == wanted.kind);
-    let since = at.map(|at| &conditions[at]).filter(|old| old.status == status);
-    let since = since.map_or_else(
+    let position = conditions.iter().position(|condition| condition.type_ == wanted.kind);
+    let unchanged = position.map(|index| &conditions[index]).filter(|old| old.status == status);
+    let last_transition_time = unchanged.map_or_else(
         || Time(Timestamp::from_second(now.as_second()).unwrap_or(now)),
         |old| old.last_transition_time.clone(),
     );
@@ -199,11 +202,11 @@ pub(crate) fn with_condition(
         status: status.to_owned(),
         reason: wanted.reason,
         message: wanted.message,
-        last_transition_time: since,
+        last_transition_time,
         observed_generation: generation,
     };
-    match at {
-        Some(at) => conditions[at] = condition,
+    match position {
+        Some(index) => conditions[index] = condition,
         None => conditions.push(condition),
     }
     conditions
@@ -254,7 +257,7 @@ fn ready_condition(cache: &LedgerCache, range: &NodePortRange) -> WantedConditio
         && !is_within(range, limit)
     {
         let message = format!(
-            "the API server accepts only node ports {limit}; recreate this range within them, or change --service-node-port-range \
+            "the API server accepts only node ports {limit}; recreate this range within those ports, or change --service-node-port-range \
              on the API server, the ledger and the webhook"
         );
         return WantedCondition {
@@ -267,15 +270,15 @@ fn ready_condition(cache: &LedgerCache, range: &NodePortRange) -> WantedConditio
     WantedCondition { kind: "Ready", is_true: true, reason: "InUse".to_owned(), message }
 }
 
-/// The allocated ports of a range that no other range contains, each with its Service.
-fn blockers(cache: &LedgerCache, range: &NodePortRange) -> Vec<(u16, String)> {
+/// The allocated ports that lie in this range and in no other, each with its Service.
+fn blocking_ports(cache: &LedgerCache, range: &NodePortRange) -> Vec<(u16, String)> {
     if range.spec.role == Role::Excluded {
         return Vec::new();
     }
     let name = range.metadata.name.as_deref().unwrap_or_default();
     let is_in_another_range = |port: u16| {
         // Without the default range, `--service-node-port-range` applies.
-        (name == DEFAULT_RANGE && cache.flag_ports().contains(port))
+        (name == DEFAULT_RANGE && cache.configured_ports().contains(port))
             || cache.port_ranges().iter().any(|(other, object)| {
                 other != name
                     && object.metadata.deletion_timestamp.is_none()
@@ -290,19 +293,19 @@ fn blockers(cache: &LedgerCache, range: &NodePortRange) -> Vec<(u16, String)> {
 }
 
 /// The Ready condition of a range whose deletion is blocked by these ports.
-fn terminating_condition(blockers: &[(u16, String)]) -> WantedCondition {
-    let owners: BTreeSet<&str> = blockers.iter().map(|(_, owner)| owner.as_str()).collect();
+fn terminating_condition(blocking_ports: &[(u16, String)]) -> WantedCondition {
+    let owners: BTreeSet<&str> = blocking_ports.iter().map(|(_, owner)| owner.as_str()).collect();
     let named: Vec<&str> = owners.iter().copied().take(MAX_NAMED_SERVICES).collect();
     let more = match owners.len().saturating_sub(MAX_NAMED_SERVICES) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    let first = blockers.first().map(|(port, _)| *port).unwrap_or_default();
-    let ports = if blockers.len() == 1 { "node port is" } else { "node ports are" };
+    let first = blocking_ports.first().map(|(port, _)| *port).unwrap_or_default();
+    let ports = if blocking_ports.len() == 1 { "node port is" } else { "node ports are" };
     let message = format!(
         "{} {ports} still allocated, starting with {first}, to {}{more}; delete those Services or create another \
          NodePortRange that contains their ports",
-        blockers.len(),
+        blocking_ports.len(),
         named.join(", ")
     );
     WantedCondition { kind: "Ready", is_true: false, reason: TERMINATING.to_owned(), message }
@@ -315,13 +318,13 @@ fn is_full(ports: Option<BandFill>) -> bool {
 fn full_message(range: &NodePortRange, ports: Option<BandFill>) -> String {
     let used = ports.map(|ports| ports.upper.used.saturating_add(ports.lower.used)).unwrap_or_default();
     format!(
-        "Port range {}-{} is full: all of its {used} ports are allocated; create another NodePortRange to create new Services (a \
-         kube-apiserver is limited to its --service-node-port-range)",
+        "Port range {}-{} is full: all of its {used} ports are allocated; create another NodePortRange to make room for new \
+         Services (kube-apiserver accepts only ports within its --service-node-port-range)",
         range.spec.first_port, range.spec.last_port
     )
 }
 
-/// The used and free ports in each band of a range.
+/// The used and free ports in the lower and upper band of a range. Dynamic allocation prefers the upper band.
 fn band_usage(cache: &LedgerCache, range: &NodePortRange) -> Option<BandFill> {
     let [lower, upper] = cache.allocations().ports.fill(range.metadata.name.as_deref()?)?;
     Some(BandFill { lower: Fill::of(lower.0, lower.1), upper: Fill::of(upper.0, upper.1) })

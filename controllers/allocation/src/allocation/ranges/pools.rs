@@ -1,4 +1,7 @@
-//! Decides the status of a ServicePool. Pure.
+//! Decides the status of a ServicePool. This module does no I/O.
+//!
+//! A *value* is a cluster IP or a node port. A *cool-down* is the time for which a pool withholds a released value before it allocates the
+//! value again.
 
 use std::collections::BTreeMap;
 
@@ -10,19 +13,19 @@ use service_api::crds::cooling::{self, CoolingPort};
 use service_api::crds::servicepool::{MAX_COOLING, User};
 use service_api::crds::{BandFill, Fill, ServicePool, ServicePoolStatus};
 
-use super::plan::{RangeDecision, WantedCondition, Write, compliance, with_condition};
+use super::plan::{PlannedPatch, RangeDecision, WantedCondition, compliance, with_condition};
 use crate::ledger::LedgerCache;
 use crate::report::words::few;
 
-/// How many of the namespaces that use the most values are named in a pool's status and Events.
+/// A pool's status and Events name the namespaces that use the most values. This is the maximum number of those namespaces.
 const MAX_NAMED_USERS: usize = 5;
 /// The condition that reports how full a pool is.
 const FILLING: &str = "Filling";
 
 type Usage = BTreeMap<Kind, Availability>;
 
-/// When the status of a pool may next change without any event. That is when one of its reservations or cool-downs ends, or when a
-/// violation of any pool expires.
+/// Returns the next time at which a pool's status may change by itself. This happens when one of the pool's reservations or cool-downs
+/// ends, or when a violation of any pool's rules expires.
 pub(crate) fn next_change(cache: &LedgerCache, name: &str, now: Seconds) -> Option<Seconds> {
     let usage = cache.pool_state().availability(name, cache.allocations(), now);
     let releases = usage.into_values().filter_map(|values| values.withheld.first_available);
@@ -34,18 +37,18 @@ pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) ->
     let name = pool.metadata.name.as_deref().unwrap_or_default();
     let usage = cache.pool_state().availability(name, cache.allocations(), now.as_second());
     let before = pool.status.clone().unwrap_or_default();
-    let ready = ready(cache, name, &usage);
+    let ready = ready_condition(cache, name, &usage);
     let users = |kind| cache.largest_users(name, kind, MAX_NAMED_USERS).map(user).collect::<Vec<User>>();
-    let filling = filling(&usage, level_in(&before.conditions));
+    let fullness = fullness(&usage, recorded_usage_level(&before.conditions));
     let generation = pool.metadata.generation;
-    let has_risen = filling.level > level_in(&before.conditions);
+    let has_risen = fullness.level > recorded_usage_level(&before.conditions);
     let event =
-        has_risen.then(|| (filling.level.reason(), fill_message(&filling.text, &users(filling.kind))));
+        has_risen.then(|| (fullness.level.reason(), usage_message(&fullness.text, &users(fullness.kind))));
     let filling_condition = WantedCondition {
         kind: FILLING,
-        is_true: filling.level != Level::Normal,
-        reason: filling.level.reason().to_owned(),
-        message: filling.text,
+        is_true: fullness.level != Level::Normal,
+        reason: fullness.level.reason().to_owned(),
+        message: fullness.text,
     };
     let used = if filling_condition.message.is_empty() {
         String::new()
@@ -55,10 +58,10 @@ pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) ->
     let summary = format!("{}{used}", ready.summary());
     let conditions = with_condition(&before.conditions, ready, generation, now);
     let conditions = with_condition(&conditions, filling_condition, generation, now);
-    let fill = |kind| usage.get(&kind).map(band_fill);
+    let fill = |kind| usage.get(&kind).map(band_usage);
     let mut status = ServicePoolStatus {
         observed_generation: generation,
-        conditions: with_condition(&conditions, compliant(cache, name), generation, now),
+        conditions: with_condition(&conditions, compliant_condition(cache, name), generation, now),
         v4: fill(Kind::V4),
         v6: fill(Kind::V6),
         node_ports: fill(Kind::Port),
@@ -66,20 +69,21 @@ pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) ->
         cooling_down: Vec::new(),
     };
     let cooling = cache.pool_state().cooling_down(name, now.as_second(), MAX_COOLING);
-    // The expiry of a cool-down needs no write of its own, because readers can compute it from the time in the status.
-    let is_new = cooling.iter().any(|value| !before.cooling_down.contains(value));
-    status.cooling_down.clone_from(if is_new { &cooling } else { &before.cooling_down });
+    // The status lists the end time of each cool-down, so the expiry of a cool-down needs no write.
+    // The comparison therefore ignores the list of cool-downs, unless a new cool-down has begun.
+    let has_new_cool_down = cooling.iter().any(|value| !before.cooling_down.contains(value));
+    status.cooling_down.clone_from(if has_new_cool_down { &cooling } else { &before.cooling_down });
     let differs = pool.status.as_ref() != Some(&status);
     status.cooling_down = cooling;
     let status = differs.then(|| {
         let ports = cache.pool_state().cooling_ports(name, now.as_second(), MAX_COOLING);
-        Write { patch: status_patch(&status, &ports), summary }
+        PlannedPatch { patch: status_patch(&status, &ports), summary }
     });
     RangeDecision { finalizers: None, status, event }
 }
 
 /// A pool is ready if it has usable values of every kind that it lists.
-fn ready(cache: &LedgerCache, name: &str, usage: &Usage) -> WantedCondition {
+fn ready_condition(cache: &LedgerCache, name: &str, usage: &Usage) -> WantedCondition {
     let faults = cache.pool_state().faults().iter().filter(|fault| fault.pool == name);
     let faults: Vec<&str> = faults.map(|fault| fault.text.as_str()).collect();
     let empty = usage.iter().find(|(_, values)| values.total_size() == 0);
@@ -95,7 +99,7 @@ fn ready(cache: &LedgerCache, name: &str, usage: &Usage) -> WantedCondition {
 }
 
 /// Whether every stored Service follows the pool's rules.
-fn compliant(cache: &LedgerCache, name: &str) -> WantedCondition {
+fn compliant_condition(cache: &LedgerCache, name: &str) -> WantedCondition {
     let mut found: Vec<_> =
         cache.violations().filter(|(_, violation)| violation.pool() == Some(name)).collect();
     found.sort_by_key(|(_, violation)| violation.is_fallback());
@@ -105,12 +109,12 @@ fn compliant(cache: &LedgerCache, name: &str) -> WantedCondition {
 /// The end of the Ready message, which names the parts of a pool that are outside all ranges.
 fn outside_ranges_suffix(cache: &LedgerCache, name: &str) -> String {
     let all = cache.pool_state().outside(cache.allocations());
-    let of_this_pool: Vec<String> =
+    let outside_parts: Vec<String> =
         all.into_iter().filter(|fault| fault.pool == name).map(|fault| fault.text).collect();
-    if of_this_pool.is_empty() { String::new() } else { format!("; {}", few(of_this_pool.into_iter())) }
+    if outside_parts.is_empty() { String::new() } else { format!("; {}", few(outside_parts.into_iter())) }
 }
 
-/// The merge patch that replaces a status, and so removes the fields that the new status omits.
+/// The merge patch that replaces the whole status. It removes the fields that the new status omits.
 fn status_patch(status: &ServicePoolStatus, ports: &[CoolingPort]) -> serde_json::Value {
     let mut patch = json!({"status": status});
     for field in ["ipv4", "ipv6", "nodePorts", "largestUsers", "coolingDown"] {
@@ -123,19 +127,19 @@ fn status_patch(status: &ServicePoolStatus, ports: &[CoolingPort]) -> serde_json
     patch
 }
 
-fn band_fill(values: &Availability) -> BandFill {
+fn band_usage(values: &Availability) -> BandFill {
     let [lower, upper] = [0, 1].map(|band| Fill::of(values.used[band], values.free[band]));
     BandFill { lower, upper }
 }
 
-/// The level of usage that a pool's `Filling` condition records.
-pub(crate) fn level_in(conditions: &[Condition]) -> Level {
+/// Reads the level of usage from a pool's `Filling` condition.
+pub(crate) fn recorded_usage_level(conditions: &[Condition]) -> Level {
     let filling = conditions.iter().find(|condition| condition.type_ == FILLING);
-    filling.map(|condition| level_named(&condition.reason)).unwrap_or_default()
+    filling.map(|condition| usage_level_of_reason(&condition.reason)).unwrap_or_default()
 }
 
 /// The level of usage that this reason of the `Filling` condition stands for.
-pub(crate) fn level_named(reason: &str) -> Level {
+pub(crate) fn usage_level_of_reason(reason: &str) -> Level {
     [Level::Eighty, Level::Ninety, Level::Full]
         .into_iter()
         .find(|level| level.reason() == reason)
@@ -144,28 +148,28 @@ pub(crate) fn level_named(reason: &str) -> Level {
 
 /// How full a pool is, measured by its fullest kind of value (IPv4 addresses, IPv6 addresses or node ports).
 #[derive(Debug, Default)]
-struct Filling {
+struct Fullness {
     level: Level,
     kind: Option<Kind>,
     text: String,
 }
 
-/// Finds the pool's fullest kind of value. `before` is the level of usage that the pool's status records.
-fn filling(usage: &Usage, before: Level) -> Filling {
+/// Finds the pool's fullest kind of value. `before` is the level of usage in the pool's current status.
+fn fullness(usage: &Usage, before: Level) -> Fullness {
     let levels = usage.iter().filter(|(_, values)| values.total_size() > 0).map(|(kind, values)| {
         let (used, withheld) = (values.total_used(), values.withheld);
         let withheld_suffix =
             if withheld.count() == 0 { String::new() } else { format!(", with {withheld}") };
-        Filling {
+        Fullness {
             level: before.next(used + withheld.count(), values.total_free()),
             kind: Some(*kind),
             text: format!("{used} of {} {} are used{withheld_suffix}", values.total_size(), kind.noun()),
         }
     });
-    levels.max_by_key(|filling| filling.level).unwrap_or_default()
+    levels.max_by_key(|fullness| fullness.level).unwrap_or_default()
 }
 
-fn fill_message(fill: &str, users: &[User]) -> String {
+fn usage_message(fill: &str, users: &[User]) -> String {
     let users: Vec<String> =
         users.iter().map(|user| format!("{} ({})", user.namespace, user.values)).collect();
     if users.is_empty() { fill.to_owned() } else { format!("{fill}; largest users: {}", users.join(", ")) }
@@ -205,17 +209,17 @@ mod tests {
             cache.set_cidr(&serde_json::from_value(cidr).unwrap());
             cache.set_pool(pool.clone());
             for number in 0..12 {
-                let namespace = if number < 8 { "addresses" } else { "ports" };
+                let namespace = if number < 8 { "address-users" } else { "port-users" };
                 cache.set_service(&service(namespace, number), 0);
             }
             cache.count_users();
             let decision = decide(cache, &pool, Timestamp::UNIX_EPOCH);
             let status = decision.status.unwrap().patch;
             let largest = &status["status"]["largestUsers"];
-            assert_eq!(largest[0], json!({"namespace": "addresses", "values": 8}), "{status}");
+            assert_eq!(largest[0], json!({"namespace": "address-users", "values": 8}), "{status}");
             decision.event
         });
-        let text = "4 of 5 node ports are used; largest users: ports (4)".to_owned();
+        let text = "4 of 5 node ports are used; largest users: port-users (4)".to_owned();
         assert_eq!(event, Some(("EightyPercentUsed", text)));
     }
 }

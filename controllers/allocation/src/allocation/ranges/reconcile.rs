@@ -11,12 +11,12 @@ use service_controllers_runtime::reconcile::{Attempt, Outcome, Patcher, Reconcil
 use service_controllers_runtime::report::note::ObjectEvent;
 use service_controllers_runtime::report::trigger::Event;
 
-use super::plan::{self, RangeDecision, Write};
+use super::plan::{self, PlannedPatch, RangeDecision};
 use super::pools;
 use crate::allocation::work::{Queues, Subject};
 use crate::ledger::Ledger;
 
-/// The longest wait for a violation, a reservation or a cool-down to end.
+/// A pool is reconciled again when its status is due to change, for example when a reservation expires. The wait is at most this long.
 const LONGEST_WAIT: Duration = Duration::from_hours(24);
 
 /// The reconciler of either node-port-range-controller or service-pool-controller, depending on `controller`.
@@ -61,7 +61,7 @@ impl RangeController {
         }
     }
 
-    /// Updates the status of a pool. Returns how long it will be until that status may change without any event.
+    /// Updates the status of a pool. Returns the time until the status may change by itself, for example because a reservation expires.
     async fn reconcile_pool(&self, attempt: &Attempt, name: &str) -> Outcome {
         let now = Timestamp::now();
         let planned = self.ledger.with(|cache| {
@@ -98,11 +98,11 @@ impl RangeController {
         object: &K,
         decision: RangeDecision,
     ) -> Answer<()> {
-        if let Some(Write { patch, summary }) = decision.finalizers {
+        if let Some(PlannedPatch { patch, summary }) = decision.finalizers {
             attempt.decided(|| summary);
             return self.patcher.merge(attempt, (resource, object), None, patch).await.map(drop);
         }
-        let Some(Write { patch, summary }) = decision.status else { return Ok(()) };
+        let Some(PlannedPatch { patch, summary }) = decision.status else { return Ok(()) };
         attempt.decided(|| summary);
         let is_stored = self.patcher.merge(attempt, (resource, object), Some("status"), patch).await?;
         if let Some((reason, message)) = decision.event.filter(|_| is_stored) {

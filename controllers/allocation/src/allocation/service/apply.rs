@@ -1,5 +1,8 @@
 //! Sends the writes of a plan: create and reclaim the records, patch the Service, and release the unused records.
 //!
+//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated. To *reclaim* a
+//! record is to patch it so that it stays with this Service.
+//!
 //! Each response is applied to the cache, so the next plan sees it even before the watch delivers it.
 
 use std::time::Duration;
@@ -17,7 +20,8 @@ use crate::allocation::work::service_warning;
 use crate::allocation::writes::{Server, now};
 use crate::ledger::{Ledger, Record};
 
-/// Our own reclaim causes a watch event. Without this pause, that event would retry a failed reconcile without any backoff.
+/// The pause after a reconcile that reclaimed a record and then failed. The reclaim causes a watch event, which would otherwise retry the
+/// reconcile without any backoff.
 const PAUSE_AFTER_RECLAIM: Duration = Duration::from_secs(1);
 
 /// How far a plan was applied.
@@ -99,8 +103,8 @@ impl Writer<'_> {
         allocated
     }
 
-    /// Stores the planned records, and patches the Service only if those writes succeed. A requested value whose record belongs
-    /// to another Service has no planned write, so it does not block the patch.
+    /// Stores the planned records, and patches the Service only if those writes succeed. If the Service requests a value that
+    /// another Service holds, the plan has no write for that value, and the patch is still sent.
     async fn allocate<'p>(self, plan: &'p Plan, stored: &mut StoredWrites<'p>) -> Answer<Applied> {
         // The records are independent of each other, so they are created concurrently.
         let results = join_all(plan.creates.iter().map(|desired| self.create(desired))).await;
@@ -123,8 +127,8 @@ impl Writer<'_> {
 
     /// Creates a record. If its name is taken or the response is lost, reads the record to learn who holds the value.
     ///
-    /// A record that already belongs to this Service counts as created, and is not reclaimed. If another replica that still acts as the
-    /// leader is deleting the record at that moment, that deletion enqueues the Service, and the next reconcile creates the record again.
+    /// A record that already belongs to this Service counts as created, and is not reclaimed. A former leader may be deleting the record at
+    /// that moment. This is safe, because the deletion enqueues the Service and the next reconcile creates the record again.
     async fn create(self, desired: &DesiredRecord) -> Answer<Applied> {
         match self.server.create(self.attempt, desired).await {
             Ok(record) => {
@@ -137,7 +141,7 @@ impl Writer<'_> {
                 let found =
                     self.server.refresh_record(self.ledger, desired.kind, &desired.name).await?.record;
                 match error {
-                    _ if found.is_some_and(|record| desired.has_parent_of(&record)) => {
+                    _ if found.is_some_and(|record| desired.has_same_parent_as(&record)) => {
                         Ok(Applied::Completely)
                     }
                     RequestError::Exists(_) => Ok(Applied::UntilConflict),
@@ -153,7 +157,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Reclaims a record. If the record has changed on the server, or its create got no response, this reads it again instead.
+    /// Reclaims a record. If the record has changed on the server, or its create request got no response (`is_assumed`), this only
+    /// refreshes the cached copy.
     async fn reclaim(self, record: &Record, desired: &DesiredRecord) -> Answer<Applied> {
         if !record.is_assumed() {
             match self.server.reclaim(self.attempt, record, desired).await {
@@ -184,7 +189,7 @@ impl Writer<'_> {
                 | RequestError::Rejected { code: 422, .. }),
             ) => {
                 self.server.refresh_service(self.ledger, self.key).await?;
-                // If nothing has changed, the same plan would fail again. That happens if the server rejects the values, or if it
+                // If nothing has changed, the same plan would fail again. That happens if the server rejects the values, or if etcd
                 // was restored to a version older than the cache.
                 if self.is_outdated(plan) { Ok(Applied::UntilConflict) } else { rejection_or_error(error) }
             }
@@ -200,7 +205,7 @@ impl Writer<'_> {
         })
     }
 
-    /// Whether the Service that a record was created for has been deleted. This asks the API server, because a Service that is missing
+    /// Whether the record's parent Service has been deleted. This asks the API server, because a Service that is missing
     /// from the cache may just be new.
     async fn confirm_parent_is_deleted(self, record: &Record) -> Answer<bool> {
         let service = self.server.service(self.key).await?;
@@ -214,8 +219,8 @@ impl Writer<'_> {
 
     /// Deletes a record. Returns whether that made its value free.
     async fn release(self, record: &Record) -> Answer<bool> {
-        // The preconditions of a delete need the UID and the version. A record whose create got no response (an assumed record) has
-        // neither.
+        // The preconditions of a delete need the UID and the version. An assumed record has neither, because its create request got
+        // no response.
         let stored = if record.is_assumed() {
             let found = self.server.record(record.kind, &record.name).await?;
             found.filter(|found| found.parent_uid == record.parent_uid)

@@ -1,7 +1,11 @@
-//! Chooses the values that a pending Service needs. Pure.
+//! Chooses the values that a pending Service needs. This module does no I/O.
 //!
-//! A value that already has a record for the Service is reused, as after a crash between the two writes. The other values come from the
-//! planner of `service-allocators`, which applies the pools and takes the upper band of a range first.
+//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated. A Service is
+//! *pending* while it lacks a value that it needs.
+//!
+//! A value that already has a record for the Service is reused. Such a record exists after a crash between creating the record and
+//! patching the Service. The other values come from the planner of `service-allocators`, which applies the ServicePools and prefers the
+//! upper band of a range.
 
 use std::net::IpAddr;
 
@@ -19,8 +23,8 @@ use crate::text::Uid;
 
 /// Returns the Service with its cluster IPs, node ports and health check node port. It gets all of them or none.
 ///
-/// A value in `rejected` is chosen only if it is reserved for the Service, or if no other value is free in the Service's pool or in the
-/// ranges that the pool falls back to.
+/// The values in `rejected` are a last resort: they are chosen only when the Service's pool and its fallback ranges have no other free
+/// value. The exception is a value that is reserved for the Service, which is chosen anyway.
 pub(super) fn fill_in_values(
     cache: &LedgerCache,
     key: &ServiceKey,
@@ -30,8 +34,8 @@ pub(super) fn fill_in_values(
     now: Seconds,
     rng: &mut impl Rng,
 ) -> Result<Service, Problem> {
-    // To the chooser, a rejected value is like a value that the API server has leaked: it looks free, but the API server will probably
-    // not accept it.
+    // `hints.leaked` lists values that look free but that the API server will probably refuse. The `Chooser` avoids them, so the rejected
+    // values go there.
     let mut hints = Hints::default();
     hints.leaked = rejected.to_vec();
     let mut plan_with = |reusable: &TakenBefore| {
@@ -48,7 +52,7 @@ pub(super) fn fill_in_values(
         }
     };
     // A value that another Service has requested in the meantime is left to that Service.
-    let own_records = || {
+    let reusable_records = || {
         cache.records_of(key).filter(|record| {
             record.parent_uid.as_ref() == Some(uid)
                 && !record.is_being_deleted()
@@ -57,11 +61,11 @@ pub(super) fn fill_in_values(
     };
     // If an update has replaced one port with another, a firewall rule for the old node port must not expose the new port. So the old
     // node port is reused only if no other node port is free.
-    let for_same_ports =
-        reusable_values(own_records().filter(|record| !is_for_another_port(record, pending)));
-    plan_with(&for_same_ports).or_else(|problem| {
-        let all = reusable_values(own_records());
-        if all == for_same_ports { Err(problem) } else { plan_with(&all) }
+    let values_of_unchanged_ports =
+        reusable_values(reusable_records().filter(|record| !is_for_another_port(record, pending)));
+    plan_with(&values_of_unchanged_ports).or_else(|problem| {
+        let all = reusable_values(reusable_records());
+        if all == values_of_unchanged_ports { Err(problem) } else { plan_with(&all) }
     })
 }
 
@@ -80,14 +84,14 @@ fn reusable_values<'a>(records: impl Iterator<Item = &'a Record>) -> TakenBefore
     reusable
 }
 
-/// Whether the record is a NodePort that was allocated for a different Service port than the ports that now need a node port. Service
-/// ports are matched by name.
+/// Whether the record is a NodePort whose Service port is gone or already has a node port. Service ports are matched by name.
 fn is_for_another_port(record: &Record, pending: &Service) -> bool {
     let Some(spec) = record.port.as_ref().filter(|spec| spec.purpose != Purpose::HealthCheck) else {
         return false;
     };
-    let mut waiting = ports(spec_of(pending)).iter().filter(|port| port.node_port.unwrap_or_default() == 0);
-    !waiting.any(|port| match port.name.as_ref().filter(|name| !name.is_empty()) {
+    let mut unassigned_ports =
+        ports(spec_of(pending)).iter().filter(|port| port.node_port.unwrap_or_default() == 0);
+    !unassigned_ports.any(|port| match port.name.as_ref().filter(|name| !name.is_empty()) {
         Some(name) => spec.port_names.contains(name),
         None => spec.port_names.is_empty(),
     })

@@ -1,4 +1,6 @@
 //! The reconciler of the allocation controller.
+//!
+//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,19 +28,19 @@ const MAX_PLANS: usize = 16;
 /// A Service that cannot get its values is retried after this time, or sooner if a value is released.
 const RETRY_AFTER_PROBLEM: Duration = Duration::from_secs(10);
 /// The retry interval of a Service that waits for another Service's record to be released. The deletion of that record normally enqueues
-/// the waiting Service. This timer is for a record whose create fails, because that causes no event.
+/// the waiting Service. But a record is cached before it is created, and if the creation fails, no deletion event ever arrives.
 const RETRY_WHILE_WAITING: Duration = Duration::from_secs(1);
 
 pub(crate) struct AllocationController {
     server: Server,
     ledger: Ledger,
     queues: Queues,
-    /// The audit controllers of this process that emit Events. The audits confirm a problem before they report it, so this controller
-    /// does not report the problems that they cover.
+    /// The audit controllers of this process that emit Events. If one of them also detects a problem, this controller does not
+    /// report that problem. The audit's report is more reliable, because the audit confirms it first.
     audits: BTreeSet<Controller>,
-    /// The current problems of each Service that have been reported, and the UID of that Service.
+    /// For each Service, its UID and the current problems that have already been reported.
     reported: Mutex<HashMap<ServiceKey, (Uid, BTreeSet<Reason>)>>,
-    /// The rejections of each Service whose last patch was rejected, and the UID of that Service.
+    /// For each Service whose last patch was rejected, its UID and its history of rejections.
     rejections: Mutex<HashMap<ServiceKey, (Uid, Rejections)>>,
 }
 

@@ -1,6 +1,9 @@
 //! Logs what a plan achieved: one line for each allocated value, and a summary for the reconcile's own log line.
 //!
-//! Both are made from the writes that were stored, so a plan that failed or lost a race is never logged as an allocation.
+//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated.
+//!
+//! The lines and the summary describe only the writes that were stored, so a plan that failed or lost a race is never logged as an
+//! allocation.
 
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Allocated, Reason};
@@ -27,9 +30,9 @@ impl StoredWrites<'_> {
         if !attempt.is_reported() {
             return;
         }
-        let are_requests_known = !ledger.with(|cache| is_allocated_by_server(cache, key));
+        let knows_requested_values = !ledger.with(|cache| is_allocated_by_server(cache, key));
         for allocated in self.allocations(plan) {
-            if allocated.reason == Reason::Requested && !are_requests_known {
+            if allocated.reason == Reason::Requested && !knows_requested_values {
                 continue;
             }
             let value = allocated.subject.value;
@@ -75,8 +78,10 @@ impl StoredWrites<'_> {
 
 /// Whether the API server allocated the values of this Service, in which case its spec does not show which values the user requested.
 ///
-/// Such a server creates an IPAddress without the Service's UID, or is too old to have IPAddresses. Call this after the writes: if the
-/// watch had not delivered that IPAddress yet, our own attempt to create the IPAddress has found and cached it.
+/// There are two signs of this: an IPAddress lacks the Service's UID, or the server is too old to have IPAddresses at all.
+///
+/// Call this after the writes. If our create request collides with the server's IPAddress, we read that IPAddress into the cache, so the
+/// result is correct even if the watch lags.
 pub(super) fn is_allocated_by_server(cache: &LedgerCache, key: &ServiceKey) -> bool {
     let is_from_server = |record: &Record| record.kind == RecordKind::Address && record.parent_uid.is_none();
     !cache.serves("ipaddresses") || cache.records_of(key).any(is_from_server)

@@ -1,6 +1,8 @@
 //! service-allocation-controller: allocates the cluster IPs and node ports of Services, for an API server that does not allocate them
 //! itself.
 //!
+//! A *value* is a cluster IP or a node port.
+//!
 //! An allocation takes two writes:
 //!
 //! 1. **Create the record,** an IPAddress or NodePort object that is named after the value. This is the lock between replicas: the API
@@ -11,7 +13,7 @@
 //! Within one process, a reconcile caches its records before it creates them, so that no other reconcile chooses their values.
 //!
 //! A crash between the two writes leaves a record that carries the Service's UID. The next leader reuses its value if that Service
-//! is still pending, and otherwise releases it. So each record has one holder, and a crash leaks no value.
+//! still needs one, and otherwise releases the record. So each record belongs to one Service, and a crash leaks no value.
 //!
 //! The lock has two limits:
 //!

@@ -1,4 +1,7 @@
-//! Plans the writes for a Service and its records. Pure: the time and the random number generator are arguments.
+//! Plans the writes for a Service and its records. This module does no I/O: the time and the random number generator are arguments.
+//!
+//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated. A Service is
+//! *pending* while it lacks a value that it needs.
 //!
 //! | The Service | The plan |
 //! | --- | --- |
@@ -10,8 +13,8 @@
 //!
 //! To *reclaim* a record is to patch it so that it stays with this Service.
 //!
-//! Two replicas can briefly both act as the leader, and one of them may want to delete a record while the other assigns its value. Every
-//! patch and delete has a resource version as its precondition, so each side first changes the object that the other is about to write:
+//! Two replicas can briefly both act as the leader, and one of them may delete a record while the other assigns its value. Every
+//! patch and delete has a resource version as its precondition, so each replica first changes the object that the other is about to write:
 //!
 //! * Before we assign the value of an existing record, we reclaim the record, so the other leader's delete fails.
 //! * Before we delete a record, we patch the Service, so the other leader's assignment fails.
@@ -30,7 +33,7 @@ use super::problem::Problem;
 use crate::allocation::desired::{DesiredRecord, desired_records};
 use crate::ledger::{CachedService, CachedVersion, LedgerCache, Record, RecordKind};
 
-/// The annotation of a Service that lists the values that it released last.
+/// The annotation that lists the values most recently released by a Service.
 const RELEASED: &str = "service-control-plane.io/released";
 
 /// The writes for a Service, in the order in which they are sent, and what to report.
@@ -51,10 +54,10 @@ pub(super) struct Plan {
     pub(super) chosen: Vec<Allocated>,
     /// The values that the Service requests. Each is allocated once its record is stored.
     pub(super) requested: Vec<Allocated>,
-    /// Whether a value of the Service still has the record of another Service, which is about to release it.
+    /// Whether the Service is waiting for another Service to release the record of a value.
     pub(super) awaits_release: bool,
     pub(super) problems: BTreeSet<Problem>,
-    /// A warning for each reserved node port that the patch gives to a port only because of that port's position in `spec.ports`.
+    /// A warning for each reserved node port that was matched to a Service port only by the order of `spec.ports`.
     pub(super) ambiguous_reservations: Vec<String>,
 }
 
@@ -90,7 +93,7 @@ pub(super) fn decide(
     planner.plan
 }
 
-/// Decides the writes that release the values which were chosen for a Service, but are not in its spec.
+/// Plans the release of the values that were chosen for a Service but never reached its spec.
 pub(super) fn withdraw_choice(cache: &LedgerCache, key: &ServiceKey, now: Seconds) -> Plan {
     let Some(service) = cache.service(key) else { return Plan::default() };
     let plan = Plan { service_version: cache.service_version(key), ..Plan::default() };
@@ -150,7 +153,7 @@ impl Planner<'_> {
         self.plan.creates.push(desired.clone());
         // Recreating a record that another client deleted is a repair, not an allocation.
         if !self.cache.was_lost(desired.kind, &desired.name) {
-            self.describe_if_requested(desired);
+            self.add_if_requested(desired);
         }
     }
 
@@ -161,13 +164,13 @@ impl Planner<'_> {
             return;
         }
         let is_in_spec = desired.value().is_some_and(|value| self.service.has_value(value));
-        let has_our_uid = record.parent_uid.as_ref() == Some(&self.service.uid);
-        if !is_in_spec || !has_our_uid || record.port != desired.port || record.is_assumed() {
+        let has_service_uid = record.parent_uid.as_ref() == Some(&self.service.uid);
+        if !is_in_spec || !has_service_uid || record.port != desired.port || record.is_assumed() {
             self.plan.reclaims.push((record.clone(), desired.clone()));
         }
         // The record belonged to a deleted Service of the same name.
-        if record.parent_uid.is_some() && !has_our_uid {
-            self.describe_if_requested(desired);
+        if record.parent_uid.is_some() && !has_service_uid {
+            self.add_if_requested(desired);
         }
     }
 
@@ -175,15 +178,15 @@ impl Planner<'_> {
     /// new resource version, from the patch of its spec or else from an annotation.
     fn release_unused_records(&mut self, desired: &[DesiredRecord]) {
         let unused = unused_records(self.cache, self.key, desired);
-        let has_our_uid = |record: &Record| record.parent_uid.as_ref() == Some(&self.service.uid);
-        if self.plan.patch.is_none() && unused.iter().any(has_our_uid) {
+        let has_service_uid = |record: &Record| record.parent_uid.as_ref() == Some(&self.service.uid);
+        if self.plan.patch.is_none() && unused.iter().any(has_service_uid) {
             self.plan.patch = Some(release_annotation(&unused, self.now));
         }
         self.plan.releases = unused;
     }
 
     /// Adds the value of a record to the plan's requested values, if the Service's spec already has it.
-    fn describe_if_requested(&mut self, desired: &DesiredRecord) {
+    fn add_if_requested(&mut self, desired: &DesiredRecord) {
         let Some(value) = desired.value().filter(|value| self.service.has_value(*value)) else { return };
         // A node port can have one record for each protocol.
         if self.plan.requested.iter().all(|allocated| allocated.subject.value != value) {
@@ -203,7 +206,7 @@ impl Planner<'_> {
     }
 }
 
-/// The records that we created for a Service of this name, and that are neither desired nor already being deleted.
+/// The records that we created for a Service of this name, except those that are in `desired` or are already being deleted.
 fn unused_records(cache: &LedgerCache, key: &ServiceKey, desired: &[DesiredRecord]) -> Vec<Record> {
     cache
         .records_of(key)
@@ -213,10 +216,10 @@ fn unused_records(cache: &LedgerCache, key: &ServiceKey, desired: &[DesiredRecor
         .collect()
 }
 
-/// Whether the reconcile of the record's own Service will release it, because that Service does not have the value.
+/// Whether the record's parent Service lacks the recorded value, so that its next reconcile will release the record.
 ///
-/// The Service may be deleted or recreated, or may have dropped the value. It may also be pending, if the value was chosen for it
-/// just as another Service requested it. The request wins, because it is already stored, and the pending Service chooses again.
+/// The Service may be deleted or recreated, or may have dropped the value. It may also be pending, if we chose the value for it just as
+/// a second Service requested that value. The second Service keeps the value, and the pending Service gets another.
 fn is_about_to_be_released(cache: &LedgerCache, record: &Record) -> bool {
     // We release only the records that we created, which are the records annotated with a Service's UID.
     let (Some(holder), Some(_)) = (&record.parent, &record.parent_uid) else { return false };
@@ -246,8 +249,8 @@ fn spec_patch(pending: &Service, complete: &Service) -> Option<serde_json::Value
 
 /// The patch that annotates a Service with the values that it releases.
 ///
-/// The time in the annotation is in whole seconds, so repeating the patch within one second changes nothing. That is intended: each new
-/// version triggers a reconcile, so a text that always differed would retry a failing delete in a tight loop.
+/// The time in the annotation is in whole seconds, so repeating the patch within one second changes nothing. That is intended. Each new
+/// version of the Service triggers a reconcile, so if the text changed every time, a failing delete would be retried in a tight loop.
 fn release_annotation(releases: &[Record], now: Seconds) -> serde_json::Value {
     let names: Vec<&str> = releases.iter().map(|record| &*record.name).collect();
     let text = format!("{} at {now}", names.join(" "));

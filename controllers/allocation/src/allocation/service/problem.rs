@@ -1,4 +1,6 @@
 //! Why a Service cannot get a value, or cannot keep a value that it has. Each problem becomes a warning Event.
+//!
+//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated.
 
 use std::net::IpAddr;
 
@@ -15,7 +17,7 @@ pub(super) struct Problem {
 pub(super) enum Reason {
     ServiceCidrFull,
     PortRangeFull,
-    /// No value could be chosen for another cause, such as an IP family that the cluster does not have.
+    /// The choice failed although no range is full, for example because the cluster lacks the requested IP family.
     AllocationFailed,
     ClusterIpOutOfRange,
     ClusterIpAlreadyAllocated,
@@ -61,7 +63,7 @@ impl Problem {
             RecordKind::Port => (Reason::PortAlreadyAllocated, "Port", "NodePort"),
         };
         let holder = record.parent.as_ref().map_or_else(
-            || format!("an object other than a Service, see spec.parentRef of the {kind}"),
+            || format!("an object other than a Service (see spec.parentRef of the {kind})"),
             |holder| format!("Service {holder}"),
         );
         let message = format!("{noun} {} was assigned to {holder}; please recreate service", record.name);

@@ -1,21 +1,25 @@
-//! What the controller learns from the rejected patches of one Service: which values to avoid, and how long to pause. Pure.
+//! What the controller learns from the rejected patches of one Service: which values to avoid, and how long to pause.
+//! This module does no I/O.
 //!
-//! The API server can have rules that the controller does not know, such as an admission policy, or a cool-down that began while
-//! the controller was not running. A rule may apply to only one Service, so other Services do not avoid the values.
+//! A *value* is a cluster IP or a node port.
+//!
+//! The API server can have rules that the controller does not know, such as an admission policy, or a cool-down (a wait before
+//! a released value is reused) that began while the controller was down. A rule may apply to only one Service, so other Services do not
+//! avoid the values.
 
 use std::time::Duration;
 
 use service_allocators::pools::Value;
 
-/// The pause after a rejection whose message names a value that was not avoided yet. It is short because the next choice will probably be
+/// The pause after a rejection whose message names a value for the first time. It is short because the next choice will probably be
 /// accepted.
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
-/// How many rejections can get the short pause. The API server may reject every value.
+/// At most this many rejections get the short pause, because the API server might reject every value.
 const MAX_SHORT_PAUSES: u32 = 16;
 /// The pause after any other rejection. It doubles each time, up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-/// The most values that are remembered. Beyond that, the oldest values are forgotten.
+/// At most this many values are remembered. Beyond that, the oldest values are forgotten.
 const MAX_VALUES: usize = 1024;
 
 /// The rejections of one Service since its last successful reconcile.
@@ -32,8 +36,8 @@ impl Rejections {
         &self.values
     }
 
-    /// Records a rejection, and returns the pause before the next attempt. `suspects` are the values that may have caused it. The
-    /// suspects that the server's message names are avoided from now on. If the message names no suspect, all suspects are avoided.
+    /// Records a rejection, and returns the pause before the next attempt. `suspects` are the values that may have caused it. If the
+    /// server's message mentions some suspects, only those are avoided from now on. Otherwise all suspects are avoided.
     pub(super) fn record(&mut self, suspects: &[Value], message: &str) -> Duration {
         let named: Vec<Value> = suspects.iter().copied().filter(|value| mentions(message, *value)).collect();
         let names_a_new_value = named.iter().any(|value| !self.values.contains(value));
@@ -55,7 +59,7 @@ impl Rejections {
     }
 }
 
-/// Whether the message has the value as a whole word, so that `10.96.0.51` does not name `10.96.0.5`.
+/// Whether the message has the value as a whole word, so that `10.96.0.51` does not match `10.96.0.5`.
 fn mentions(message: &str, value: Value) -> bool {
     const SEPARATORS_IN_ADDRESSES: [char; 2] = ['.', ':'];
     let value = value.to_string();

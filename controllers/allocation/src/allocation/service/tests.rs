@@ -1,4 +1,7 @@
 //! Tests of the plan for one Service.
+//!
+//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated. The *holder*
+//! is the Service that the record names as its parent.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -31,12 +34,12 @@ fn service(name: &str, uid: &str, spec: &Value) -> k8s_openapi::api::core::v1::S
 }
 
 /// A NodePort Service without values.
-fn pending() -> Value {
+fn pending_spec() -> Value {
     json!({"type": "NodePort", "ports": [{"port": 80}]})
 }
 
 /// A NodePort Service with the cluster IP 10.96.0.77 and the node port 30011.
-fn with_values() -> Value {
+fn complete_spec() -> Value {
     json!({"type": "NodePort", "clusterIP": "10.96.0.77", "clusterIPs": ["10.96.0.77"],
         "ports": [{"port": 80, "nodePort": 30011}]})
 }
@@ -82,18 +85,19 @@ fn decide_reuses_the_records_of_a_crashed_leader_for_the_same_fields() {
     });
 }
 
+/// The records were created for the Service `holder` with the UID `a`. Each case gives that Service's current UID and spec, if it exists.
 #[rstest]
 #[case::deleted(None)]
-#[case::recreated(Some(("b", pending())))]
-#[case::lost_a_race(Some(("a", pending())))]
+#[case::recreated(Some(("b", pending_spec())))]
+#[case::lost_a_race(Some(("a", pending_spec())))]
 #[case::dropped_the_values(Some(("a", json!({"type": "ExternalName", "externalName": "example.com"}))))]
 fn decide_waits_for_a_holder_that_does_not_have_the_value(#[case] holder: Option<(&str, Value)>) {
     with_cache(|cache| {
-        store_records(cache, "holder", "a", &with_values());
+        store_records(cache, "holder", "a", &complete_spec());
         if let Some((uid, spec)) = holder {
             cache.set_service(&service("holder", uid, &spec), 0);
         }
-        cache.set_service(&service("web", "c", &with_values()), 0);
+        cache.set_service(&service("web", "c", &complete_spec()), 0);
 
         let waiting = plan(cache, "web");
         assert!(
@@ -118,16 +122,16 @@ fn decide_waits_for_a_holder_that_does_not_have_the_value(#[case] holder: Option
 #[case::records_of_another_client(false)]
 fn decide_reports_a_record_that_will_not_be_released(#[case] has_holder: bool) {
     with_cache(|cache| {
-        store_records(cache, "holder", "a", &with_values());
+        store_records(cache, "holder", "a", &complete_spec());
         if has_holder {
-            cache.set_service(&service("holder", "a", &with_values()), 0);
+            cache.set_service(&service("holder", "a", &complete_spec()), 0);
         } else {
             for mut record in cache.records().cloned().collect::<Vec<_>>() {
                 record.parent_uid = None;
                 cache.set_record(record, 0);
             }
         }
-        cache.set_service(&service("web", "c", &with_values()), 0);
+        cache.set_service(&service("web", "c", &complete_spec()), 0);
 
         let plan = plan(cache, "web");
         let reasons: Vec<Reason> = plan.problems.iter().map(|problem| problem.reason).collect();
@@ -139,8 +143,8 @@ fn decide_reports_a_record_that_will_not_be_released(#[case] has_holder: bool) {
 #[test]
 fn decide_repairs_a_deleted_record_without_calling_it_an_allocation() {
     with_cache(|cache| {
-        cache.set_service(&service("web", "a", &with_values()), 0);
-        store_records(cache, "web", "a", &with_values());
+        cache.set_service(&service("web", "a", &complete_spec()), 0);
+        store_records(cache, "web", "a", &complete_spec());
         assert!(!plan(cache, "web").has_writes());
         cache.remove_record(RecordKind::Port, "30011", 0);
 
@@ -152,7 +156,7 @@ fn decide_repairs_a_deleted_record_without_calling_it_an_allocation() {
 #[test]
 fn decide_reclaims_a_requested_record_if_its_create_got_no_response() {
     with_cache(|cache| {
-        cache.set_service(&service("web", "a", &with_values()), 0);
+        cache.set_service(&service("web", "a", &complete_spec()), 0);
         for desired in plan(cache, "web").creates {
             cache.set_record(desired.assumed(0), 0);
         }
@@ -163,7 +167,7 @@ fn decide_reclaims_a_requested_record_if_its_create_got_no_response() {
 #[rstest]
 #[case::another_port_is_free(false, &["30011"])]
 #[case::the_range_is_full(true, &[])]
-fn decide_gives_a_new_port_the_node_port_of_a_removed_one_only_as_a_last_resort(
+fn decide_reuses_the_node_port_of_a_removed_port_only_if_the_range_is_full(
     #[case] is_full: bool,
     #[case] releases: &[&str],
 ) {
@@ -172,7 +176,7 @@ fn decide_gives_a_new_port_the_node_port_of_a_removed_one_only_as_a_last_resort(
         let range =
             json!({"metadata": {"name": "kubernetes"}, "spec": {"firstPort": 30011, "lastPort": last_port}});
         cache.set_port_range(&serde_json::from_value(range).unwrap());
-        let mut spec = with_values();
+        let mut spec = complete_spec();
         spec["ports"][0]["name"] = json!("http");
         store_records(cache, "web", "a", &spec);
         spec["ports"] = json!([{"name": "admin", "port": 9000}]);
@@ -197,7 +201,7 @@ fn an_allocation_is_logged_only_once_its_last_write_is_stored() {
         let mut stored = StoredWrites::default();
         assert!(logged(&stored).is_empty());
         stored.created.extend(&plan.creates);
-        assert_eq!(logged(&stored), ["nodePort"], "a requested value needs only its record");
+        assert_eq!(logged(&stored), ["nodePort"], "a requested value is logged once its record is stored");
         stored.patched = true;
         assert_eq!(logged(&stored), ["nodePort", "clusterIP"]);
     });
@@ -206,8 +210,8 @@ fn an_allocation_is_logged_only_once_its_last_write_is_stored() {
 #[test]
 fn is_allocated_by_server_recognizes_an_ip_address_without_a_uid() {
     with_cache(|cache| {
-        cache.set_service(&service("web", "a", &with_values()), 0);
-        store_records(cache, "web", "a", &with_values());
+        cache.set_service(&service("web", "a", &complete_spec()), 0);
+        store_records(cache, "web", "a", &complete_spec());
         assert!(!is_allocated_by_server(cache, &key("web")));
 
         let mut address = cache.record(RecordKind::Address, "10.96.0.77").unwrap().clone();
@@ -228,8 +232,11 @@ fn remove_record_cools_down_only_a_node_port_that_a_service_had(
         let pool = json!({"metadata": {"name": "gold"}, "spec": {
             "nodePorts": [{"firstPort": 30011, "lastPort": 30012}], "coolDownSeconds": 600}});
         cache.live.set_pool(&serde_json::from_value(pool).unwrap());
-        cache.set_service(&service("web", "a", &if was_patched { with_values() } else { pending() }), 0);
-        store_records(cache, "web", "a", &with_values());
+        cache.set_service(
+            &service("web", "a", &if was_patched { complete_spec() } else { pending_spec() }),
+            0,
+        );
+        store_records(cache, "web", "a", &complete_spec());
 
         cache.remove_service(&key("web"), 0);
         cache.remove_record(RecordKind::Port, "30011", 0);
@@ -242,7 +249,7 @@ fn remove_record_cools_down_only_a_node_port_that_a_service_had(
 #[case::the_address("failed to allocate IP 10.96.0.5.", &["10.96.0.5"])]
 #[case::another_address("10.96.0.51 is reserved", &["10.96.0.5", "30011"])]
 #[case::no_value("denied", &["10.96.0.5", "30011"])]
-fn record_avoids_the_values_in_the_message_or_all_values_if_it_has_none(
+fn rejections_avoid_the_values_that_the_message_names_or_else_all_chosen_values(
     #[case] message: &str,
     #[case] expected: &[&str],
 ) {
@@ -254,7 +261,7 @@ fn record_avoids_the_values_in_the_message_or_all_values_if_it_has_none(
 }
 
 #[test]
-fn record_backs_off_if_every_value_is_rejected() {
+fn rejections_lengthen_the_pause_if_every_value_is_rejected() {
     let mut rejections = Rejections::default();
     let pauses: Vec<u64> = (30000..30022)
         .map(|port| rejections.record(&[pools::Value::Port(port)], &format!("{port} is denied")).as_secs())

@@ -1,4 +1,6 @@
 //! Collects the changes of the cache, so that the listener can enqueue the affected Services, ranges and pools.
+//!
+//! A *record* is an IPAddress or NodePort object. The *holders* of an address or port are the Services that it is allocated to.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,7 +11,7 @@ use super::LedgerCache;
 use crate::report::trigger::Event;
 use crate::text::Text;
 
-/// The cause of a change: an event, and the name of its object if that is not the Service itself.
+/// The cause of a change: a watch event, and the name of the changed object. The name is `None` if the Service itself changed.
 pub type ChangeCause = (Event, Option<Text>);
 
 /// The changes since the listener was last notified.
@@ -17,9 +19,9 @@ pub type ChangeCause = (Event, Option<Text>);
 pub struct Changes {
     /// The Services that changed, or whose records changed, each with the event that caused its first change.
     pub services: BTreeMap<ServiceKey, ChangeCause>,
-    /// Whether a ServiceCIDR, a NodePortRange or a ServicePool changed, or the server has a kind that it did not have before.
+    /// Whether a ServiceCIDR, a NodePortRange or a ServicePool changed, or the server began to serve another resource kind.
     pub ranges: bool,
-    /// Whether a value was allocated or released. See [`Self::usage_changed`].
+    /// Whether an address or port was allocated or released. See [`Self::usage_changed`].
     pub fill: bool,
 }
 
@@ -47,18 +49,18 @@ impl ChangeLog {
         self.is_muted
     }
 
-    pub(super) fn service(&mut self, key: &ServiceKey, cause: &ChangeCause) {
+    pub(super) fn note_service_change(&mut self, key: &ServiceKey, cause: &ChangeCause) {
         if !self.is_muted {
             self.pending.services.entry(key.clone()).or_insert_with(|| cause.clone());
         }
     }
 
-    pub(super) const fn ranges(&mut self) {
+    pub(super) const fn note_range_change(&mut self) {
         self.pending.ranges = true;
     }
 
     /// The usage or the status of a range or pool may have changed.
-    pub(super) const fn usage(&mut self) {
+    pub(super) const fn note_usage_change(&mut self) {
         self.pending.fill = true;
     }
 }
@@ -76,13 +78,13 @@ impl LedgerCache {
 
     pub(super) fn notify_address_holders(&mut self, address: IpAddr, cause: &ChangeCause) {
         for key in self.live.services_with(address) {
-            self.changes.service(key, cause);
+            self.changes.note_service_change(key, cause);
         }
     }
 
     pub(super) fn notify_port_holders(&mut self, port: u16, cause: &ChangeCause) {
         for holder in self.live.ledger.ports.holders(port) {
-            self.changes.service(&holder.owner, cause);
+            self.changes.note_service_change(&holder.owner, cause);
         }
     }
 }

@@ -31,8 +31,8 @@ impl LedgerCache {
         self.kinds.unlisted.remove(kind);
         self.releases.listed = Some(Instant::now());
         if self.kinds.not_served.remove(kind) {
-            // Services that needed no records of this kind need them now.
-            self.changes.ranges();
+            // The server has begun to serve this kind, so existing Services may now need objects of it, such as NodePorts.
+            self.changes.note_range_change();
         }
     }
 

@@ -1,7 +1,9 @@
-//! The ledger's cache: the state that follows from the events of all kinds. It watches nothing and decides nothing.
+//! The ledger's cache: the state that is built from the watch events of all resource kinds. It watches nothing and decides nothing.
 //!
-//! Each field of [`LedgerCache`] has one job. Its module contains its state and the methods that maintain that state. The module
-//! `responses` applies the responses to our own requests.
+//! A *value* is a cluster IP or a node port.
+//!
+//! Most fields of [`LedgerCache`] have their own module, which defines the field's type and the methods that maintain it. The module
+//! `responses` updates the cache when the API server answers one of our requests.
 
 mod changes;
 mod kinds;
@@ -32,7 +34,7 @@ pub use responses::CachedVersion;
 pub(crate) enum Mode {
     /// Auditing what the API server allocates.
     Audit,
-    /// Allocating in the API server's place, so NodePortRanges may lie anywhere.
+    /// Allocating for an API server that allocates nothing itself. NodePortRanges are then not limited to `--service-node-port-range`.
     Allocate,
     /// Choosing values for the API server, in the webhook. The NodePort objects that our controllers manage are ignored, because they
     /// only mirror the Services, with a delay.
@@ -42,7 +44,7 @@ pub(crate) enum Mode {
 /// The cached objects of the cluster, and the indexes that are derived from them.
 #[derive(Debug)]
 pub struct LedgerCache {
-    /// The allocated values, and the values that pools withhold. This field is derived from the other fields.
+    /// The allocated values, and the values that pools currently withhold. This field is derived from the other fields.
     pub live: AllocationTracker,
     mode: Mode,
     /// Which kinds have been listed, and which the server does not serve.
@@ -59,7 +61,7 @@ pub struct LedgerCache {
     violations: violations::Violations,
     /// For the webhook: the values that were released recently.
     pub(crate) releases: Releases,
-    /// For the webhook: the addresses that are allocated, but not to any cached Service.
+    /// For the webhook: the allocated addresses that no cached Service uses.
     unbound: unbound::Unbound,
     /// The changes that the listener has not been notified of yet.
     changes: changes::ChangeLog,
@@ -89,7 +91,7 @@ impl LedgerCache {
         &self.live.ledger
     }
 
-    /// The parts, reservations and cool-downs of all pools.
+    /// The ranges and reservations of all pools, and their cool-downs (the waits before released values are reused).
     pub(crate) const fn pool_state(&self) -> &Pools {
         &self.live.pools
     }

@@ -1,4 +1,4 @@
-//! The labels of namespaces, by which pools select Services.
+//! Caches the labels of namespaces. A ServicePool uses these labels to select Services.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,8 @@ impl LedgerCache {
 
     /// Records that a Service is cached without its namespace.
     pub(super) fn await_namespace(&mut self, name: &str) {
-        // A namespace never arrives if the watch of namespaces is ahead and has already delivered its deletion.
+        // The namespace may already be deleted, in which case it never arrives and would stay in `awaited` forever. So the set is pruned
+        // to the namespaces that still have Services.
         if self.namespaces.awaited.len() > 2 * self.services.by_key.len() {
             let in_use: HashSet<&str> = self.services.by_key.keys().map(ServiceKey::namespace).collect();
             self.namespaces.awaited.retain(|name| in_use.contains(name.as_str()));
@@ -61,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_namespace_that_never_arrives_is_awaited_only_while_it_has_services() {
+    fn await_namespace_forgets_the_namespaces_that_have_no_services_left() {
         let mut cache = LedgerCache::new("30000-32767".parse().unwrap(), PortSharing::WithinService);
         let service = |namespace: &str| {
             serde_json::from_value(json!({"metadata": {"namespace": namespace, "name": "web"}})).unwrap()

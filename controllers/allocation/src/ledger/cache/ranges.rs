@@ -15,15 +15,15 @@ const DEFAULT_CIDR: &str = "kubernetes";
 #[derive(Debug)]
 pub(super) struct Ranges {
     /// The range of `--service-node-port-range`.
-    flag_ports: NodePortRange,
+    configured_ports: NodePortRange,
     cidrs: BTreeMap<String, ServiceCIDR>,
     ports: BTreeMap<String, crds::NodePortRange>,
     pools: BTreeMap<String, ServicePool>,
 }
 
 impl Ranges {
-    pub(super) const fn new(flag_ports: NodePortRange) -> Self {
-        Self { flag_ports, cidrs: BTreeMap::new(), ports: BTreeMap::new(), pools: BTreeMap::new() }
+    pub(super) const fn new(configured_ports: NodePortRange) -> Self {
+        Self { configured_ports, cidrs: BTreeMap::new(), ports: BTreeMap::new(), pools: BTreeMap::new() }
     }
 }
 
@@ -75,7 +75,12 @@ impl LedgerCache {
             tracing::warn!(nodeportrange = name, "NodePortRange has no valid ports");
         }
         if name == DEFAULT_RANGE && range.metadata.deletion_timestamp.is_some() {
-            self.live.ledger.ports.set_range(DEFAULT_RANGE, self.ranges.flag_ports, Role::Dynamic, None);
+            self.live.ledger.ports.set_range(
+                DEFAULT_RANGE,
+                self.ranges.configured_ports,
+                Role::Dynamic,
+                None,
+            );
         }
         self.ranges.ports.insert(name, range.clone());
         self.on_range_update(is_status_only);
@@ -85,7 +90,12 @@ impl LedgerCache {
         self.live.remove_port_range(name);
         self.ranges.ports.remove(name);
         if name == DEFAULT_RANGE {
-            self.live.ledger.ports.set_range(DEFAULT_RANGE, self.ranges.flag_ports, Role::Dynamic, None);
+            self.live.ledger.ports.set_range(
+                DEFAULT_RANGE,
+                self.ranges.configured_ports,
+                Role::Dynamic,
+                None,
+            );
         }
         self.on_range_spec_change();
     }
@@ -116,10 +126,10 @@ impl LedgerCache {
         self.on_range_spec_change();
     }
 
-    /// A change of the status alone concerns only the controller that writes it, and no Service.
+    /// If only the status of a range or pool changed, no Service is affected. Only the controller that writes the status is notified.
     fn on_range_update(&mut self, is_status_only: bool) {
         if is_status_only {
-            self.changes.usage();
+            self.changes.note_usage_change();
         } else {
             self.on_range_spec_change();
         }
@@ -131,30 +141,30 @@ impl LedgerCache {
     }
 
     /// The range of `--service-node-port-range`.
-    pub(crate) fn flag_ports(&self) -> NodePortRange {
-        self.ranges.flag_ports
+    pub(crate) fn configured_ports(&self) -> NodePortRange {
+        self.ranges.configured_ports
     }
 
-    /// Limits node ports to the API server's own range unless the server supports more ranges, as `PortLedger::effective` does. A server
-    /// that calls the webhook never supports more than one range.
+    /// Limits node ports to the API server's own range unless the server supports more ranges. `PortLedger::effective` applies the same
+    /// rule. A server that calls the webhook never supports more than one range.
     fn limit_ports(&mut self) {
         let ports = &mut self.live.ledger.ports;
-        let extensible = match self.mode {
+        let supports_more_ranges = match self.mode {
             Mode::Audit => self.ranges.ports.contains_key(DEFAULT_RANGE),
             Mode::Allocate => true,
             Mode::Admit => false,
         };
-        let server = ports
+        let server_range = ports
             .named_ranges()
             .find(|(name, ..)| *name == DEFAULT_RANGE)
-            .map_or(self.ranges.flag_ports, |(_, range, _)| range);
-        ports.set_limit((!extensible).then_some(server));
+            .map_or(self.ranges.configured_ports, |(_, range, _)| range);
+        ports.set_limit((!supports_more_ranges).then_some(server_range));
     }
 
     fn on_range_spec_change(&mut self) {
         self.limit_ports();
         self.violations.index = None;
-        self.changes.ranges();
+        self.changes.note_range_change();
         self.enqueue_pending();
     }
 }

@@ -1,4 +1,6 @@
 //! Stores each record once, and finds it by its name or by its Service.
+//!
+//! A *record* is an IPAddress or NodePort object. Its *parent* is the Service that the address or port is allocated to.
 
 use std::hash::BuildHasher as _;
 use std::sync::Arc;
@@ -27,7 +29,7 @@ impl RecordTable {
         hasher.hash_one((kind, name))
     }
 
-    /// The record of a value.
+    /// The record of this kind and name.
     pub(super) fn get(&self, kind: RecordKind, name: &str) -> Option<&Record> {
         let hash = Self::hash(&self.hasher, kind, name);
         self.by_name.find(hash, is_named(kind, name)).map(|record| &**record)
@@ -43,7 +45,7 @@ impl RecordTable {
         self.by_parent.get(parent).into_iter().flatten().map(|record| &**record)
     }
 
-    /// The copy of a Service's key that its records share, if the Service has any records.
+    /// The records of a Service share one copy of its key. Returns that copy, or `None` if the Service has no records.
     pub(super) fn shared_key(&self, parent: &ServiceKey) -> Option<&ServiceKey> {
         self.by_parent.get_key_value(parent).map(|(key, _)| key)
     }
@@ -60,7 +62,7 @@ impl RecordTable {
         self.by_name.insert_unique(hash(&record), record, hash);
     }
 
-    /// Removes the record of a value.
+    /// Removes the record of this kind and name.
     pub(super) fn remove(&mut self, kind: RecordKind, name: &str) -> Option<Arc<Record>> {
         let hash = Self::hash(&self.hasher, kind, name);
         let found = self.by_name.find_entry(hash, is_named(kind, name)).ok()?;

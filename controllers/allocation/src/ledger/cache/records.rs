@@ -1,4 +1,7 @@
 //! The cached records, which are the IPAddress and NodePort objects.
+//!
+//! Each record marks one *value*, a cluster IP or node port, as allocated to its parent. A record is *managed* if kube-apiserver or our
+//! controllers created it. An *assumed* record is a placeholder for an object whose create request has had no response yet.
 
 use std::collections::BTreeSet;
 
@@ -21,8 +24,8 @@ type RecordId = (RecordKind, Box<str>);
 #[derive(Debug, Default)]
 pub(super) struct Records {
     pub(super) table: RecordTable,
-    /// The records that were cached when the current list began. Even an older version replaces such a record, because etcd may have been
-    /// restored from a backup.
+    /// The records that were cached when the current list began. The listed version replaces such a record even if it is older,
+    /// because etcd may have been restored from a backup.
     awaiting_relist: HashSet<RecordId>,
     /// The records that were deleted while their Service still had their value. A record stays in this set until it is recreated.
     lost: BTreeSet<RecordId>,
@@ -30,8 +33,9 @@ pub(super) struct Records {
     manual_ports: BTreeSet<Box<str>>,
     /// The names of the managed NodePorts that were added after the first lists.
     ///
-    /// The watch of Services shows whether a Service ever had such a port, so deleting the NodePort starts no cool-down. An older
-    /// NodePort is different: its Service may have been deleted before the watch began.
+    /// A cool-down is the time for which a pool withholds a released port. For these ports, the watch of Services starts the cool-down
+    /// when a Service releases the port. For an older NodePort, that watch may have missed the release, so the deletion of the NodePort
+    /// starts the cool-down.
     ports_added_after_sync: HashSet<Box<str>>,
 }
 
@@ -40,7 +44,7 @@ impl Records {
         !self.awaiting_relist.is_empty() && self.awaiting_relist.contains(&(kind, name.into()))
     }
 
-    /// Returns whether the record was awaiting the list.
+    /// Removes a record from `awaiting_relist`. Returns whether it was in that set.
     fn mark_relisted(&mut self, kind: RecordKind, name: &str) -> bool {
         !self.awaiting_relist.is_empty() && self.awaiting_relist.remove(&(kind, name.into()))
     }
@@ -81,13 +85,14 @@ impl LedgerCache {
         self.records().filter(move |record| record.kind == kind).map(|record| &*record.name)
     }
 
-    /// Whether the record of a value was deleted while its Service still has that value.
+    /// Whether a record has been deleted although its Service still has the value.
     pub fn was_lost(&self, kind: RecordKind, name: &str) -> bool {
         self.records.lost.contains(&(kind, name.into()))
     }
 
-    /// A record that the audit deleted is not lost, even if its Service took the value again while the deletion was in flight.
-    pub(crate) fn deleted_by_audit(&mut self, record: &Record) {
+    /// Ensures that a record does not count as lost when the audit itself deleted it. The record can be in `lost` if its Service took the
+    /// value again during the deletion.
+    pub(crate) fn note_deletion_by_audit(&mut self, record: &Record) {
         self.records.lost.remove(&(record.kind, record.name.clone()));
     }
 
@@ -96,7 +101,7 @@ impl LedgerCache {
         !self.records.manual_ports.is_empty()
     }
 
-    /// The NodePort that a user created to keep `port` for something other than this Service.
+    /// The user-created NodePort for `port`, unless its parent is this Service.
     pub(crate) fn manual_port(&self, port: u16, service: &ServiceKey) -> Option<&Record> {
         PORT_SUFFIXES
             .iter()
@@ -104,7 +109,7 @@ impl LedgerCache {
             .find(|record| !record.managed && record.parent.as_ref() != Some(service))
     }
 
-    /// Notes that a list of IPAddresses or NodePorts begins. Assumed records do not await the list, because they are newer than any list.
+    /// Notes that a list of IPAddresses or NodePorts begins. Assumed records are newer than any list, so `awaiting_relist` omits them.
     pub(in crate::ledger) fn begin_record_list(&mut self, kind: RecordKind) {
         let stored = self.records.table.iter().filter(|record| record.kind == kind && !record.is_assumed());
         self.records.awaiting_relist.extend(stored.map(|record| (kind, record.name.clone())));
@@ -125,7 +130,7 @@ impl LedgerCache {
         }
     }
 
-    /// Adds or updates a record, unless the cache has a newer version. It may be [assumed](Record::is_assumed).
+    /// Adds or updates a record, unless the cache has a newer version. The record may be [assumed](Record::is_assumed).
     pub fn set_record(&mut self, mut record: Record, now: Seconds) {
         self.share_parent_key(&mut record);
         if record.kind == RecordKind::Address {
@@ -137,13 +142,13 @@ impl LedgerCache {
             return;
         }
         if old.is_none_or(|old| old.port != record.port) {
-            self.changes.usage();
+            self.changes.note_usage_change();
         }
         let change = if old.is_some() { RecordChange::Updated } else { RecordChange::Added };
         let name = (!self.changes.is_muted()).then(|| (*record.name).into());
         let cause = (record.kind.event(change), name);
         if let Some(old_parent) = old.and_then(|old| old.parent.as_ref()) {
-            self.changes.service(old_parent, &cause);
+            self.changes.note_service_change(old_parent, &cause);
         }
         if old.is_none() && record.kind == RecordKind::Port && record.managed && self.is_complete() {
             self.records.ports_added_after_sync.insert(record.name.clone());
@@ -158,8 +163,8 @@ impl LedgerCache {
         self.update_unbound(address);
     }
 
-    /// Removes a record that a watch or a list shows to be deleted at `version`. A newer record of that name stays, and so does a record
-    /// whose create is still in flight (an assumed record).
+    /// Removes a record because a watch or a list has shown its deletion at `version`. A newer record of that name stays, and so does an
+    /// assumed record.
     pub(in crate::ledger) fn record_deleted(
         &mut self,
         kind: RecordKind,
@@ -188,17 +193,17 @@ impl LedgerCache {
             self.records.lost.insert((kind, name.into()));
         }
         self.notify_services_of(&old, &(kind.event(RecordChange::Deleted), Some(name.into())));
-        self.changes.usage();
+        self.changes.note_usage_change();
         if !old.is_assumed() {
             self.enqueue_pending();
         }
     }
 
-    /// Makes the record share the memory of its parent's key with the Service and its other records.
+    /// Replaces the record's parent key with the copy that is already cached, to save memory.
     fn share_parent_key(&self, record: &mut Record) {
         let Some(parent) = &mut record.parent else { return };
-        let of_service = self.services.by_key.get_key_value(parent).map(|(key, _)| key);
-        if let Some(key) = of_service.or_else(|| self.records.table.shared_key(parent)) {
+        let service_key = self.services.by_key.get_key_value(parent).map(|(key, _)| key);
+        if let Some(key) = service_key.or_else(|| self.records.table.shared_key(parent)) {
             *parent = key.clone();
         }
     }
@@ -240,12 +245,12 @@ impl LedgerCache {
 
     /// Notifies the record's parent, and every Service that has its value, unless the record is only assumed.
     fn notify_services_of(&mut self, record: &Record, cause: &ChangeCause) {
-        // Otherwise each failed create would trigger the next one immediately, without any backoff.
+        // A notification about an assumed record would retry each failed create immediately, without any backoff.
         if record.is_assumed() {
             return;
         }
         if let Some(parent) = &record.parent {
-            self.changes.service(parent, cause);
+            self.changes.note_service_change(parent, cause);
         }
         if let Some(address) = record.address() {
             self.notify_address_holders(address, cause);

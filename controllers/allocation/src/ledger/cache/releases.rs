@@ -1,7 +1,8 @@
-//! Recently released values. The webhook uses them to learn that a claim has ended, and to decide which values to avoid.
+//! Recently released values (cluster IPs and node ports). The webhook uses them to learn that a claim has ended, and to decide which
+//! values to avoid.
 //!
-//! A *claim* lists the values that the webhook has admitted for a request that the API server has not stored yet. A claim also notes the
-//! newest resource versions that the replica had seen. If a newer object then releases one of the values, the request has ended.
+//! When the webhook admits a request, a *claim* holds the request's values until the API server stores them. The claim also notes the
+//! newest resource versions that the webhook replica had seen. If a newer object then releases one of the values, the request has ended.
 
 use std::collections::VecDeque;
 use std::hash::Hash;
@@ -15,10 +16,10 @@ use tokio::time::Instant;
 
 /// kube-apiserver's default `--request-timeout`.
 pub(crate) const LONGEST_REQUEST: Duration = Duration::from_mins(1);
-/// How long kube-apiserver may hold a value with no sign in any watch. It frees a leaked node port on the third run of a repair
-/// loop that runs every three minutes.
+/// A value that looks free can stay allocated in kube-apiserver for this long. kube-apiserver's repair loop runs every three minutes, and
+/// frees a leaked node port on its third run.
 pub(crate) const MAX_LEAK_DURATION: Duration = Duration::from_mins(10);
-/// kube-apiserver frees node ports only after the deletion of their Service shows in watches.
+/// The time allowed for kube-apiserver to free the node ports of a deleted Service. Watches show the deletion before the ports are free.
 pub(crate) const RELEASE_DELAY: Duration = Duration::from_secs(1);
 /// A busy kube-apiserver can take this long to free the node ports of a deleted Service, because it frees one port at a time.
 pub(crate) const SLOW_RELEASE: Duration = Duration::from_secs(5);
@@ -32,7 +33,7 @@ pub(crate) struct ResourceVersions {
 
 impl ResourceVersions {
     /// The version for `kind`, or `None` if that kind is neither Services nor IPAddresses.
-    fn of(&mut self, kind: ObjectKind) -> Option<&mut u64> {
+    fn version_mut(&mut self, kind: ObjectKind) -> Option<&mut u64> {
         match kind {
             ObjectKind::Services => Some(&mut self.services),
             ObjectKind::Addresses => Some(&mut self.addresses),
@@ -45,7 +46,7 @@ impl ResourceVersions {
 pub(crate) struct Releases {
     /// The versions of the newest objects or lists seen.
     pub(crate) seen: ResourceVersions,
-    /// The versions of the objects that last released each value, and when that was seen.
+    /// For each value, the versions of the objects that last released it, and the time at which the watch showed the release.
     pub(crate) recent: HashMap<Value, (ResourceVersions, Instant)>,
     /// When the last list ended. Earlier releases may have been missed.
     pub(crate) listed: Option<Instant>,
@@ -53,7 +54,7 @@ pub(crate) struct Releases {
     last_used: HashMap<Value, Instant>,
     /// When each resource version of a Service was replaced or deleted.
     superseded: HashMap<u64, Instant>,
-    /// The last version of each Service before its values changed, and when that was seen.
+    /// For each Service, its last version before its values changed, and the time at which the watch showed the change.
     changed: HashMap<ServiceKey, (u64, Instant)>,
     /// The node ports that were released last, oldest first.
     ports: VecDeque<(Value, Instant)>,
@@ -70,13 +71,13 @@ fn prune_before_growing<K: Eq + Hash, V>(map: &mut HashMap<K, V>, time: impl Fn(
 impl Releases {
     /// Advances the seen version to the resource version of a list.
     ///
-    /// The version of the list's newest object is not enough, because that object may be older than an object that was deleted before the
-    /// list. Another replica would mistake that deletion for the end of a claim that is made now.
+    /// The version of the list's newest object would be too low, because an even newer object may have been deleted before the list. If a
+    /// claim noted the lower version, that deletion would seem newer than the claim, and another replica would consider the claim ended.
     ///
     /// If a restore of etcd has set resource versions back, the versions of earlier releases cannot be compared with new versions, so
     /// those releases are forgotten. Each watch notices the restore at its own time, so the seen versions of other kinds stay.
     pub(crate) fn list_ended(&mut self, kind: ObjectKind, version: u64, is_restored: bool) {
-        let Some(seen) = self.seen.of(kind) else { return };
+        let Some(seen) = self.seen.version_mut(kind) else { return };
         *seen = if is_restored { version } else { version.max(*seen) };
         if is_restored {
             self.recent.clear();
@@ -100,24 +101,24 @@ impl Releases {
     }
 
     /// Records that a Service no longer has this resource version.
-    pub(super) fn supersede(&mut self, version: u64) {
+    pub(super) fn note_superseded(&mut self, version: u64) {
         prune_before_growing(&mut self.superseded, |at| *at);
         self.superseded.insert(version, Instant::now());
     }
 
     /// Records that the write after this version changed the values of the Service, or deleted it.
-    pub(super) fn change_values(&mut self, service: &ServiceKey, version: u64) {
+    pub(super) fn note_value_change(&mut self, service: &ServiceKey, version: u64) {
         prune_before_growing(&mut self.changed, |(_, at)| *at);
         self.changed.insert(service.clone(), (version, Instant::now()));
     }
 
-    /// Whether the watch has shown a write of the Service after this version, and no write since then has changed the Service's values.
+    /// Whether the Service has been written since this version, and all those writes kept its values.
     pub(crate) fn kept_values_since(&self, service: &ServiceKey, version: u64) -> bool {
         self.superseded.contains_key(&version)
             && self.changed.get(service).is_none_or(|(last, _)| *last < version)
     }
 
-    /// How long ago a Service ceased to have this resource version, if that was seen.
+    /// How long ago this resource version of a Service was replaced or deleted, if the watch has shown the change.
     pub(crate) fn superseded_ago(&self, version: u64) -> Option<Duration> {
         self.superseded.get(&version).map(Instant::elapsed)
     }
@@ -132,7 +133,7 @@ impl Releases {
         self.note_release(value).services = version;
     }
 
-    /// Records that the IPAddress of a value was deleted, and had this resource version.
+    /// Records the deletion of a value's IPAddress. `version` is the last resource version of that IPAddress.
     pub(crate) fn note_deleted_ip_address(&mut self, value: Value, version: u64) {
         self.note_release(value).addresses = version;
     }
@@ -140,7 +141,8 @@ impl Releases {
     /// Records the time of a release. Returns the versions of the objects that last released the value, for the caller to update.
     fn note_release(&mut self, value: Value) -> &mut ResourceVersions {
         let now = Instant::now();
-        // The release of an address is the deletion of its IPAddress. No watch shows the release of a port.
+        // kube-apiserver frees an address by deleting its IPAddress, which a watch shows. No watch shows when it frees a port, so the
+        // port may still be allocated for a while.
         if matches!(value, Value::Port(_)) {
             self.mark_used([value]);
             while self.ports.pop_front_if(|(_, at)| now - *at >= SLOW_RELEASE).is_some() {}

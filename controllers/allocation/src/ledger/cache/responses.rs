@@ -1,7 +1,9 @@
-//! Responses to our own requests, as an overlay on the watches.
+//! Updates the cache as soon as the API server answers one of our requests, without waiting for the watches.
 //!
-//! A response updates a cached object until the watch delivers a newer version or begins a list. It never restores an object
-//! whose deletion the watch has delivered.
+//! A *record* is an IPAddress or NodePort object. It is *assumed*, with version 0, while the request that creates it is in flight.
+//!
+//! The object from a response stays cached until a watch event or a new list replaces it. If the watch has already delivered the deletion
+//! of an object, a response never brings that object back.
 
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::ServiceKey;
@@ -16,8 +18,8 @@ use crate::text::Uid;
 pub type CachedVersion = Option<(Uid, u64)>;
 
 impl LedgerCache {
-    /// Applies a Service from a response, and returns true. If the Service is not cached, this ignores it and returns false: the watch
-    /// has either delivered its deletion or will deliver its creation.
+    /// Updates a cached Service from a response, and returns true. Returns false if the Service is not cached. In that case, the watch
+    /// has already delivered its deletion, or will deliver its creation.
     pub fn apply_service_response(&mut self, service: &Service, now: Seconds) -> bool {
         let is_cached = self.service(&key_of(service)).is_some();
         if is_cached {
@@ -55,7 +57,7 @@ impl LedgerCache {
         self.record(kind, name).map(|cached| (cached.uid.clone(), cached.version))
     }
 
-    /// Like [`service_not_found`](Self::service_not_found), for a record that a request did not find or has deleted.
+    /// Like [`service_not_found`](Self::service_not_found), for a record. Also used after our own request has deleted the record.
     pub fn record_not_found(
         &mut self,
         kind: RecordKind,
@@ -104,6 +106,10 @@ mod tests {
         Record::of_address(&serde_json::from_value(address).unwrap())
     }
 
+    fn assumed_record() -> Record {
+        record("", 0)
+    }
+
     fn key() -> ServiceKey {
         ServiceKey::new("shop", "a")
     }
@@ -115,9 +121,9 @@ mod tests {
             cache.service_deleted(&key(), Some(7), NOW);
             assert!(!cache.apply_service_response(&service(6), NOW));
             assert!(cache.service(&key()).is_none());
-            cache.set_record(record("e", 5), NOW);
+            cache.set_record(record("record-uid", 5), NOW);
             cache.record_deleted(RecordKind::Address, "10.96.0.5", Some(7), NOW);
-            assert!(!cache.apply_record_response(record("e", 6), NOW));
+            assert!(!cache.apply_record_response(record("record-uid", 6), NOW));
             assert!(cache.record(RecordKind::Address, "10.96.0.5").is_none());
         });
     }
@@ -143,10 +149,10 @@ mod tests {
     #[test]
     fn record_deleted_keeps_an_assumed_record_of_the_same_name() {
         ledger().with(|cache| {
-            cache.set_record(record("", 0), NOW);
+            cache.set_record(assumed_record(), NOW);
             cache.record_deleted(RecordKind::Address, "10.96.0.5", Some(6), NOW);
             cache.record_deleted(RecordKind::Address, "10.96.0.5", None, NOW);
-            assert!(cache.apply_record_response(record("e", 9), NOW));
+            assert!(cache.apply_record_response(record("record-uid", 9), NOW));
         });
     }
 
@@ -158,7 +164,7 @@ mod tests {
             cache.set_service(&pending, NOW);
             assert!(cache.pending_services().contains(&key()));
             cache.take_changes();
-            cache.set_record(record("", 0), NOW);
+            cache.set_record(assumed_record(), NOW);
             cache.remove_record(RecordKind::Address, "10.96.0.5", NOW);
             assert!(cache.take_changes().services.is_empty());
         });
@@ -168,23 +174,23 @@ mod tests {
     fn a_relist_replaces_cached_objects_even_with_older_versions() {
         ledger().with(|cache| {
             cache.set_service(&service(50), NOW);
-            cache.set_record(record("e", 50), NOW);
+            cache.set_record(record("record-uid", 50), NOW);
             cache.set_service(&service(8), NOW);
             assert_eq!(cache.service(&key()).map(|cached| cached.version), Some(50));
             cache.begin_service_list();
             cache.begin_record_list(RecordKind::Address);
             cache.set_service(&service(8), NOW);
-            cache.set_record(record("e", 7), NOW);
+            cache.set_record(record("record-uid", 7), NOW);
             let record = cache.record(RecordKind::Address, "10.96.0.5");
             assert_eq!(
-                (cache.service(&key()).map(|f| f.version), record.map(|e| e.version)),
+                (cache.service(&key()).map(|cached| cached.version), record.map(|cached| cached.version)),
                 (Some(8), Some(7))
             );
             cache.set_service(&service(3), NOW);
             assert_eq!(
                 cache.service(&key()).map(|cached| cached.version),
                 Some(8),
-                "only the first listed version may be older"
+                "an older version replaces the cached Service only once per list"
             );
         });
     }
@@ -193,17 +199,17 @@ mod tests {
     fn a_write_survives_a_list_only_if_it_is_newer() {
         ledger().with(|cache| {
             cache.set_service(&service(5), NOW);
-            cache.set_record(record("", 0), NOW);
+            cache.set_record(assumed_record(), NOW);
             cache.begin_service_list();
             cache.begin_record_list(RecordKind::Address);
             cache.apply_service_response(&service(21), NOW);
-            cache.apply_record_response(record("e", 22), NOW);
+            cache.apply_record_response(record("record-uid", 22), NOW);
             // The list is at version 20.
             cache.set_service(&service(5), NOW);
             cache.record_deleted(RecordKind::Address, "10.96.0.5", Some(20), NOW);
             assert_eq!(cache.service(&key()).map(|cached| cached.version), Some(21));
             assert!(cache.record(RecordKind::Address, "10.96.0.5").is_some());
-            // A late response is about an object that was deleted before the next list.
+            // The response at version 23 arrives late: the Service was deleted before the list at version 30.
             cache.begin_service_list();
             cache.apply_service_response(&service(23), NOW);
             cache.service_deleted(&key(), Some(30), NOW);
@@ -215,15 +221,15 @@ mod tests {
     fn changes_omit_unchanged_objects_and_keep_the_first_event() {
         ledger().with(|cache| {
             cache.set_service(&service(5), NOW);
-            cache.set_record(record("e", 6), NOW);
+            cache.set_record(record("record-uid", 6), NOW);
             let changes = cache.take_changes();
             assert_eq!(changes.services[&key()], (Event::ServiceAdded, None));
             cache.begin_service_list();
             cache.begin_record_list(RecordKind::Address);
             cache.set_service(&service(5), NOW);
-            cache.set_record(record("e", 6), NOW);
+            cache.set_record(record("record-uid", 6), NOW);
             assert!(cache.take_changes().is_empty());
-            cache.set_record(record("e", 7), NOW);
+            cache.set_record(record("record-uid", 7), NOW);
             cache.set_service(&service(8), NOW);
             let changes = cache.take_changes();
             assert_eq!(changes.services[&key()], (Event::AddressChanged, Some("10.96.0.5".into())));
@@ -240,7 +246,7 @@ mod tests {
             Ledger::new("30000-30009".parse().unwrap(), PortSharing::WithinService, listener).muted();
         ledger.with(|cache| {
             cache.set_service(&service(5), NOW);
-            cache.set_record(record("e", 6), NOW);
+            cache.set_record(record("record-uid", 6), NOW);
         });
         ledger.unmute();
         ledger

@@ -1,4 +1,6 @@
 //! The cached Services, and the set of pending Services. A Service is pending while it still needs a cluster IP or a node port.
+//!
+//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -16,15 +18,15 @@ use crate::ledger::service::CachedService;
 use crate::report::trigger::Event;
 use crate::text::Uid;
 
-/// How many pending Services are enqueued when a value is released. Only one Service gets the value, but some of the enqueued Services
-/// may be deleted meanwhile.
+/// How many pending Services are enqueued when a value is released. Only one Service gets the value, but several are enqueued in case
+/// some are deleted before their reconcile.
 const ENQUEUED_PER_RELEASE: usize = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Services {
     pub(super) by_key: HashMap<ServiceKey, Box<CachedService>>,
-    /// The Services that were cached when the current list began. Even an older version replaces such a Service, because etcd may have
-    /// been restored from a backup.
+    /// The Services that were cached when the current list began. The listed version replaces such a Service even if it is older,
+    /// because etcd may have been restored from a backup.
     awaiting_relist: HashSet<ServiceKey>,
     /// The distinct sets of label keys that the Services have, so that each set is stored only once.
     label_keys: HashSet<Arc<str>>,
@@ -112,10 +114,10 @@ impl LedgerCache {
         self.services.by_key.insert(key.clone(), cached);
         self.recheck_service(&key, now);
         let event = if old.is_some() { Event::ServiceChanged } else { Event::ServiceAdded };
-        self.changes.service(&key, &(event, None));
+        self.changes.note_service_change(&key, &(event, None));
     }
 
-    /// Removes a Service that a watch or a list shows to be deleted at `version`. A newer Service of that name stays.
+    /// Removes a Service because a watch or a list has shown its deletion at `version`. A newer Service of that name stays.
     pub(in crate::ledger) fn service_deleted(
         &mut self,
         key: &ServiceKey,
@@ -137,8 +139,9 @@ impl LedgerCache {
         let Some(old) = self.services.by_key.remove(key) else { return };
         self.update_indexes(key, Some(&old), None, now);
         self.recheck_service(key, now);
-        self.changes.service(key, &(Event::ServiceDeleted, None));
-        self.changes.usage();
+        self.changes.note_service_change(key, &(Event::ServiceDeleted, None));
+        self.changes.note_usage_change();
+        // Another Service may be waiting for one of the released values.
         for address in old.addresses() {
             self.notify_address_holders(*address, &(Event::CameFree, None));
         }
@@ -156,11 +159,11 @@ impl LedgerCache {
         new: Option<&CachedService>,
         now: Seconds,
     ) {
-        // The allocation controller logs the values that it allocates.
-        let is_filled_in = self.mode == Mode::Allocate
+        // The allocation controller logs the values that it allocates, so they are not logged again here.
+        let is_allocated_by_controller = self.mode == Mode::Allocate
             && old.and_then(CachedService::pending).is_some()
             && new.is_some_and(|new| new.pending().is_none());
-        if self.services.logs_values && !is_filled_in {
+        if self.services.logs_values && !is_allocated_by_controller {
             log::changed_values(&self.live.pools, key, old, new);
         }
         let is_kept = |value| new.is_some_and(|new| new.has_value(value));
@@ -168,9 +171,9 @@ impl LedgerCache {
             self.records.forget_loss(value);
         }
         if let Some(old) = old.filter(|_| self.mode == Mode::Admit) {
-            self.releases.supersede(old.version);
+            self.releases.note_superseded(old.version);
             if new.is_none_or(|new| new.values().ne(old.values())) {
-                self.releases.change_values(key, old.version);
+                self.releases.note_value_change(key, old.version);
             }
             for value in old.values().filter(|value| !is_kept(*value)) {
                 self.releases.note_release_by_service(value, old.version);
@@ -186,7 +189,7 @@ impl LedgerCache {
         self.live.move_addresses(key, old_addresses, new_addresses, now);
         self.update_unbound(old_addresses.iter().chain(new_addresses).copied());
         if old_addresses != new_addresses || old_ports.is_some() || new_ports.is_some() {
-            self.changes.usage();
+            self.changes.note_usage_change();
         }
 
         if new.and_then(CachedService::pending).is_some() {
@@ -201,7 +204,7 @@ impl LedgerCache {
         let Services { pending, last_enqueued, .. } = &mut self.services;
         let from = last_enqueued.take().map_or(Bound::Unbounded, Bound::Excluded);
         for key in pending.range((from, Bound::Unbounded)).chain(pending.iter()).take(ENQUEUED_PER_RELEASE) {
-            self.changes.service(key, &(Event::CameFree, None));
+            self.changes.note_service_change(key, &(Event::CameFree, None));
             *last_enqueued = Some(key.clone());
         }
     }

@@ -1,4 +1,6 @@
-//! Counts how many values of each pool each namespace uses.
+//! Counts how many values each namespace uses from each ServicePool.
+//!
+//! A *value* is a cluster IP or a node port.
 //!
 //! All Services are counted on first use and after the pools change. Otherwise the counts are adjusted whenever a Service changes.
 
@@ -29,10 +31,10 @@ impl Users {
         if pools.is_empty() {
             return;
         }
-        let for_each_pool_value = |cached: Option<&CachedService>, each: &mut dyn FnMut(&str, Kind)| {
+        let for_each_pool_value = |cached: Option<&CachedService>, visit: &mut dyn FnMut(&str, Kind)| {
             for value in cached.into_iter().flat_map(CachedService::values) {
                 if let Some(pool) = pools.pool_of(value) {
-                    each(pool, value.kind());
+                    visit(pool, value.kind());
                 }
             }
         };
@@ -62,7 +64,7 @@ impl LedgerCache {
         }
     }
 
-    /// Up to `limit` namespaces, each with the number of the pool's values that it uses, largest first. `kind` restricts the count to one
+    /// The `limit` namespaces that use the most values of a pool, each with its count, largest first. `kind` restricts the count to one
     /// kind of value. The result is empty before [`Self::count_users`] is called.
     pub(crate) fn largest_users(
         &self,
@@ -128,12 +130,13 @@ mod tests {
                 assert_eq!(found, largest(cache));
                 assert_eq!(counted, cache.users.counted, "after {version} changes");
                 cache.users.recounts = recounts;
+                // This changes only the pool's status, which must not cause a recount.
                 set_pool(cache, &["10.96.0.16/28"], 7);
             }
             assert_eq!(cache.users.recounts, 1, "only the first use counts all Services");
             set_pool(cache, &["10.96.0.32/28"], 0);
             largest(cache);
-            assert_eq!(cache.users.recounts, 2, "the pool has changed");
+            assert_eq!(cache.users.recounts, 2, "a change of the pool's spec causes a recount");
             cache.remove_pool("gold");
             assert_eq!(largest(cache), []);
         });

@@ -1,4 +1,4 @@
-//! The stored Services that violate a pool, a reservation or an excluded range.
+//! An index of the Services whose cluster IPs or node ports break the rules of a ServicePool, a reservation or an excluded NodePortRange.
 //!
 //! The index is built on first use and after pools or ranges change. Otherwise only the entry of a Service that changes is updated.
 
@@ -56,7 +56,7 @@ impl LedgerCache {
         let Some(mut index) = self.violations.index.take() else { return };
         let found = self.violations_of(key, now);
         if index.remove(key).unwrap_or_default() != found {
-            self.changes.usage();
+            self.changes.note_usage_change();
         }
         if !found.is_empty() {
             index.insert(key.clone(), found);
@@ -74,7 +74,7 @@ impl LedgerCache {
             self.services.by_key.keys().filter(|key| key.namespace() == namespace).cloned().collect();
         for key in keys {
             self.recheck_service(&key, now);
-            self.changes.service(&key, &(Event::RangesOrPools, None));
+            self.changes.note_service_change(&key, &(Event::RangesOrPools, None));
         }
     }
 }

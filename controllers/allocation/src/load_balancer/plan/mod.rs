@@ -1,4 +1,4 @@
-//! The patches of Services and pools. Pure.
+//! The patches of Services and pools. This module does no I/O.
 
 pub(super) mod ownership;
 pub(super) mod pool;

@@ -1,4 +1,6 @@
 //! Which addresses in a Service's status are ours, and whether another controller writes that status too.
+//!
+//! An *announcer* is the node agent that answers ARP and NDP requests for the addresses. It reports the result in `ANNOUNCED_CONDITION`.
 
 use std::net::IpAddr;
 
@@ -8,51 +10,51 @@ use service_allocators::load_balancer::{
 };
 use service_allocators::pools::Seconds;
 
-/// For how long another controller that overwrote the status (a *rival*) is still reported after its last write.
+/// A *rival* is another controller that overwrote our status. It is reported for this long after its last write.
 const RIVAL_REPORT_PERIOD: Seconds = 300;
 /// After this many overwrites, this controller restores its addresses only once the other controller has been quiet for
 /// [`BACKOFF_PERIOD`].
 const OVERWRITES_BEFORE_BACKOFF: u32 = 3;
 const BACKOFF_PERIOD: Seconds = 60;
-/// The most times that a Service gets other addresses because of an address conflict. A faulty host may claim every address.
+/// A Service's addresses are replaced at most this many times after conflicts, because a faulty host may answer for every address.
 const MAX_REPLACEMENTS: u32 = 5;
-/// For how long a newly chosen address can be replaced. After that, the address may be in DNS, or it may work without the announcers, as
-/// with BGP.
+/// A new address can be replaced for this long. Later, clients may depend on it: it may be in DNS, or be reachable without the announcers,
+/// for example through BGP.
 const REPLACEABLE_PERIOD: Seconds = 300;
 const ADDRESS_CONFLICT: &str = "AddressConflict";
 
-/// What is remembered of a Service beyond its stored state.
+/// The controller's in-memory state for a Service, in addition to the stored object.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Ownership {
     /// The addresses that we assigned or adopted. They stay ours if their pool is deleted or another client clears the status.
     pub(crate) addresses: Vec<IpAddr>,
-    /// The addresses of a patch whose outcome the watch has not shown yet. The patch applies only to the cached version, so the next
+    /// The addresses in our last patch, until the watch shows its outcome. The patch applies only to the cached version, so the next
     /// version of the Service shows whether the patch was stored.
     pub(crate) pending: Option<Vec<IpAddr>>,
     pub(crate) rival: Option<Rival>,
-    /// The time until which no client is assumed to depend on the addresses. It is set only if this process chose all of the addresses,
-    /// and only while there is no sign that any of them has worked.
+    /// Until this time, the addresses may be replaced, because we assume that no client depends on them yet. The time is set when this
+    /// process chooses the Service's first addresses. It is cleared as soon as any address may have been announced.
     replaceable_until: Option<Seconds>,
     replacements: u32,
 }
 
-/// Another controller that has overwritten a status which this controller wrote.
+/// Another controller that has overwritten our status of a Service.
 #[derive(Debug, Clone)]
 pub(crate) struct Rival {
     pub(crate) manager: Option<String>,
     overwrites: u32,
-    last: Seconds,
+    last_overwrite: Seconds,
 }
 
 impl Rival {
     /// When the rival stops being reported.
     pub(crate) const fn reported_until(&self) -> Seconds {
-        self.last + RIVAL_REPORT_PERIOD
+        self.last_overwrite + RIVAL_REPORT_PERIOD
     }
 
-    /// If the rival keeps overwriting the status, the time until which this controller leaves the addresses as the rival wrote them.
+    /// When this controller may restore its addresses, or `None` if it is not backing off.
     pub(crate) fn backoff_until(&self, now: Seconds) -> Option<Seconds> {
-        Some(self.last + BACKOFF_PERIOD)
+        Some(self.last_overwrite + BACKOFF_PERIOD)
             .filter(|end| self.overwrites >= OVERWRITES_BEFORE_BACKOFF && now < *end)
     }
 }
@@ -88,7 +90,7 @@ impl Ownership {
         } else if lost_condition || (ips(old).ne(ips(new)) && !self.addresses.is_empty()) {
             let earlier = self.rival.take().filter(|rival| now < rival.reported_until());
             let overwrites = earlier.map_or(0, |rival| rival.overwrites).saturating_add(1);
-            self.rival = Some(Rival { manager: manager.map(str::to_owned), overwrites, last: now });
+            self.rival = Some(Rival { manager: manager.map(str::to_owned), overwrites, last_overwrite: now });
         }
         if may_be_announced(new) {
             self.replaceable_until = None;
@@ -127,7 +129,7 @@ impl Ownership {
     }
 }
 
-/// Whether an announcer may hold an address of the Service. With two addresses, a fault of either address makes the condition false,
+/// Whether an address of the Service may already be announced. With two addresses, a fault of either address makes the condition false,
 /// although the other may be announced.
 fn may_be_announced(service: &Service) -> bool {
     condition(service, ANNOUNCED_CONDITION).is_some_and(|announced| {
@@ -157,7 +159,7 @@ mod tests {
     const SINGLE_STACK: &[&str] = &["192.0.2.1"];
     const DUAL_STACK: &[&str] = &["192.0.2.1", "2001:db8::1"];
 
-    /// A Service with these addresses, and a false condition from the announcers if there is a reason.
+    /// A Service with these addresses, and, if `reason` is given, a false `ANNOUNCED_CONDITION` with that reason.
     fn service(addresses: &[&str], reason: Option<&str>) -> Service {
         let entries: Vec<_> = addresses.iter().map(|address| json!({"ip": address})).collect();
         let announced = reason.map(|reason| {
@@ -184,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_false_condition_does_not_prove_that_both_addresses_are_unused() {
+    fn should_replace_keeps_dual_stack_addresses_if_one_may_have_been_announced() {
         assert!(is_replaced(DUAL_STACK, &["AddressConflict"], 10));
         for reason in ["NoLocalEndpoint", "NoInterface"] {
             assert!(is_replaced(SINGLE_STACK, &[reason, "AddressConflict"], 10), "{reason}");

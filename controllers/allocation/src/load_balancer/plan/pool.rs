@@ -12,12 +12,13 @@ use service_client::watch::cache::ObjectName;
 use service_controllers_runtime::report::words::few;
 
 use super::service::ASSIGNED;
-use crate::allocation::{WantedCondition, level_in, with_condition};
+use crate::allocation::{WantedCondition, recorded_usage_level, with_condition};
 
-/// How many namespaces the status names.
+/// The status lists at most this many of the namespaces that use the pool.
 const MAX_NAMED_USERS: usize = 5;
 
-/// The conditions of a pool whose status last recorded the level of usage `before`.
+/// The `Ready`, `Filling` and `Compliant` conditions of a pool. `Filling` reports how full the pool is, and `before` is the level of usage
+/// that was last reported.
 pub(crate) fn conditions<'a>(
     name: &str,
     usage: &Usage,
@@ -68,7 +69,7 @@ pub(crate) fn conditions<'a>(
 }
 
 /// The merge patch of a LoadBalancerPool, if its status is out of date.
-pub(crate) fn native_status(
+pub(crate) fn load_balancer_pool_patch(
     pool: &LoadBalancerPool,
     usage: &Usage,
     wanted: [WantedCondition; 3],
@@ -88,7 +89,8 @@ pub(crate) fn native_status(
         .collect();
     status.largest_users.sort_by_key(|user| std::cmp::Reverse(user.values));
     status.largest_users.truncate(MAX_NAMED_USERS);
-    // The end of a cool-down needs no write, because readers can compute it from the time in the status.
+    // A released address is withheld for a cool-down period. The end of that period needs no write, because readers can compute it from
+    // the time in the status.
     let has_new_release = usage.cooling_down.iter().any(|released| !before.cooling_down.contains(released));
     (status != before || has_new_release).then(|| {
         json!({"status": {
@@ -103,13 +105,13 @@ pub(crate) fn native_status(
 }
 
 /// The merge patch of an IPAddressPool, whose status has only counts.
-pub(crate) fn metallb_status(pool: &IPAddressPool, usage: &Usage) -> Option<Value> {
+pub(crate) fn metallb_pool_patch(pool: &IPAddressPool, usage: &Usage) -> Option<Value> {
     let (v4, v6) = (usage.v4.unwrap_or_default(), usage.v6.unwrap_or_default());
     let status = json!({"assignedIPv4": v4.used, "availableIPv4": v4.free, "assignedIPv6": v6.used, "availableIPv6": v6.free});
     (json!(pool.status) != status).then(|| json!({"status": status}))
 }
 
-/// The level of usage that a LoadBalancerPool's status records.
+/// Reads the level of usage from a LoadBalancerPool's status.
 pub(crate) fn stored_level(pool: &LoadBalancerPool) -> Level {
-    pool.status.as_ref().map(|status| level_in(&status.conditions)).unwrap_or_default()
+    pool.status.as_ref().map(|status| recorded_usage_level(&status.conditions)).unwrap_or_default()
 }

@@ -1,4 +1,7 @@
 //! The patch of one Service's status: its addresses, our condition, and the annotation that names the pool.
+//!
+//! Our condition is `ASSIGNED_CONDITION`. A *rival* is another controller that has overwritten our status of the Service. An *announcer*
+//! is the node agent that answers ARP and NDP requests for the addresses.
 
 use std::net::IpAddr;
 
@@ -25,7 +28,7 @@ pub(crate) struct Decision {
     pub(crate) patch: Option<Value>,
     /// The reason and message of our condition, if they are new.
     pub(crate) event: Option<(&'static str, String)>,
-    /// The addresses that are ours once the patch is stored. `None` leaves them as they are.
+    /// The addresses that are ours once the patch is stored. `None` means that our addresses do not change.
     pub(crate) addresses: Option<Vec<IpAddr>>,
     /// Whether the Service would take an address that became free.
     pub(crate) is_waiting: bool,
@@ -57,12 +60,13 @@ pub(crate) fn decide(
     let now_seconds = now.as_second();
     let rival = ownership.rival.as_ref().filter(|rival| now_seconds < rival.reported_until());
     let backoff_end = rival.and_then(|rival| rival.backoff_until(now_seconds));
-    let other = || describe_other(manager.or(rival.and_then(|rival| rival.manager.as_deref())));
+    let contest_message =
+        || other_controller_message(manager.or(rival.and_then(|rival| rival.manager.as_deref())));
     let is_ours =
         |address: &IpAddr| ownership.addresses.contains(address) || allocator.pool_of(*address).is_some();
     let (with_ip, host_names): (Vec<_>, Vec<_>) =
         ingress(service).iter().partition(|entry| entry.ip.is_some());
-    // Next to our addresses, a host name comes from a DNS controller. A host name without any address belongs to a cloud's load balancer.
+    // A host name alongside our addresses comes from a DNS controller. A host name without any address belongs to a cloud's load balancer.
     let has_only_host_names = with_ip.is_empty() && !host_names.is_empty() && ownership.addresses.is_empty();
     let is_foreign = has_only_host_names || stored.len() < with_ip.len() || !stored.iter().all(is_ours);
     let plan_from_scratch = || allocator.plan(service, &[], namespace, now_seconds);
@@ -70,9 +74,9 @@ pub(crate) fn decide(
     let takes_over = is_foreign && has_request(service) && !plan_from_scratch().addresses.is_empty();
     if (is_foreign && !takes_over) || backoff_end.is_some() {
         let message = format!(
-            "{}; its addresses are left alone. If that controller is gone, request an address or a pool, or clear \
+            "{}. The Service's addresses are left alone. If the other controller is gone, request an address or a pool, or clear \
              status.loadBalancer",
-            other()
+            contest_message()
         );
         if condition(service, ASSIGNED_CONDITION).is_none()
             && ownership.addresses.is_empty()
@@ -81,7 +85,7 @@ pub(crate) fn decide(
             return Decision { event: Some((OTHER_CONTROLLER, message)), ..Decision::default() };
         }
         let decision =
-            with_status(service, !is_foreign && !stored.is_empty(), (OTHER_CONTROLLER, message), now);
+            condition_decision(service, !is_foreign && !stored.is_empty(), (OTHER_CONTROLLER, message), now);
         return Decision { recheck_at: backoff_end, is_contested: backoff_end.is_some(), ..decision };
     }
 
@@ -92,7 +96,7 @@ pub(crate) fn decide(
         |address: &IpAddr| !stored.contains(address) && !allocator.is_avoided(*address, now_seconds);
     let replacement = (ownership.should_replace(service, now_seconds) && *current == stored && !is_shared)
         .then(plan_from_scratch)
-        .filter(|other| other.addresses.len() >= stored.len() && other.addresses.iter().all(is_usable));
+        .filter(|plan| plan.addresses.len() >= stored.len() && plan.addresses.iter().all(is_usable));
     let assignment = replacement.unwrap_or_else(|| allocator.plan(service, current, namespace, now_seconds));
     let addresses = assignment.addresses;
     let condition = match (assignment.problem, rival) {
@@ -102,14 +106,14 @@ pub(crate) fn decide(
             format!("{}. The Service keeps {}", problem.message, list(addresses.iter())),
         ),
         (None, Some(_)) => {
-            (OTHER_CONTROLLER, format!("{}. The Service has {}", other(), list(addresses.iter())))
+            (OTHER_CONTROLLER, format!("{}. The Service has {}", contest_message(), list(addresses.iter())))
         }
         (None, None) => {
             let from = |address: &IpAddr| Some(format!("{address} from {}", allocator.pool_of(*address)?));
             (ASSIGNED, format!("assigned {}", list(addresses.iter().filter_map(from))))
         }
     };
-    let mut decision = with_status(service, !addresses.is_empty(), condition, now);
+    let mut decision = condition_decision(service, !addresses.is_empty(), condition, now);
     if addresses != stored || takes_over {
         let mut entries: Vec<_> = addresses.iter().map(|address| json!({"ip": address})).collect();
         entries.extend(host_names.iter().filter(|_| !takes_over).map(|entry| json!(entry)));
@@ -122,8 +126,8 @@ pub(crate) fn decide(
             conditions.retain(|condition| condition["type"] != ANNOUNCED_CONDITION);
         }
     }
-    // The annotation that records the pool distinguishes a request for another pool from a change of the pools themselves. So the
-    // annotation is replaced only when the addresses change.
+    // The annotation names the pool that the addresses originally came from, so it is replaced only when they change. The allocator uses
+    // it to tell whether the Service now requests another pool, or whether the pools themselves were edited.
     let pools: Vec<_> = addresses.iter().filter_map(|address| allocator.pool_of(*address)).collect();
     if let Some(first) =
         pools.first().filter(|_| addresses != stored || recorded_pools(service).next().is_none())
@@ -139,15 +143,15 @@ pub(crate) fn decide(
 }
 
 /// Sets our condition, and emits an Event if its reason or message is new.
-fn with_status(
+fn condition_decision(
     service: &Service,
     is_true: bool,
     (reason, message): (&'static str, String),
     now: Timestamp,
 ) -> Decision {
-    let is_known = condition(service, ASSIGNED_CONDITION)
+    let is_unchanged = condition(service, ASSIGNED_CONDITION)
         .is_some_and(|old| old.reason == reason && old.message == message);
-    let event = (!is_known).then(|| (reason, message.clone()));
+    let event = (!is_unchanged).then(|| (reason, message.clone()));
     let condition = WantedCondition { kind: ASSIGNED_CONDITION, is_true, reason: reason.to_owned(), message };
     let updated = with_condition(conditions(service), condition, None, now);
     let patch = (updated != conditions(service)).then(|| json!({"status": {"conditions": updated}}));
@@ -158,8 +162,8 @@ fn conditions(service: &Service) -> &[Condition] {
     service.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default()
 }
 
-/// A merge patch of the annotations that records the pool names under the key for their kind of pool, and removes the other pool
-/// annotations.
+/// A merge patch of the pool annotations. Each kind of pool has its own annotation. The patch writes the pool names to the annotation for
+/// their kind, and removes the other pool annotations.
 fn pool_annotations(pool: Option<(PoolKind, String)>) -> Value {
     let mut annotations: Value = POOL_RECORDS.into_iter().map(|key| (key, Value::Null)).collect();
     if let Some((kind, names)) = pool {
@@ -168,10 +172,10 @@ fn pool_annotations(pool: Option<(PoolKind, String)>) -> Value {
     annotations
 }
 
-fn describe_other(manager: Option<&str>) -> String {
+fn other_controller_message(manager: Option<&str>) -> String {
     let name = manager.map(|manager| format!(" (field manager {manager:?})")).unwrap_or_default();
     format!(
-        "another controller{name} writes this Service's status; stop it, or give each controller a loadBalancerClass"
+        "another controller{name} writes this Service's status; stop that controller, or give each controller a loadBalancerClass"
     )
 }
 

@@ -1,4 +1,7 @@
 //! Checks the values of a Service against the rules of pools, ranges and NodePorts.
+//!
+//! A *value* is a cluster IP or a node port. A full pool may let a Service take a value from elsewhere. Such a value is a
+//! *fallback*.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +15,8 @@ use crate::report::words::few;
 use crate::webhook::review::Change;
 
 impl Input<'_> {
-    /// Rejects the first of `values` that breaks a rule. A system Service gets warnings instead. Any Service gets a warning for a value
-    /// that its pool allows only as a fallback.
+    /// Rejects the request if one of `values` breaks a rule. A system Service (see `is_system_service`) gets warnings instead.
+    /// Any Service gets a warning for a value that its pool allows only as a fallback.
     pub(super) fn check(&self, values: &[Value]) -> Decision {
         let found = self.violations(&self.change.new, values);
         let (fallbacks, violations): (Vec<_>, Vec<_>) = found.into_iter().partition(Violation::is_fallback);
@@ -30,7 +33,7 @@ impl Input<'_> {
         Decision { warnings: warnings.collect(), ..Decision::default() }
     }
 
-    /// The API server does not know about the ports that users have taken by creating NodePorts.
+    /// The message and reason for a rejection, if a user has taken the port by creating a NodePort. The API server does not check that.
     fn conflict_with_node_port(&self, value: Value) -> Option<(String, Reason)> {
         let Value::Port(port) = value else { return None };
         let name = &self.cache.manual_port(port, &self.change.key)?.name;
@@ -38,7 +41,7 @@ impl Input<'_> {
         Some((message, Reason { value: Some(value), pool: None, rule: "PortAlreadyAllocated" }))
     }
 
-    /// The rules that an update breaks by changing its labels while it keeps its values.
+    /// The violations that an update causes by changing the Service's labels. Only the values that the Service keeps are checked.
     pub(super) fn violations_by_labels(&self) -> Vec<Violation> {
         let Change { new, old: Some(old), .. } = self.change else { return Vec::new() };
         let mut updated = new.clone();
@@ -52,10 +55,10 @@ impl Input<'_> {
         after
     }
 
-    /// The rules that `values` break under the labels of `labelled`.
-    fn violations(&self, labelled: &Service, values: &[Value]) -> Vec<Violation> {
+    /// Checks `values` against the rules that apply to a Service with the labels of `service`.
+    fn violations(&self, service: &Service, values: &[Value]) -> Vec<Violation> {
         let no_labels = BTreeMap::new();
-        let labels = labelled.metadata.labels.as_ref().unwrap_or(&no_labels);
+        let labels = service.metadata.labels.as_ref().unwrap_or(&no_labels);
         self.cache.policy(self.now).check(
             &self.change.key,
             labels,

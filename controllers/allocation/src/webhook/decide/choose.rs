@@ -1,4 +1,7 @@
-//! Chooses the cluster IPs and node ports that a Service leaves unset, with the planner of `service-allocators`.
+//! Uses the planner of `service-allocators` to choose the cluster IPs and node ports that a Service leaves unset.
+//!
+//! A *value* is a cluster IP or a node port. A *claim* sets a value aside for one request until the Service is stored. If
+//! `hints.disposable` is set, another write has superseded the request, so the chosen values will never be stored.
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use rand::Rng;
@@ -12,7 +15,7 @@ use service_allocators::{Plan, PlanError, PlanOptions};
 use service_api::service::{self, cluster_ips, ports, spec_of};
 
 use super::settled::LeastRecentlyUsed;
-use super::{ChosenValue, Decision, Doubt, Input, Reason};
+use super::{ChosenValue, Decision, Input, Reason, WaitReason};
 use crate::webhook::patch::{self, Operation};
 use crate::webhook::review::Verdict;
 
@@ -22,6 +25,7 @@ const NO_ADDRESSES: &str =
 /// The Service as the API server would store it with our values.
 struct Choice {
     service: Service,
+    /// The pools that select the Service.
     membership: Membership,
     addresses: Addresses,
     sets_ports: bool,
@@ -32,6 +36,7 @@ struct Choice {
 enum Addresses {
     /// The Service has requested them, or the API server may choose them.
     Untouched,
+    /// The response sets them.
     Set,
     /// The Service requests one address that seems unavailable. When kube-apiserver rejects one address of a dual-stack Service, it can
     /// leak the other address. So the response does not set the other address from a pool.
@@ -70,7 +75,8 @@ impl Input<'_> {
         prepared
     }
 
-    /// Fills in the kinds of value for which the API server's own choice could break a rule for this Service.
+    /// Fills in the cluster IPs, the node ports, or both. A kind of value is filled in only if the API server's own choice could break a
+    /// rule.
     fn fill_in(
         &self,
         mut service: Service,
@@ -116,8 +122,8 @@ impl Input<'_> {
             Err(PlanError::Invalid(_)) if !requested.is_empty() => {}
             result => result?,
         }
-        // Addresses that no rule restricts are left to the API server, which knows best whether it still has a second family. Only
-        // trailing addresses are removed, because the first address cannot be unset while the second is set.
+        // Unrestricted addresses are left to the API server, because only the server knows whether the cluster still has two IP families.
+        // Only trailing addresses are removed, because the first address cannot be unset while the second is set.
         let addresses = spec.cluster_ips.get_or_insert_default();
         let is_unrestricted = |text: &mut String| {
             !requested.contains(text)
@@ -159,11 +165,13 @@ impl Input<'_> {
             (Vec::new(), self.describe(&choice.service, &chosen))
         };
         Decision {
-            verdict: if patch.is_empty() { Verdict::LeaveAlone } else { Verdict::Set(patch) },
+            verdict: if patch.is_empty() { Verdict::Admit } else { Verdict::Patch(patch) },
             warnings: self.warnings_for(choice, shortage),
             chosen: added.iter().copied().filter(|value| chosen.contains(value)).collect(),
             claim: added.iter().copied().filter(is_claimed).collect(),
-            doubt: shortage.map(doubt_about).or(is_withheld.then_some(Doubt::Cache)),
+            wait_reason: shortage
+                .map(wait_reason_for_shortage)
+                .or(is_withheld.then_some(WaitReason::CacheMayLag)),
             exhausted: exhausted_pools(shortage),
             is_unconfirmed: false,
             reasons,
@@ -247,16 +255,17 @@ impl Input<'_> {
 
     /// Whether the API server might choose a port of a NodePortRange.
     ///
-    /// The server does not use the lower band of its range while the upper band has room. If all NodePortRanges end below the upper band,
-    /// the webhook leaves the choice to the server, so that a wrong `--service-node-port-range` harms no Service.
+    /// The server splits its range into a small lower band and an upper band, and uses the lower band only when the upper band is full.
+    /// So while the range is less than half full, the webhook can leave the choice to the server if all NodePortRanges end below the upper
+    /// band. A wrong `--service-node-port-range` then harms no Service.
     fn ranges_restrict_ports(&self) -> bool {
-        let server = self.cache.flag_ports();
-        let upper_band = u64::from(server.first()) + port_band(server.size());
-        let is_half_full = self.cache.allocations().ports.allocated() >= u64::from(server.size() / 2);
+        let server_range = self.cache.configured_ports();
+        let upper_band_start = u64::from(server_range.first()) + port_band(server_range.size());
+        let is_half_full = self.cache.allocations().ports.allocated() >= u64::from(server_range.size() / 2);
         self.cache.port_ranges().iter().any(|(name, range)| {
             is_half_full
                 || name == DEFAULT_RANGE
-                || u64::try_from(range.spec.last_port).is_ok_and(|last| last >= upper_band)
+                || u64::try_from(range.spec.last_port).is_ok_and(|last| last >= upper_band_start)
         })
     }
 
@@ -271,12 +280,12 @@ impl Input<'_> {
 fn no_free_value(message: String, shortage: Option<&Shortage>) -> Decision {
     let exhausted = exhausted_pools(shortage);
     let reason = Reason { value: None, pool: exhausted.first().cloned(), rule: "NoFreeValue" };
-    let doubt = Some(shortage.map_or(Doubt::Cache, doubt_about));
-    Decision { doubt, exhausted, ..Decision::reject(message, reason) }
+    let wait_reason = Some(shortage.map_or(WaitReason::CacheMayLag, wait_reason_for_shortage));
+    Decision { wait_reason, exhausted, ..Decision::reject(message, reason) }
 }
 
-const fn doubt_about(shortage: &Shortage) -> Doubt {
-    if shortage.pending { Doubt::Claims } else { Doubt::Cache }
+const fn wait_reason_for_shortage(shortage: &Shortage) -> WaitReason {
+    if shortage.pending { WaitReason::PendingClaims } else { WaitReason::CacheMayLag }
 }
 
 fn exhausted_pools(shortage: Option<&Shortage>) -> Vec<String> {

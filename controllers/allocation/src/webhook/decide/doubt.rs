@@ -1,4 +1,6 @@
 //! Finds reasons to decide a request again shortly, because the cache may be about to change.
+//!
+//! A *value* is a cluster IP or a node port.
 
 use service_allocators::pools::Value;
 
@@ -7,32 +9,33 @@ use crate::ledger::Record;
 
 /// Why deciding again shortly may give a better result. Later variants justify a longer wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::webhook) enum Doubt {
+pub(in crate::webhook) enum WaitReason {
     /// The cache may not have seen a deletion yet.
-    Cache,
+    CacheMayLag,
     /// The IPAddress of a deleted Service of this name still exists.
-    Leftover,
-    /// The remaining values are claimed or allocated for requests that may yet fail.
-    Claims,
+    LeftoverIpAddress,
+    /// The remaining values are set aside (claimed) or allocated for requests that may yet fail.
+    PendingClaims,
 }
 
 impl Input<'_> {
-    pub(super) fn doubt_about_request(&self) -> Option<Doubt> {
+    pub(super) fn wait_reason_for_request(&self) -> Option<WaitReason> {
         if self.has_leftover_ip_address() {
-            return Some(Doubt::Leftover);
+            return Some(WaitReason::LeftoverIpAddress);
         }
-        self.requests_used_value().then_some(Doubt::Cache)
+        self.requests_used_value().then_some(WaitReason::CacheMayLag)
     }
 
-    /// Whether the Service requests a value of a pool that seems to be in use. If the value was just released, it may be cooling down.
+    /// Whether the Service requests a pool value that seems to be in use. The value may have just been released, in which
+    /// case the pool may withhold it for a cool-down period.
     fn requests_used_value(&self) -> bool {
         self.requested()
             .into_iter()
             .any(|value| self.cache.is_in_a_pool(value) && self.cache.allocations().contains(value))
     }
 
-    /// Whether a deleted Service of the same name left an IPAddress behind that blocks a pool's address. Only an address that the new
-    /// Service requests or is entitled to counts.
+    /// Whether the new Service wants a pool address whose IPAddress is left over from a deleted Service of the same name. The Service
+    /// wants an address if it requests the address, has a reservation for it, or was its last owner.
     fn has_leftover_ip_address(&self) -> bool {
         let key = &self.change.key;
         let pools = self.cache.pool_state();

@@ -1,4 +1,6 @@
-//! The decision on one create or update of a Service. Pure.
+//! The decision on one create or update of a Service. This module does no I/O.
+//!
+//! A *value* is a cluster IP or a node port. The API server calls the webhook in two *stages*, mutating and validating.
 //!
 //! | Step | Module | Stages |
 //! | --- | --- | --- |
@@ -22,15 +24,15 @@ use rand::Rng;
 use service_allocators::pools::{Allocated, Hints, Kind, Seconds, Share, Value, Violation};
 use service_allocators::{Family, RangeUsage};
 
-pub(super) use self::doubt::Doubt;
+pub(super) use self::doubt::WaitReason;
 use super::review::{Change, Stage, Verdict};
 use crate::ledger::LedgerCache;
 
-/// The validating stage cannot distinguish a requested value from a value that the API server chose.
+/// Appended to a rejection at the validating stage, which cannot distinguish a requested value from a value that the API server chose.
 const RETRY_ADVICE: &str =
     "; if the Service does not request this value, the API server chose it, and you can retry";
 
-/// Why a request was rejected or warned, or got values that will not be stored.
+/// For the log: why a request was rejected, got a warning, or got values that will not be stored.
 #[derive(Debug, Clone)]
 pub(super) struct Reason {
     pub(super) value: Option<Value>,
@@ -52,7 +54,7 @@ impl From<&Violation> for Reason {
 #[derive(Debug)]
 pub(super) struct ChosenValue {
     pub(super) description: Allocated,
-    /// The pool whose rule gave the value, or from which the Service fell back.
+    /// The pool that the value came from. If the value came from elsewhere because the Service's pool was full, this names the full pool.
     pub(super) pool: Option<String>,
 }
 
@@ -62,12 +64,13 @@ pub(super) struct Decision {
     pub(super) warnings: Vec<String>,
     /// The values that the response adds to the Service.
     pub(super) chosen: Vec<Value>,
-    /// The values to keep from other requests until the API server has stored the Service.
+    /// The values to set aside for this request until the API server has stored the Service.
     pub(super) claim: Vec<Value>,
-    pub(super) doubt: Option<Doubt>,
+    /// Why deciding again shortly may give a better result.
+    pub(super) wait_reason: Option<WaitReason>,
     /// The pools that had no free value, according to the cache.
     pub(super) exhausted: Vec<String>,
-    /// Whether a pool was exhausted and the API server could not confirm that.
+    /// Whether the cache showed a pool as exhausted, but reads from the API server could not confirm that.
     pub(super) is_unconfirmed: bool,
     pub(super) reasons: Vec<Reason>,
     pub(super) descriptions: Vec<ChosenValue>,
@@ -75,11 +78,11 @@ pub(super) struct Decision {
 
 impl Decision {
     fn reject(message: String, reason: Reason) -> Self {
-        Self { verdict: Verdict::Refuse(message), reasons: vec![reason], ..Self::default() }
+        Self { verdict: Verdict::Reject(message), reasons: vec![reason], ..Self::default() }
     }
 
     pub(super) fn rejects(&self) -> bool {
-        matches!(self.verdict, Verdict::Refuse(_))
+        matches!(self.verdict, Verdict::Reject(_))
     }
 
     pub(super) fn names_a_pool(&self) -> bool {
@@ -109,14 +112,14 @@ impl Input<'_> {
                     || self.change.has_failed_precondition()
                     || (!self.cache.has_rules() && self.out_of_range().is_none())
             }
-            // The mutating stage has already warned of a fallback.
+            // The mutating stage has already warned if a value comes from outside the Service's pool.
             Stage::Validate => {
                 !self.check(&self.requested()).rejects() && self.violations_by_labels().is_empty()
             }
         }
     }
 
-    /// Decides the request at this stage. Values in `share` are preferred.
+    /// Decides the request at this stage. `share` is the part of the free values that this replica prefers.
     pub(super) fn decide(&self, stage: Stage, share: Share, rng: &mut impl Rng) -> Decision {
         match stage {
             Stage::Mutate => self.mutate(share, rng),
@@ -124,7 +127,8 @@ impl Input<'_> {
         }
     }
 
-    /// Rejects an update that another write has superseded. By the validating stage, the API server has allocated its values.
+    /// Rejects an update that another write has superseded. At the validating stage, the API server has already allocated the update's
+    /// values, so the decision claims them.
     pub(super) fn reject_superseded(&self, stage: Stage) -> Decision {
         Decision {
             verdict: Verdict::Superseded,
@@ -144,15 +148,15 @@ impl Input<'_> {
             return checked;
         }
         let mut decision = self.choose(share, rng);
-        if decision.doubt.is_some() && share != Share::WHOLE {
+        if decision.wait_reason.is_some() && share != Share::WHOLE {
             // This replica's share may be full although the pool is not.
             decision = self.choose(Share::WHOLE, rng);
         }
         if self.hints.disposable {
-            // The API server will not store these values.
-            return Decision { doubt: None, warnings: Vec::new(), ..decision };
+            // Another write has superseded the request, so the API server will not store these values.
+            return Decision { wait_reason: None, warnings: Vec::new(), ..decision };
         }
-        decision.doubt = decision.doubt.max(self.doubt_about_request());
+        decision.wait_reason = decision.wait_reason.max(self.wait_reason_for_request());
         decision.warnings.extend(self.out_of_range());
         decision
     }
@@ -160,17 +164,17 @@ impl Input<'_> {
     fn validate(&self) -> Decision {
         let mut requested = self.requested();
         if self.leaves_addresses_to_server() {
-            // The addresses may be placeholders, and the mutating stage has checked the addresses that are not placeholders.
+            // In a dry run, the API server fills in placeholder addresses. The mutating stage has already checked any requested address.
             requested.retain(|value| value.kind() == Kind::Port);
         }
         if self.change.dry_run {
             // kube-apiserver's placeholders for node ports are outside its range.
             requested.retain(
-                |value| !matches!(value, Value::Port(port) if !self.cache.flag_ports().contains(*port)),
+                |value| !matches!(value, Value::Port(port) if !self.cache.configured_ports().contains(*port)),
             );
         }
         let mut decision = self.check(&requested);
-        if let Verdict::Refuse(message) = &mut decision.verdict {
+        if let Verdict::Reject(message) = &mut decision.verdict {
             message.push_str(RETRY_ADVICE);
         } else {
             for violation in &self.violations_by_labels() {

@@ -1,7 +1,9 @@
 //! Predicts whether the API server will reject a request. A prediction is needed because no watch shows a rejection.
 //!
-//! The prediction only shortens the request's claim. It never changes the values, because the server's version may have validation rules
-//! that differ from ours.
+//! A *claim* sets aside the cluster IPs and node ports of an admitted request until the Service is stored.
+//!
+//! The prediction only shortens the request's claim. It never changes which addresses and ports are chosen, because the server's validation
+//! rules may differ from ours.
 
 use service_api::errors::{ErrorKind, FieldError};
 use service_api::service::{validate_create, validate_update};
@@ -14,6 +16,7 @@ const FILLED_IN: [&str; 4] =
 
 impl Input<'_> {
     pub(in crate::webhook) fn is_expected_to_fail(&self) -> bool {
+        // `disposable` is set if another write has already superseded the request.
         self.hints.disposable
             || self.requested().into_iter().any(|value| self.cache.is_stored(value))
             || self.is_invalid()

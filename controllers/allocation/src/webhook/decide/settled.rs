@@ -1,6 +1,7 @@
-//! Prefers values that have not been used recently.
+//! Prefers values (cluster IPs and node ports) that have not been used recently.
 //!
-//! A slow request outlives its claim, and no watch shows when a node port is freed. So a recently used value may still be taken.
+//! A recently used value may still be allocated in the API server although it looks free. The webhook sets a request's values aside only
+//! briefly, and a slow request may need them for longer. Also, no watch shows when a node port is freed.
 
 use std::net::IpAddr;
 
@@ -12,10 +13,10 @@ use service_allocators::{AddressError, AddressLedger, Family, PortLedger};
 
 use crate::ledger::LedgerCache;
 
-/// How often a choice is repeated to avoid a recently used value.
+/// A choice is repeated at most this many times to avoid a recently used value.
 const MAX_RETRIES: usize = 8;
 
-/// A source that takes the least recently used of several candidates from another source. It does not check requested values.
+/// Draws several candidates from `source`, and picks the one that was used longest ago. It does not check requested values.
 pub(super) struct LeastRecentlyUsed<'a, S> {
     pub(super) source: &'a mut S,
     pub(super) cache: &'a LedgerCache,

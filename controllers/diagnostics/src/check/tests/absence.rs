@@ -1,4 +1,5 @@
-//! The rule of evidence: a contradiction is a fault in any input, but a missing object is a fault only if nothing else could supply it.
+//! Tests the severity of findings about missing objects. Two objects that contradict each other are always a fault. A missing object is
+//! a fault only if it cannot come from elsewhere, such as a chart or a file that was not read.
 
 use rstest::rstest;
 
@@ -11,7 +12,8 @@ fn extra_service(spec: &str) -> String {
     object("v1", "Service", &format!("{{{spec} ports: [{{port: 9000}}]}}"))
 }
 
-/// `expected` is the first finding in three cases: the input is complete, it installs a chart, and one of its paths was not read.
+/// `expected` has the first finding for each of three inputs: a complete input, an input that installs a chart, and an input with an unread
+/// path.
 #[rstest]
 #[case(extra_service("selector: {app: grafana},"), ["Problem NoPods", "Note NoPods", "Note NoPods"])]
 #[case(extra_service(""), ["Warning NoEndpoints", "Note NoEndpoints", "Note NoEndpoints"])]
@@ -42,7 +44,8 @@ fn severity_depends_on_how_complete_the_input_is(#[case] other: String, #[case] 
     assert_eq!(first.message.contains("Chart.yaml"), expected[2].starts_with("Note"), "{first:?}");
 }
 
-/// Checks manifests that are all in `shop/all.yaml`, while the file `damaged` cannot be parsed.
+/// Returns the first finding for an input with two files: `shop/all.yaml`, which contains `manifests`, and a file at the path `unparsable`,
+/// which cannot be parsed.
 fn first_finding_in_folder(manifests: &[&str], unparsable: &str) -> String {
     let mut input = input(Subject::All, "", "");
     for manifest in manifests {

@@ -1,84 +1,94 @@
-//! Pending Services, full ranges, and slices that proxies ignore.
+//! Tests the findings about Services that still wait for an IP or a node port, about full ranges, and about slices that proxies ignore.
 
 use std::fmt::Write as _;
 
 use rstest::rstest;
 
 use super::codes::edited;
-use super::{CIDR, DEPLOYMENT, ENDPOINTS, POD, SELECTOR, SERVICE, STORED, assert_first, input, report};
+use super::{
+    CIDR, DEPLOYMENT, ENDPOINTS, POD, SELECTOR, SERVICE, STORED_SERVICE, assert_first, input, report,
+};
 use crate::check::Diagnostic;
 use crate::explain::{self, Kind, Question, Subject, range};
 
-const NO_ADDRESS: &str = "clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9],  => ";
-const NO_PORT: &str = ", nodePort: 30080 => ";
-const LOCAL: &str = "NodePort, => LoadBalancer, externalTrafficPolicy: Local,";
+// A string of the form `from => to` is a text replacement, which `edited` applies to the test objects.
+const NO_CLUSTER_IP: &str = "clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9],  => ";
+const NO_NODE_PORT: &str = ", nodePort: 30080 => ";
+const LOCAL_LOAD_BALANCER: &str = "NodePort, => LoadBalancer, externalTrafficPolicy: Local,";
 const ALLOCATOR_FLAG: &str = "--controllers '*,service-allocation-controller'";
 const SLICE: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {name: web-1, namespace: default, \
     uid: e, labels: {service.kubernetes.io/headless: '', kubernetes.io/service-name: web, \
     endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io}}, ports: [{port: 80}], \
     endpoints: [{addresses: [10.1.0.1], targetRef: {kind: Pod, namespace: default, name: web-5d-x, uid: p}}]}";
-const UNLABELED: &str = "service.kubernetes.io/headless: '',  => ";
+const NO_HEADLESS_LABEL: &str = "service.kubernetes.io/headless: '',  => ";
 
-fn stored(version: &str, kind: &str, name: &str, spec: &str) -> String {
+fn stored_object(version: &str, kind: &str, name: &str, spec: &str) -> String {
     format!(
         "{{apiVersion: {version}, kind: {kind}, metadata: {{name: '{name}', resourceVersion: '1'}}, spec: {spec}}}\n"
     )
 }
 
 fn custom_resource(kind: &str, name: &str, spec: &str) -> String {
-    stored("service-control-plane.io/v1alpha1", kind, name, spec)
+    stored_object("service-control-plane.io/v1alpha1", kind, name, spec)
 }
 
-/// The six addresses of 10.96.0.8/29 and the four ports 30080-30083, of which the last `addresses` addresses and the last `ports` ports
-/// are allocated.
+/// Returns a ServiceCIDR with six addresses (10.96.0.8/29) and a NodePortRange with four ports (30080-30083). The arguments specify how
+/// many addresses and ports, counted from the end of each range, are allocated to another Service.
 fn ranges(addresses: u16, ports: u16) -> String {
-    let holder = "parentRef: {resource: services, namespace: a, name: b}";
+    let parent_ref = "parentRef: {resource: services, namespace: a, name: b}";
     let mut text = CIDR.replace("10.96.0.0/16", "10.96.0.8/29") + "\n";
     text += &custom_resource("NodePortRange", "kubernetes", "{firstPort: 30080, lastPort: 30083}");
     for host in 15 - addresses..15 {
-        text += &stored(
+        text += &stored_object(
             "networking.k8s.io/v1",
             "IPAddress",
             &format!("10.96.0.{host}"),
-            &format!("{{{holder}}}"),
+            &format!("{{{parent_ref}}}"),
         );
     }
     for port in 30084 - ports..30084 {
-        text += &custom_resource("NodePort", &port.to_string(), &format!("{{protocols: [TCP], {holder}}}"));
+        text +=
+            &custom_resource("NodePort", &port.to_string(), &format!("{{protocols: [TCP], {parent_ref}}}"));
     }
     text
 }
 
-fn with_code(objects: &str, codes: &[&str]) -> Vec<Diagnostic> {
+fn findings_with_code(objects: &str, codes: &[&str]) -> Vec<Diagnostic> {
     report(objects, "").findings.into_iter().filter(|found| codes.contains(&found.code)).collect()
 }
 
-fn pending(edits: &[&str], others: &str) -> Vec<Diagnostic> {
-    with_code(&[&edited(&[STORED], edits), POD, others].join("\n"), &["NoClusterIP", "NoNodePort"])
+fn pending_findings(edits: &[&str], others: &str) -> Vec<Diagnostic> {
+    findings_with_code(
+        &[&edited(&[STORED_SERVICE], edits), POD, others].join("\n"),
+        &["NoClusterIP", "NoNodePort"],
+    )
 }
 
 #[rstest]
-#[case(&[NO_ADDRESS], "Problem NoClusterIP: its clusterIP (IPv4).")]
+#[case(&[NO_CLUSTER_IP], "Problem NoClusterIP: its clusterIP (IPv4).")]
 #[case(&["[IPv4] => [IPv4, IPv6]"], "Problem NoClusterIP: its clusterIP (IPv6).")]
-#[case(&[NO_PORT], "Problem NoNodePort: its nodePort (port 80).")]
+#[case(&[NO_NODE_PORT], "Problem NoNodePort: its nodePort (port 80).")]
 #[case(&["30080 => 0"], "Problem NoNodePort: its nodePort (port 80).")]
-#[case(&[LOCAL], "Problem NoNodePort: its healthCheckNodePort.")]
-#[case(&[NO_ADDRESS, NO_PORT, LOCAL], "Problem NoClusterIP: its clusterIP (IPv4), healthCheckNodePort, nodePort (port 80).")]
-#[case(&[NO_PORT, LOCAL, "Local, => Local, allocateLoadBalancerNodePorts: false,"], "Problem NoNodePort: its healthCheckNodePort.")]
-fn a_pending_service_has_one_finding_for_all_missing_values(#[case] edits: &[&str], #[case] expected: &str) {
-    assert_first(&[&edited(&[STORED], edits), POD].join("\n"), "", expected);
-    let found = pending(edits, "");
+#[case(&[LOCAL_LOAD_BALANCER], "Problem NoNodePort: its healthCheckNodePort.")]
+#[case(&[NO_CLUSTER_IP, NO_NODE_PORT, LOCAL_LOAD_BALANCER], "Problem NoClusterIP: its clusterIP (IPv4), healthCheckNodePort, nodePort (port 80).")]
+#[case(&[NO_NODE_PORT, LOCAL_LOAD_BALANCER, "Local, => Local, allocateLoadBalancerNodePorts: false,"], "Problem NoNodePort: its healthCheckNodePort.")]
+fn a_pending_service_has_one_finding_for_all_missing_ips_and_ports(
+    #[case] edits: &[&str],
+    #[case] expected: &str,
+) {
+    assert_first(&[&edited(&[STORED_SERVICE], edits), POD].join("\n"), "", expected);
+    let found = pending_findings(edits, "");
     assert!(found.len() == 1 && found[0].fix.contains(ALLOCATOR_FLAG), "{found:#?}");
 }
 
 #[rstest]
-#[case::without_node_ports(&[NO_PORT, "NodePort, => LoadBalancer, allocateLoadBalancerNodePorts: false,"])]
-#[case::cluster_ip(&[NO_PORT, "NodePort, => ClusterIP,"])]
-#[case::headless(&[NO_PORT, "NodePort, => ClusterIP,", "10.96.0.9 => None", "[IPv4] => [IPv4, IPv6]"])]
-#[case::alias(&[NO_ADDRESS, NO_PORT, "NodePort, => ExternalName, externalName: example.com,"])]
-#[case::manifest(&[NO_ADDRESS, NO_PORT, LOCAL, ", uid: s => "])]
-fn a_service_that_needs_no_value_is_not_pending(#[case] edits: &[&str]) {
-    assert!(pending(edits, "").is_empty());
+#[case::without_node_ports(&[NO_NODE_PORT, "NodePort, => LoadBalancer, allocateLoadBalancerNodePorts: false,"])]
+#[case::cluster_ip(&[NO_NODE_PORT, "NodePort, => ClusterIP,"])]
+#[case::headless(&[NO_NODE_PORT, "NodePort, => ClusterIP,", "10.96.0.9 => None", "[IPv4] => [IPv4, IPv6]"])]
+#[case::external_name(&[NO_CLUSTER_IP, NO_NODE_PORT, "NodePort, => ExternalName, externalName: example.com,"])]
+#[case::manifest(&[NO_CLUSTER_IP, NO_NODE_PORT, LOCAL_LOAD_BALANCER, ", uid: s => "])]
+fn a_service_that_needs_no_further_ip_or_port_is_not_pending(#[case] edits: &[&str]) {
+    assert!(pending_findings(edits, "").is_empty());
 }
 
 fn pool(values: &str, fallback: &str) -> String {
@@ -100,7 +110,7 @@ const TWO_PROTOCOLS: &str = "{port: 80} => {name: a, port: 80}, {name: b, port: 
 #[case(&[], ranges(6, 1), "ServiceCIDR kubernetes (10.96.0.8/29) is full", "another ServiceCIDR")]
 #[case(&[], ranges(1, 4), "NodePortRange kubernetes (30080-30083) is full", "node port range")]
 #[case(&[TWO_PORTS], ranges(1, 3), "Too few node ports", "node port range")]
-#[case(&[LOCAL], ranges(1, 3), "Too few node ports", "node port range")]
+#[case(&[LOCAL_LOAD_BALANCER], ranges(1, 3), "Too few node ports", "node port range")]
 #[case(&[TWO_PROTOCOLS], ranges(1, 3), "no allocator is running", ALLOCATOR_FLAG)]
 #[case(&["[IPv4] => [IPv6]"], ranges(1, 1), "Too few IPv6 addresses", "another ServiceCIDR")]
 #[case(&[], ranges(1, 1) + &pool(LAST_PORT, "Forbidden"), "ServicePool gold", "Enlarge")]
@@ -113,19 +123,19 @@ fn the_fix_for_a_pending_service_fits_the_cause(
     #[case] cause: &str,
     #[case] fix: &str,
 ) {
-    let found = pending(&[&[NO_ADDRESS, NO_PORT], edits].concat(), &others).remove(0);
+    let found = pending_findings(&[&[NO_CLUSTER_IP, NO_NODE_PORT], edits].concat(), &others).remove(0);
     assert!(found.message.contains(cause) && found.fix.contains(fix), "{found:#?}");
 }
 
 fn second_cidr(cidr: &str) -> String {
-    stored("networking.k8s.io/v1", "ServiceCIDR", "extra", &format!("{{cidrs: ['{cidr}']}}"))
+    stored_object("networking.k8s.io/v1", "ServiceCIDR", "extra", &format!("{{cidrs: ['{cidr}']}}"))
 }
 
 fn second_port_range(role: &str) -> String {
     custom_resource("NodePortRange", "extra", &format!("{{firstPort: 31000, lastPort: 31009, role: {role}}}"))
 }
 
-/// The stored Service has the first address and the first port.
+/// `STORED_SERVICE` uses the first address and the first port, in addition to those that `ranges` allocates.
 #[rstest]
 #[case(ranges(4, 2), "")]
 #[case(
@@ -145,7 +155,7 @@ fn second_port_range(role: &str) -> String {
     "Warning RangeFull: 1 of 2 node ports are allocated, with 1 reserved"
 )]
 fn a_full_range_is_reported_by_check_and_explain(#[case] ranges: String, #[case] expected: &str) {
-    let objects = [STORED, POD, &ranges].join("\n");
+    let objects = [STORED_SERVICE, POD, &ranges].join("\n");
     assert_first(&objects, "", expected);
 
     let (snapshot, question) = (input(Subject::All, &objects, "").finish(0), Question::default());
@@ -157,7 +167,7 @@ fn a_full_range_is_reported_by_check_and_explain(#[case] ranges: String, #[case]
             write!(explained, " {}", found.message).unwrap();
         }
     }
-    match with_code(&objects, &["RangeFull"]).first() {
+    match findings_with_code(&objects, &["RangeFull"]).first() {
         Some(found) => assert!(explained.contains(&found.message), "{explained}"),
         None => assert_eq!(explained, "Ready for allocation."),
     }
@@ -170,21 +180,22 @@ fn manifests_may_fill_a_pool_exactly() {
 }
 
 const MIRRORED: &str = "endpointslice-controller => endpointslicemirroring-controller";
-const CUSTOM: &str = ", endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io => ";
+const NO_MANAGED_BY_LABEL: &str =
+    ", endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io => ";
 
 #[rstest]
 #[case::controller(&[], "Problem SliceLabeledHeadless", "delete the slices")]
 #[case::no_selector(&["selector: {app: web},  => "], "Problem SliceLabeledHeadless", "No controller updates")]
 #[case::mirrored(&[MIRRORED, "selector: {app: web},  => "], "Problem SliceLabeledHeadless", "from the Endpoints")]
-#[case::custom(&[CUSTOM, "selector: {app: web},  => "], "Problem SliceLabeledHeadless", "from the EndpointSlice")]
+#[case::custom(&[NO_MANAGED_BY_LABEL, "selector: {app: web},  => "], "Problem SliceLabeledHeadless", "from the EndpointSlice")]
 #[case::unready(&["0.1], => 0.1], conditions: {ready: false},"], "Warning SliceLabeledHeadless", "delete the slices")]
 fn a_headless_label_on_a_slice_is_reported(
     #[case] edits: &[&str],
     #[case] expected: &str,
     #[case] fix: &str,
 ) {
-    let objects = edited(&[STORED, POD, SLICE], edits);
-    let found = with_code(&objects, &["SliceLabeledHeadless"]).remove(0);
+    let objects = edited(&[STORED_SERVICE, POD, SLICE], edits);
+    let found = findings_with_code(&objects, &["SliceLabeledHeadless"]).remove(0);
     assert_eq!(format!("{} {}", found.severity, found.code), expected);
     assert!(found.message.contains("EndpointSlice web-1") && found.fix.contains(fix), "{found:#?}");
 
@@ -198,13 +209,13 @@ fn a_headless_label_on_a_slice_is_reported(
 
 #[rstest]
 #[case::superfluous(&[], "Warning EndpointsDiffer: should not have the label")]
-#[case::missing(&[UNLABELED, NO_PORT, "NodePort, => ClusterIP,", "10.96.0.9 => None"], "Warning EndpointsDiffer: lacks the label")]
-#[case::correct(&[UNLABELED], "")]
+#[case::missing(&[NO_HEADLESS_LABEL, NO_NODE_PORT, "NodePort, => ClusterIP,", "10.96.0.9 => None"], "Warning EndpointsDiffer: lacks the label")]
+#[case::correct(&[NO_HEADLESS_LABEL], "")]
 fn the_headless_label_of_generated_endpoints_is_compared(#[case] edits: &[&str], #[case] expected: &str) {
     let metadata = "name: web, resourceVersion: '1', \
         labels: {service.kubernetes.io/headless: '', endpoints.kubernetes.io/managed-by: endpoint-controller}";
     let endpoints = ENDPOINTS.replace("192.0.2.1", "10.1.0.1").replace("name: web", metadata);
-    assert_first(&edited(&[STORED, POD, &endpoints], edits), "", expected);
+    assert_first(&edited(&[STORED_SERVICE, POD, &endpoints], edits), "", expected);
 }
 
 #[test]
@@ -216,16 +227,16 @@ fn a_headless_label_on_an_endpoints_manifest_is_reported() {
 
 #[rstest]
 #[case::labeled(&[], "the proxies ignore its EndpointSlice", true)]
-#[case::unlabeled(&[UNLABELED], "receives traffic", false)]
-#[case::headless(&[NO_PORT, "NodePort, => ClusterIP,", "10.96.0.9 => None"], "receives traffic", false)]
-#[case::pending(&[NO_ADDRESS], "eligible for traffic", false)]
-#[case::pending_and_unlabeled(&[NO_ADDRESS, UNLABELED], "eligible for traffic", false)]
+#[case::unlabeled(&[NO_HEADLESS_LABEL], "receives traffic", false)]
+#[case::headless(&[NO_NODE_PORT, "NodePort, => ClusterIP,", "10.96.0.9 => None"], "receives traffic", false)]
+#[case::pending(&[NO_CLUSTER_IP], "eligible for traffic", false)]
+#[case::pending_and_unlabeled(&[NO_CLUSTER_IP, NO_HEADLESS_LABEL], "eligible for traffic", false)]
 fn a_pod_receives_traffic_only_if_proxies_can_use_its_slice(
     #[case] edits: &[&str],
     #[case] message: &str,
     #[case] has_finding: bool,
 ) {
-    let snapshot = input(Subject::All, &edited(&[STORED, POD, SLICE], edits), "").finish(0);
+    let snapshot = input(Subject::All, &edited(&[STORED_SERVICE, POD, SLICE], edits), "").finish(0);
     let pod = explain::of_pod(&snapshot, "default", "web-5d-x", &Question::default()).unwrap();
     assert_eq!(pod.services[0].verdict.message, message);
     assert_eq!(pod.findings.iter().any(|found| found.reason == "SliceLabeledHeadless"), has_finding);

@@ -1,9 +1,11 @@
-//! Causes outside the Service itself: listeners, clients, policies and the objects that refer to it.
+//! Tests the findings whose cause is outside the Service: in its containers, its clients, a NetworkPolicy or an object that refers to the
+//! Service.
 
 use rstest::rstest;
 
 use super::{
-    DEPLOYMENT, ENDPOINTS, POD, SELECTOR, SERVICE, STORED, assert_first, ingress, input, object, report,
+    DEPLOYMENT, ENDPOINTS, POD, SELECTOR, SERVICE, STORED_SERVICE, assert_first, ingress, input, object,
+    report,
 };
 use crate::check::{Scope, check};
 use crate::explain::{self, Question, Subject};
@@ -50,11 +52,11 @@ fn the_listening_port_is_inferred_from_the_container(#[case] container: &str, #[
 #[case(r"bind 127.0.0.1\nport 80", "Warning ListensOnLoopback: app.conf")]
 #[case(r"# bind 127.0.0.1\nport 80", "")]
 fn the_listening_port_is_inferred_from_a_configuration_file(#[case] text: &str, #[case] expected: &str) {
-    let map =
+    let config_map =
         format!("{{apiVersion: v1, kind: ConfigMap, metadata: {{name: m}}, data: {{app.conf: \"{text}\"}}}}");
     let manifests = server("volumeMounts: [{name: v}]")
         .replace("containers", "volumes: [{name: v, configMap: {name: m}}], containers");
-    assert_first(&format!("{manifests}\n{map}"), "", expected);
+    assert_first(&format!("{manifests}\n{config_map}"), "", expected);
 }
 
 #[rstest]
@@ -108,7 +110,7 @@ fn monitor(spec: &str) -> String {
     object("monitoring.coreos.com/v1", "ServiceMonitor", spec)
 }
 
-fn second(metadata: &str) -> String {
+fn second_deployment(metadata: &str) -> String {
     DEPLOYMENT.replace("name: web", metadata).replace("name: c", "image: other")
 }
 
@@ -135,9 +137,9 @@ fn second(metadata: &str) -> String {
 )]
 #[case(ENDPOINTS.to_owned(), "Warning EndpointsOverwritten")]
 #[case(ENDPOINTS.replace("web", "db"), "Note EndpointsWithoutService")]
-#[case(second("name: db"), "Warning MixedBackends: different images")]
-#[case(second("name: v2").replace("app: web", "app: web, version: v2"), "")]
-#[case(second("name: init, annotations: {helm.sh/hook: post-install}").replace("apps/v1, kind: Deployment", "batch/v1, kind: Job"), "Warning MixedBackends: hook")]
+#[case(second_deployment("name: db"), "Warning MixedBackends: different images")]
+#[case(second_deployment("name: v2").replace("app: web", "app: web, version: v2"), "")]
+#[case(second_deployment("name: init, annotations: {helm.sh/hook: post-install}").replace("apps/v1, kind: Deployment", "batch/v1, kind: Job"), "Warning MixedBackends: hook")]
 #[case(client("name: c") + "\n" + &SERVICE.replace("name: web", "name: shop-svc"), "Warning WrongWorkload")]
 #[case(client("args: ['http://web']").replace("containers", "hostNetwork: true, containers"), "Warning ClientWithoutClusterDNS")]
 #[case(client("env: [{name: REACT_APP_API, value: 'http://web'}]"), "Warning ClientOutsideCluster")]
@@ -155,17 +157,17 @@ fn related_manifests_are_checked(#[case] other: String, #[case] expected: &str) 
 #[test]
 fn a_wrong_probe_port_is_reported_before_the_unready_pods() {
     let pod = POD.replace("[{ports", "[{readinessProbe: {tcpSocket: {port: 81}}, ports");
-    assert_first(&[STORED, &pod].join("\n"), "", "");
+    assert_first(&[STORED_SERVICE, &pod].join("\n"), "", "");
     let failing = pod.replace("'True'}]", "'False'}], containerStatuses: [{state: {running: {}}}]");
-    assert_first(&[STORED, &failing].join("\n"), "", "Problem ProbePortNotDeclared");
+    assert_first(&[STORED_SERVICE, &failing].join("\n"), "", "Problem ProbePortNotDeclared");
 }
 
 #[test]
 fn restarts_and_events_on_endpoints_are_notes() {
     let pod = POD.replace("podIP", "containerStatuses: [{restartCount: 12}], podIP");
-    assert_first(&[STORED, &pod].join("\n"), "", "Note PodsRestarting: 12 times");
+    assert_first(&[STORED_SERVICE, &pod].join("\n"), "", "Note PodsRestarting: 12 times");
     let event = "{apiVersion: v1, kind: Event, type: Warning, message: denied, involvedObject: {kind: Endpoints, namespace: default, name: web}}";
-    assert_first(&[STORED, POD, event].join("\n"), "", "Note WarningEvent: denied");
+    assert_first(&[STORED_SERVICE, POD, event].join("\n"), "", "Note WarningEvent: denied");
 }
 
 #[test]
@@ -174,8 +176,8 @@ fn slices_without_the_serving_condition_are_compared_by_readiness() {
         labels: {kubernetes.io/service-name: web, endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io}, \
         ownerReferences: [{apiVersion: v1, kind: Service, name: web, uid: s, controller: true}]}, \
         ports: [{name: '', port: 80, protocol: TCP}], endpoints: [{addresses: [10.1.0.1], conditions: {ready: true}}]}";
-    assert_first(&[STORED, POD, slice].join("\n"), "", "");
-    let stale = report(&[STORED, POD, &slice.replace("ready: true", "ready: false")].join("\n"), "");
+    assert_first(&[STORED_SERVICE, POD, slice].join("\n"), "", "");
+    let stale = report(&[STORED_SERVICE, POD, &slice.replace("ready: true", "ready: false")].join("\n"), "");
     assert_eq!(stale.findings[0].code, "SlicesDiffer");
 }
 
@@ -184,7 +186,8 @@ fn unknown_slices_and_redacted_addresses_are_not_faults() {
     let endpoints = ENDPOINTS
         .replace("name: web", "name: web, namespace: default, uid: e")
         .replace("192.0.2.1", "'***HIDDEN***'");
-    let snapshot = input(Subject::All, &[STORED.replace(SELECTOR, ""), endpoints].join("\n"), "").finish(0);
+    let snapshot =
+        input(Subject::All, &[STORED_SERVICE.replace(SELECTOR, ""), endpoints].join("\n"), "").finish(0);
     let found = explain::of_service(&snapshot, "default", "web", &Question::default()).unwrap();
     assert_eq!(
         found.endpoints.unwrap().message,
@@ -195,11 +198,11 @@ fn unknown_slices_and_redacted_addresses_are_not_faults() {
 #[test]
 fn next_steps_list_the_causes_that_are_not_visible_in_objects() {
     let kinds: Vec<&str> =
-        report(&[STORED, POD].join("\n"), "").unknown.iter().map(|unknown| unknown.kind).collect();
+        report(&[STORED_SERVICE, POD].join("\n"), "").unknown.iter().map(|unknown| unknown.kind).collect();
     assert_eq!(kinds, ["Client", "Node access", "Listener", "Network"]);
-    let probed = POD.replace("[{ports", "[{readinessProbe: {tcpSocket: {port: 80}}, ports");
-    let service = STORED.replace("uid: s", "uid: s, creationTimestamp: '2026-01-01T00:00:00Z'");
-    let steps = report(&[service, probed].join("\n"), "").unknown;
+    let pod_with_probe = POD.replace("[{ports", "[{readinessProbe: {tcpSocket: {port: 80}}, ports");
+    let service = STORED_SERVICE.replace("uid: s", "uid: s, creationTimestamp: '2026-01-01T00:00:00Z'");
+    let steps = report(&[service, pod_with_probe].join("\n"), "").unknown;
     assert_eq!(
         steps[0].why,
         "pods connect to web (web.default from other namespaces) on port 80, and outside clients to NODE-IP:30080"
@@ -255,9 +258,9 @@ fn a_protocol_mismatch_is_not_reported_as_a_wrong_port_name() {
 #[rstest]
 #[case("clusterIP: 10.96.0.10, ", true)]
 #[case("sessionAffinity: Sticky, ", false)]
-fn recreating_is_advised_only_for_immutable_fields(#[case] field: &str, #[case] advised: bool) {
-    let found = report(&[STORED, POD].join("\n"), &SERVICE.replace(SELECTOR, field)).findings;
-    assert_eq!((found[0].code, found[0].fix.contains("recreate")), ("Rejected", advised));
+fn recreating_is_advised_only_for_immutable_fields(#[case] field: &str, #[case] is_advised: bool) {
+    let found = report(&[STORED_SERVICE, POD].join("\n"), &SERVICE.replace(SELECTOR, field)).findings;
+    assert_eq!((found[0].code, found[0].fix.contains("recreate")), ("Rejected", is_advised));
 }
 
 #[rstest]
@@ -267,9 +270,9 @@ fn recreating_is_advised_only_for_immutable_fields(#[case] field: &str, #[case] 
 fn deleting_an_essential_service_is_not_advised(#[case] name: &str, #[case] advice: &str) {
     let ip = "10.96.0.9".parse().unwrap();
     let snapshot =
-        input(Subject::Address(ip), &STORED.replace("web, namespace: default", name), "").finish(0);
-    let frees = explain::address(&snapshot, ip).frees;
-    assert!(frees.starts_with(advice), "{frees}");
+        input(Subject::Address(ip), &STORED_SERVICE.replace("web, namespace: default", name), "").finish(0);
+    let how_to_free = explain::address(&snapshot, ip).frees;
+    assert!(how_to_free.starts_with(advice), "{how_to_free}");
 }
 
 #[test]
@@ -285,7 +288,7 @@ fn a_finding_does_not_reveal_the_value_of_a_command_line_flag() {
     "metadata: {name: web, uid: d}, status: {conditions: [{type: ReplicaFailure, status: 'True', message: hunter2}]}",
 ))]
 fn messages_about_pods_can_be_omitted(#[case] backend: String) {
-    let objects = [STORED.to_owned(), POD.replace("web", "unrelated"), backend].join("\n");
+    let objects = [STORED_SERVICE.to_owned(), POD.replace("web", "unrelated"), backend].join("\n");
     let mut snapshot = input(Subject::All, &objects, "").finish(0);
     let reveals = |snapshot: &explain::Snapshot| {
         format!("{:?}", check(snapshot, &Scope::default(), &Question::default())).contains("hunter2")
@@ -305,7 +308,7 @@ fn messages_about_pods_can_be_omitted(#[case] backend: String) {
     "NamedPortMissing",
     "Keep targetPort"
 )]
-fn a_named_port_on_some_pods_is_not_blamed_on_the_target_port(
+fn a_named_port_on_some_pods_does_not_lead_to_advice_to_change_the_target_port(
     #[case] other_port: &str,
     #[case] second_service_port: &str,
     #[case] code: &str,
@@ -342,7 +345,7 @@ fn simulate_describes_a_write_that_changes_only_metadata() {
         uid: m, ownerReferences: [{apiVersion: v1, kind: Endpoints, name: web, uid: e, controller: true}], labels: {\
         kubernetes.io/service-name: web, endpointslice.kubernetes.io/managed-by: endpointslicemirroring-controller.k8s.io}}, \
         ports: [{name: '', port: 80, protocol: TCP}], endpoints: [{addresses: [192.0.2.1], conditions: {ready: true}}]}";
-    let objects = [STORED.replace(SELECTOR, ""), endpoints, slice.to_owned()].join("\n");
+    let objects = [STORED_SERVICE.replace(SELECTOR, ""), endpoints, slice.to_owned()].join("\n");
     let simulator = Simulator::with_input(input(Subject::All, &objects, ""), Vec::new(), 100);
     assert_eq!(
         simulator.run(&ServiceFilter::default(), &|| {}).steps[0].writes[0].message,

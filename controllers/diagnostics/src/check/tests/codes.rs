@@ -1,10 +1,11 @@
-//! Published endpoints, severities that depend on evidence, and the codes that no other test triggers.
+//! Tests the findings about Endpoints and EndpointSlices, the findings for incomplete input, and every finding code that no other test
+//! triggers.
 
 use rstest::rstest;
 
 use super::{
-    DEPLOYMENT, ENDPOINTS, POD, SELECTOR, SERVICE, STORED, assert_first, ingress, input, other_service, ours,
-    policy,
+    DEPLOYMENT, ENDPOINTS, POD, SELECTOR, SERVICE, STORED_SERVICE, assert_first, ingress, input,
+    other_service, policy, project_resource,
 };
 use crate::check::{Scope, check};
 use crate::explain::code::Code;
@@ -26,7 +27,7 @@ pub(super) fn edited(objects: &[&str], edits: &[&str]) -> String {
 }
 
 fn cluster(other: &str, edits: &[&str]) -> String {
-    edited(&[STORED, POD, other], edits)
+    edited(&[STORED_SERVICE, POD, other], edits)
 }
 
 fn manifests(other: &str, edits: &[&str]) -> String {
@@ -60,13 +61,13 @@ fn endpoints_are_compared_by_addresses_ports_and_readiness(#[case] edits: &[&str
 fn partial_input_is_not_reported_as_a_fault() {
     assert_first(&cluster(SLICE, &[]), "", "");
     assert_first(&cluster("", &["port: 80 => name: null, port: 80.0"]), "", "");
-    assert_first(&edited(&[STORED, ENDPOINTS], &[]), "", "");
+    assert_first(&edited(&[STORED_SERVICE, ENDPOINTS], &[]), "", "");
     assert_first(&edited(&[SERVICE, POD, ENDPOINTS], &["192.0.2.1 => 10.1.0.1"]), "", "");
     assert_first(&cluster(ENDPOINTS, &[]), "", "Warning EndpointsOverwritten");
 }
 
 #[test]
-fn only_a_published_pod_is_reported_as_receiving_traffic() {
+fn only_a_pod_in_a_slice_is_reported_as_receiving_traffic() {
     assert_eq!(explain_web(&cluster("", &[])).pods[0].message, "eligible for traffic");
     let published =
         cluster(SLICE, &["0.1] => 0.1], targetRef: {kind: Pod, namespace: default, name: web-5d-x, uid: p}"]);
@@ -106,7 +107,7 @@ fn manifests_with_ingress(edits: &[&str]) -> String {
 }
 
 fn without_selector(other: &str) -> String {
-    edited(&[&STORED.replace(SELECTOR, ""), other], &[])
+    edited(&[&STORED_SERVICE.replace(SELECTOR, ""), other], &[])
 }
 
 fn many_addresses() -> String {
@@ -115,12 +116,13 @@ fn many_addresses() -> String {
 }
 
 const WARNING_EVENT: &str = "{apiVersion: v1, kind: Event, type: Warning, involvedObject: {kind: Service, namespace: default, name: web}}";
+// A string of the form `from => to` is a text replacement for `edited`.
 const EXTERNAL_NAME: &str = "selector: {app: web} => type: ExternalName, externalName: 192.0.2.1";
 const CRASHING: &str = "'True'}] => 'False'}], containerStatuses: [{state: {waiting: {reason: Error}}}]";
-const STALE: &str = "[10.1.0.1] => [10.1.0.2]";
-const FOREIGN: &str = "endpointslice-controller.k8s.io => mesh";
-const STATEFUL: [&str; 2] = ["Deployment => StatefulSet", "replicas => serviceName: web, replicas"];
-const PEERS: &str = "name: c => args: ['web-0.web:80'], readinessProbe: {tcpSocket: {port: 80}}";
+const STALE_ADDRESS: &str = "[10.1.0.1] => [10.1.0.2]";
+const OTHER_MANAGER: &str = "endpointslice-controller.k8s.io => mesh";
+const AS_STATEFUL_SET: [&str; 2] = ["Deployment => StatefulSet", "replicas => serviceName: web, replicas"];
+const CONNECTS_TO_PEER: &str = "name: c => args: ['web-0.web:80'], readinessProbe: {tcpSocket: {port: 80}}";
 const NODE_PORT_OF_OTHER_SERVICE: &str =
     "{protocols: [TCP], parentRef: {resource: services, namespace: a, name: b}}";
 
@@ -139,22 +141,22 @@ const NODE_PORT_OF_OTHER_SERVICE: &str =
 #[case("Warning NodeAgentNotReady", cluster("", &["app: web => app: x, app.kubernetes.io/name: service-node-proxy", CRASHING]))]
 #[case("Warning NodeAgentNotReady", cluster("", &["app: web => app: service-announcer", CRASHING, "containerStatuses => initContainerStatuses"]))]
 #[case("Note ExternalIPsDeprecated", manifests("", &["ports: [{port => externalIPs: [192.0.2.7], ports: [{port"]))]
-#[case("Problem NodePortOfAnother", cluster(&ours("NodePort", NODE_PORT_OF_OTHER_SERVICE), &["other => '30080'"]))]
+#[case("Problem NodePortOfAnother", cluster(&project_resource("NodePort", NODE_PORT_OF_OTHER_SERVICE), &["other => '30080'"]))]
 #[case("Warning NoEndpointsOfFamily", cluster("", &["[IPv4] => [IPv4, IPv6]"]))]
 #[case("Warning NodeUnknown", cluster(&NODE.replace("n1", "n2"), &[]))]
 #[case("Problem LeftOut", cluster(&NODE.replace("n1", "n2"), &[]))]
 #[case("Warning NotReady", cluster("", &[CRASHING]))]
 #[case("Note LocalPolicyDrops", manifests("", &["ports: [{port => internalTrafficPolicy: Local, ports: [{port"]))]
-#[case("Note PeersNotPublished", edited(&[&manifests("", &STATEFUL)], &[PEERS, "ports: [{port => clusterIP: None, ports: [{port"]))]
-#[case("Note ServiceNotHeadless", manifests("", &STATEFUL))]
+#[case("Note PeersNotPublished", edited(&[&manifests("", &AS_STATEFUL_SET)], &[CONNECTS_TO_PEER, "ports: [{port => clusterIP: None, ports: [{port"]))]
+#[case("Note ServiceNotHeadless", manifests("", &AS_STATEFUL_SET))]
 #[case("Note OtherProxy", cluster("", &["uid: s => uid: s, labels: {service.kubernetes.io/service-proxy-name: x}"]))]
 #[case("Warning HintsWithheld", cluster(NODE, &["uid: s => uid: s, annotations: {service.kubernetes.io/topology-mode: Auto}"]))]
-#[case("Warning SliceDiffers", cluster(SLICE, &[STALE]))]
-#[case("Warning SlicesDiffer", cluster(SLICE, &[STALE]))]
+#[case("Warning SliceDiffers", cluster(SLICE, &[STALE_ADDRESS]))]
+#[case("Warning SlicesDiffer", cluster(SLICE, &[STALE_ADDRESS]))]
 #[case("Problem SlicesDiffer", cluster(SLICE, &["{addresses: [10.1.0.1]} => "]))]
 #[case("Warning OwnerGone", cluster(SLICE, &[]))]
-#[case("Note Foreign", cluster(SLICE, &[FOREIGN]))]
-#[case("Note ForeignSlices", cluster(SLICE, &[FOREIGN, "web-1 => web-1, resourceVersion: '1'"]))]
+#[case("Note Foreign", cluster(SLICE, &[OTHER_MANAGER]))]
+#[case("Note ForeignSlices", cluster(SLICE, &[OTHER_MANAGER, "web-1 => web-1, resourceVersion: '1'"]))]
 #[case("Note SlicesUnknown", cluster("", &[]))]
 #[case("Note NoService", without_selector(POD))]
 #[case("Note SourceRangesRestrict", cluster("", &["NodePort => LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8]"]))]
@@ -165,7 +167,7 @@ const NODE_PORT_OF_OTHER_SERVICE: &str =
 #[case("Note NetworkPolicyRestricts", manifests(&policy("[{from: [{podSelector: {}}]}]"), &[]))]
 #[case("Note NoContainerPorts", manifests("", &["{containerPort: 80} => "]))]
 #[case("Warning ClientPortMismatch", cluster("", &["[{ports => [{args: ['http://10.96.0.9:30080'], ports"]))]
-fn a_code_is_reported(#[case] expected: &str, #[case] objects: String) {
+fn check_or_explain_reports_the_expected_code(#[case] expected: &str, #[case] objects: String) {
     let question = Question { now: 3600, ..Question::default() };
     let snapshot = input(Subject::All, &objects, "").finish(question.now);
     let explained = [
@@ -216,7 +218,7 @@ fn every_code_is_expected_by_a_test() {
     .concat();
     let labels = tests.split('"').filter_map(|text| text.split(':').next());
     let expected: Vec<_> =
-        labels.filter_map(|label| label.split(' ').take(2).find_map(Code::named)).collect();
+        labels.filter_map(|label| label.split(' ').take(2).find_map(Code::from_name)).collect();
     let untested: Vec<_> = Code::ALL.iter().filter(|code| !expected.contains(code)).collect();
     assert!(untested.is_empty(), "{untested:?}");
 }

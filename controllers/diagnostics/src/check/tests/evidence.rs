@@ -1,10 +1,10 @@
-//! The severity of a finding depends on its evidence, and anything that could not be checked is reported instead of passing silently.
+//! Tests that the severity of a finding depends on its evidence, and that the report says what could not be checked.
 
 use rstest::rstest;
 
 use super::{
-    DEPLOYMENT, ENDPOINTS, POD, SELECTOR, SERVICE, STORED, assert_first, ingress, input, object, policy,
-    report,
+    DEPLOYMENT, ENDPOINTS, POD, SELECTOR, SERVICE, STORED_SERVICE, assert_first, ingress, input, object,
+    policy, report,
 };
 use crate::check::{Scope, check};
 use crate::explain::{Question, Subject};
@@ -14,7 +14,7 @@ fn service_with_selector(labels: &str) -> String {
     SERVICE.replace("{app: web}", labels)
 }
 
-fn named(version: &str, kind: &str, name: &str, spec: &str) -> String {
+fn named_object(version: &str, kind: &str, name: &str, spec: &str) -> String {
     object(version, kind, spec).replace("name: other", &format!("name: {name}"))
 }
 
@@ -22,40 +22,41 @@ fn client(container: &str) -> String {
     DEPLOYMENT.replace("web", "shop").replace("name: c, ports: [{containerPort: 80}]", container)
 }
 
+/// Adds a UID to a workload, so that it is treated as an object from a cluster and not as a manifest.
 fn exported(workload: &str) -> String {
     workload.replacen("metadata: {", "metadata: {uid: d, ", 1)
 }
 
 fn prometheus(kind: &str, name: &str) -> String {
-    named("monitoring.coreos.com/v1", kind, name, "{replicas: 2}")
+    named_object("monitoring.coreos.com/v1", kind, name, "{replicas: 2}")
 }
 
 #[rstest]
 #[case(
     "{app: frontend}",
-    named("bitnami.com/v1alpha1", "SealedSecret", "frontend", "{template: {}}"),
+    named_object("bitnami.com/v1alpha1", "SealedSecret", "frontend", "{template: {}}"),
     "Problem NoPods"
 )]
 #[case(
     "{app: frontend}",
-    named("kafka.strimzi.io/v1", "KafkaTopic", "orders", "{replicas: 1}"),
+    named_object("kafka.strimzi.io/v1", "KafkaTopic", "orders", "{replicas: 1}"),
     "Problem NoPods"
 )]
 #[case("{app: frontend}", prometheus("Alertmanager", "main"), "Problem NoPods")]
 #[case("{prometheus: k8s}", prometheus("Alertmanager", "main") + "\n" + &prometheus("Prometheus", "k8s"), "Note NoPods: Prometheus k8s")]
 #[case(
     "{strimzi.io/kind: broker}",
-    named("kafka.strimzi.io/v1", "Kafka", "a", "{kafka: {}}"),
+    named_object("kafka.strimzi.io/v1", "Kafka", "a", "{kafka: {}}"),
     "Note NoPods: Kafka a"
 )]
 #[case(
     "{app: db-primary}",
-    named("helm.toolkit.fluxcd.io/v2", "HelmRelease", "db", "{chart: {}}"),
+    named_object("helm.toolkit.fluxcd.io/v2", "HelmRelease", "db", "{chart: {}}"),
     "Note NoPods: HelmRelease db"
 )]
 #[case(
     "{instance: db}",
-    named("example.com/v1", "Database", "db", "{router: {image: x}}"),
+    named_object("example.com/v1", "Database", "db", "{router: {image: x}}"),
     "Note NoPods: Database db"
 )]
 #[case("{app: frontend}", prometheus("Prometheus", "frontend") + "\n" + DEPLOYMENT, "Problem NoPods: Deployment web")]
@@ -75,34 +76,46 @@ fn only_a_related_custom_resource_downgrades_no_pods_to_a_note(
 #[case(SELECTOR, "selector: {app: wbe}, ", "Problem NoPods: app=web instead of app=wbe")]
 #[case(SELECTOR, "selector: {app: frontend}, ", "Problem NoPods: Deployment web")]
 #[case("port: 80", "port: 80, targetPort: nope", "Problem NamedPortMissing")]
-fn exported_objects_are_compared(#[case] from: &str, #[case] to: &str, #[case] expected: &str) {
+fn a_service_is_compared_with_a_workload_if_either_is_exported(
+    #[case] from: &str,
+    #[case] to: &str,
+    #[case] expected: &str,
+) {
     let stored = exported(DEPLOYMENT);
-    for objects in [[STORED, &stored], [STORED, DEPLOYMENT], [SERVICE, &stored]] {
+    for objects in [[STORED_SERVICE, &stored], [STORED_SERVICE, DEPLOYMENT], [SERVICE, &stored]] {
         assert_first(&objects.join("\n").replace(from, to), "", expected);
     }
 }
 
 #[test]
-fn exported_templates_do_not_outweigh_the_state_of_the_cluster() {
-    let first = |objects: &[&str]| report(&objects.join("\n"), "").findings.first().map(|found| found.code);
+fn the_state_of_the_cluster_takes_precedence_over_exported_pod_templates() {
+    let first_code =
+        |objects: &[&str]| report(&objects.join("\n"), "").findings.first().map(|found| found.code);
     let (workload, endpoints) =
         (exported(DEPLOYMENT), ENDPOINTS.replace("web", "web, namespace: default, uid: e"));
-    assert_eq!(first(&[STORED, &workload, &endpoints]), None);
+    assert_eq!(first_code(&[STORED_SERVICE, &workload, &endpoints]), None);
     let unready = endpoints.replace("addresses", "notReadyAddresses");
-    assert_eq!(first(&[STORED, &workload, &unready]), Some("NoReadyEndpoint"));
-    assert_eq!(first(&[&STORED.replace("NodePort", "LoadBalancer"), &workload]), Some("LoadBalancerPending"));
-    assert_eq!(first(&[STORED, &exported(&client("name: c"))]), None, "its StatefulSet was not exported");
+    assert_eq!(first_code(&[STORED_SERVICE, &workload, &unready]), Some("NoReadyEndpoint"));
+    assert_eq!(
+        first_code(&[&STORED_SERVICE.replace("NodePort", "LoadBalancer"), &workload]),
+        Some("LoadBalancerPending")
+    );
+    assert_eq!(
+        first_code(&[STORED_SERVICE, &exported(&client("name: c"))]),
+        None,
+        "the export may omit the Service's workload"
+    );
 }
 
-const METRICS: &str = "[{name: a, port: 80}, {name: b, port: 9101}]";
-const INJECTED: &str = "metadata: {labels: {sidecar.istio.io/inject: 'true', app";
+const WITH_METRICS_PORT: &str = "[{name: a, port: 80}, {name: b, port: 9101}]";
+const SIDECAR_INJECTION_LABEL: &str = "metadata: {labels: {sidecar.istio.io/inject: 'true', app";
 
 #[rstest]
-#[case(&[("[{port: 80}]", METRICS)], "Note TargetPortNotDeclared")]
+#[case(&[("[{port: 80}]", WITH_METRICS_PORT)], "Note TargetPortNotDeclared")]
 #[case(&[("port: 80}", "port: 9101}"), ("name: c", "env: [{name: METRIC_PORT, value: '9101'}]")], "Note TargetPortNotDeclared")]
-#[case(&[("port: 80}", "port: 80, targetPort: http-envoy-prom}"), ("metadata: {labels: {app", INJECTED)], "Note NamedPortMissing: sidecar")]
+#[case(&[("port: 80}", "port: 80, targetPort: http-envoy-prom}"), ("metadata: {labels: {app", SIDECAR_INJECTION_LABEL)], "Note NamedPortMissing: sidecar")]
 #[case(&[("port: 80}", "port: 80, targetPort: htpp}"), ("metadata: {labels", "metadata: {annotations: {linkerd.io/inject: enabled}, labels")], "Warning NamedPortMissing")]
-#[case(&[("port: 80}", "port: 80, targetPort: envoy}"), ("metadata: {labels: {app", INJECTED), ("'true'", "'false'")], "Problem NamedPortMissing")]
+#[case(&[("port: 80}", "port: 80, targetPort: envoy}"), ("metadata: {labels: {app", SIDECAR_INJECTION_LABEL), ("'true'", "'false'")], "Problem NamedPortMissing")]
 #[case(&[("{port: 80}", "{name: https, port: 443, targetPort: 9443}"), ("containerPort: 80", "name: http, containerPort: 9443")], "")]
 #[case(&[(SELECTOR, "")], "Problem NoEndpoints: Deployment web has the pod labels app=web")]
 #[case(&[("Service, metadata: {", "Service, metadata: {annotations: {service-control-plane.io/ignore: NoPod}, ")], "Note IgnoreMisspelled: \"NoPod\"")]
@@ -144,7 +157,8 @@ fn client_of(address: &str) -> String {
     client(&format!("args: ['{address}']"))
 }
 
-const VARIABLE: &str = "args: [\"set $up http://web.default.svc.cluster.local;\\nproxy_pass $up:80;\"]";
+const URL_IN_NGINX_VARIABLE: &str =
+    "args: [\"set $up http://web.default.svc.cluster.local;\\nproxy_pass $up:80;\"]";
 
 #[rstest]
 #[case(route("HTTPRoute", "{name: web}"), "Problem IngressPortMissing: names no port")]
@@ -156,8 +170,8 @@ const VARIABLE: &str = "args: [\"set $up http://web.default.svc.cluster.local;\\
 #[case(ingress("{name: grafana, port: {number: 80}}"), "Note ServiceMissing")]
 #[case(client_of("http://cart.default.svc.cluster.local"), "Note ServiceMissing: cart")]
 #[case(client_of("http://web.other.svc.clusterset.local"), "")]
-#[case(client_of("http://webs.default.svc.cluster.local") + "\n" + &named("serving.knative.dev/v1", "Service", "webs", "{template: {}}"), "")]
-#[case(client(&VARIABLE.replace("http:", "https:")), "")]
+#[case(client_of("http://webs.default.svc.cluster.local") + "\n" + &named_object("serving.knative.dev/v1", "Service", "webs", "{template: {}}"), "")]
+#[case(client(&URL_IN_NGINX_VARIABLE.replace("http:", "https:")), "")]
 #[case(client("env: [{name: API, value: 'https://web'}], args: ['$(API):80']"), "")]
 #[case(policy("[]") + "\n" + &object("cilium.io/v2", "CiliumNetworkPolicy", "{}"), "Note NetworkPolicyBlocks: CiliumNetworkPolicy other")]
 #[case(policy("[]") + "\n" + &policy("[]").replace("other", "b"), "Warning NetworkPolicyBlocks: NetworkPolicies b and other isolate ")]
@@ -191,15 +205,15 @@ fn a_change_is_checked_with_the_services_that_it_affects(
     #[case] services: usize,
     #[case] codes: &[&str],
 ) {
-    let broken = STORED.replace("web", "old").replace("0.9", "0.8").replace("30080", "30081");
-    let cluster = [&STORED.replace("uid: s", "uid: s, labels: {a: b}"), POD, &broken].join("\n");
+    let broken = STORED_SERVICE.replace("web", "old").replace("0.9", "0.8").replace("30080", "30081");
+    let cluster = [&STORED_SERVICE.replace("uid: s", "uid: s, labels: {a: b}"), POD, &broken].join("\n");
     let scope = Scope { only_changed: true, ..Scope::default() };
     let report = check(&input(Subject::All, &cluster, &change).finish(0), &scope, &Question::default());
     let found: Vec<&str> = report.findings.iter().map(|found| found.code).collect();
     assert_eq!((report.services, &found[..]), (services, codes));
 }
 
-fn simulated(objects: &str, edits: &[&str], service_filter: &ServiceFilter) -> Vec<String> {
+fn simulated_findings(objects: &str, edits: &[&str], service_filter: &ServiceFilter) -> Vec<String> {
     let edits = edits.iter().map(|edit| edit.parse().unwrap()).collect();
     let simulator = Simulator::with_input(input(Subject::All, objects, ""), edits, 100);
     let findings = simulator.run_and_check(service_filter, 0, &|| {}).1.findings;
@@ -215,7 +229,7 @@ fn simulated(objects: &str, edits: &[&str], service_filter: &ServiceFilter) -> V
 fn an_outage_in_any_step_is_reported(#[case] replicas: usize, #[case] edits: &[&str], #[case] outage: bool) {
     let objects = [SERVICE, &DEPLOYMENT.replace("replicas: 2", &format!("replicas: {replicas}"))].join("\n");
     let expected = Vec::from_iter(outage.then_some("Warning RemovesAllEndpoints default"));
-    assert_eq!(simulated(&objects, edits, &ServiceFilter::default()), expected);
+    assert_eq!(simulated_findings(&objects, edits, &ServiceFilter::default()), expected);
 }
 
 #[test]
@@ -227,7 +241,7 @@ fn simulate_reports_only_the_requested_services() {
     let labeled =
         ServiceFilter { namespace: None, selector: service_api::labels::Selector::parse("a=b").ok() };
     for (service_filter, findings) in [(namespace("default"), 0), (namespace("two"), 2), (labeled, 0)] {
-        assert_eq!(simulated(&objects, &[], &service_filter).len(), findings, "{service_filter:?}");
+        assert_eq!(simulated_findings(&objects, &[], &service_filter).len(), findings, "{service_filter:?}");
     }
 }
 
@@ -255,10 +269,10 @@ fn an_ignore_rule_silences_only_matching_findings(#[case] rule: &str, #[case] si
 
 #[rstest]
 #[case([SERVICE, DEPLOYMENT].join("\n"), 0)]
-#[case([STORED, &exported(DEPLOYMENT)].join("\n"), 0)]
-#[case([STORED, &exported(&DEPLOYMENT.replace("app: web", "app: x"))].join("\n"), 0)]
+#[case([STORED_SERVICE, &exported(DEPLOYMENT)].join("\n"), 0)]
+#[case([STORED_SERVICE, &exported(&DEPLOYMENT.replace("app: web", "app: x"))].join("\n"), 0)]
 #[case(SERVICE.to_owned(), 1)]
-#[case([STORED, &exported(&client("name: c"))].join("\n"), 1)]
+#[case([STORED_SERVICE, &exported(&client("name: c"))].join("\n"), 1)]
 #[case([&service_with_selector("{app: web, role: primary}"), DEPLOYMENT].join("\n"), 1)]
 fn selectors_without_evidence_are_counted(#[case] objects: String, #[case] unchecked: usize) {
     assert_eq!(report(&objects, "").unchecked_selectors, unchecked);

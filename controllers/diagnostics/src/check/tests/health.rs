@@ -3,7 +3,7 @@
 use rstest::rstest;
 
 use super::codes::edited;
-use super::{DEPLOYMENT, SELECTOR, SERVICE, STORED, assert_first, input, report};
+use super::{DEPLOYMENT, SELECTOR, SERVICE, STORED_SERVICE, assert_first, input, report};
 use crate::check::{Scope, check};
 use crate::explain::{self, Question, Subject};
 
@@ -12,7 +12,8 @@ const SLICE: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addr
     annotations: {service-control-plane.io/health-check: '{tcpSocket: {port: 80}}'}}, ports: [{port: 80}], \
     endpoints: [{addresses: [192.0.2.1]}, {addresses: [192.0.2.2], conditions: {ready: false}}]}";
 
-/// A Service with one slice that has a health check, and Events with these reasons, in this order within one second.
+/// Returns a Service, a slice with a health check, and one Event on the slice for each of `reasons`. The Events have the same timestamp,
+/// and their names give their order. Each of `edits` is a text replacement, written as `from => to`.
 fn cluster(reasons: &[&str], edits: &[&str]) -> String {
     let events = reasons.iter().enumerate().rev().map(|(number, reason)| {
         let type_ = if matches!(*reason, "EndpointsHealthy" | "HealthCheckResumed") { "Normal" } else { "Warning" };
@@ -21,7 +22,7 @@ fn cluster(reasons: &[&str], edits: &[&str]) -> String {
              lastTimestamp: '1970-01-01T00:00:00Z', involvedObject: {{uid: e, kind: EndpointSlice, namespace: default, name: db}}}}"
         )
     });
-    edited(&[&STORED.replace(SELECTOR, ""), SLICE, &events.collect::<Vec<_>>().join("\n")], edits)
+    edited(&[&STORED_SERVICE.replace(SELECTOR, ""), SLICE, &events.collect::<Vec<_>>().join("\n")], edits)
 }
 
 #[rstest]
@@ -48,24 +49,26 @@ fn only_current_events_are_reported(
 
 const ENDPOINTS: &str = "{apiVersion: v1, kind: Endpoints, metadata: {name: web, namespace: default, uid: old}, \
     subsets: [{addresses: [{ip: 192.0.2.2}], ports: [{port: 80}]}]}";
-const COPY: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {name: copy, \
+const SLICE_WITHOUT_CHECK: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {name: copy, \
     namespace: default, uid: c, labels: {kubernetes.io/service-name: web}}, ports: [{port: 80}], \
     endpoints: [{addresses: [192.0.2.2]}]}";
 
 #[rstest]
 #[case(ENDPOINTS.into(), Some("Endpoints web keeps"))]
-#[case(COPY.into(), Some("EndpointSlice copy keeps"))]
-#[case(COPY.replace("web}", "web, endpointslice.kubernetes.io/managed-by: endpointslicemirroring-controller.k8s.io}"), Some("Endpoints web keeps"))]
-#[case(COPY.replace("192.0.2.2", "192.0.2.3"), None)]
-#[case(COPY.replace("{port: 80}", "{name: other, port: 81}"), None)]
+#[case(SLICE_WITHOUT_CHECK.into(), Some("EndpointSlice copy keeps"))]
+#[case(SLICE_WITHOUT_CHECK.replace("web}", "web, endpointslice.kubernetes.io/managed-by: endpointslicemirroring-controller.k8s.io}"), Some("Endpoints web keeps"))]
+#[case(SLICE_WITHOUT_CHECK.replace("192.0.2.2", "192.0.2.3"), None)]
+#[case(SLICE_WITHOUT_CHECK.replace("{port: 80}", "{name: other, port: 81}"), None)]
 #[case(ENDPOINTS.replace("uid: old", "uid: old, labels: {endpointslice.kubernetes.io/skip-mirror: 'true'}"), None)]
 fn a_health_checked_address_that_is_also_published_without_a_check_is_reported(
     #[case] other: String,
     #[case] expected: Option<&str>,
 ) {
-    let found = report(&edited(&[&STORED.replace(SELECTOR, ""), SLICE, &other], &[]), "").findings;
-    let mut messages =
-        found.iter().filter(|one| one.code == "HealthCheckIneffective").map(|one| &one.message);
+    let found = report(&edited(&[&STORED_SERVICE.replace(SELECTOR, ""), SLICE, &other], &[]), "").findings;
+    let mut messages = found
+        .iter()
+        .filter(|finding| finding.code == "HealthCheckIneffective")
+        .map(|finding| &finding.message);
     assert_eq!(messages.next().and_then(|message| message.split(" these").next()), expected, "{found:?}");
 }
 
@@ -74,9 +77,12 @@ fn a_health_checked_address_that_is_also_published_without_a_check_is_reported(
 #[case("kind: Endpoints, metadata: {", "delete the Endpoints object")]
 fn an_annotation_on_another_kind_is_reported(#[case] start: &str, #[case] fix: &str) {
     let annotated = format!("{start}annotations: {{service-control-plane.io/health-check: x}}, ");
-    let objects = edited(&[&STORED.replace(SELECTOR, ""), ENDPOINTS], &[]).replace(start, &annotated);
+    let objects = edited(&[&STORED_SERVICE.replace(SELECTOR, ""), ENDPOINTS], &[]).replace(start, &annotated);
     let found = report(&objects, "").findings;
-    assert!(found.iter().any(|one| one.code == "InvalidHealthCheck" && one.fix.contains(fix)), "{found:?}");
+    assert!(
+        found.iter().any(|finding| finding.code == "InvalidHealthCheck" && finding.fix.contains(fix)),
+        "{found:?}"
+    );
 }
 
 #[rstest]
@@ -84,7 +90,7 @@ fn an_annotation_on_another_kind_is_reported(#[case] start: &str, #[case] fix: &
 #[case(3000, false)]
 fn a_warning_event_expires_when_it_is_no_longer_repeated(#[case] now: i64, #[case] is_reported: bool) {
     let mut snapshot = input(Subject::All, &cluster(&["AllEndpointsUnhealthy"], &[]), "").finish(now);
-    snapshot.of_server = true;
+    snapshot.is_from_server = true;
     let first =
         explain::of_slice(&snapshot, "default", "db", &Question::default()).unwrap().findings.remove(0);
     assert_eq!(first.reason == "AllEndpointsUnhealthy", is_reported, "{first:?}");

@@ -1,14 +1,15 @@
-//! Which definitions the references of a repository resolve to, and in which namespace.
+//! Tests of `check` on a repository of manifests. The folder layout determines which objects are checked together, and in which namespace.
 
 use rstest::rstest;
 use serde_json::Value;
 
-use super::{DEPLOYMENT, SERVICE, ingress, object, ours, policy};
+use super::{DEPLOYMENT, SERVICE, ingress, object, policy, project_resource};
 use crate::check::{CheckReport, Scope, check};
 use crate::explain::report::Severity;
 use crate::explain::{Question, Snapshot, Subject};
 use crate::input::{Input, Layout, Object};
 
+/// The path and the content of each file. The content has one object per line.
 type Files<'a> = &'a [(&'a str, String)];
 
 fn read(files: Files<'_>, name: &str, add: &mut dyn FnMut(Object<'_>)) {
@@ -36,7 +37,7 @@ fn layout(files: Files<'_>) -> Layout {
     layout
 }
 
-pub(super) fn checked(files: Files<'_>) -> CheckReport {
+pub(super) fn check_files(files: Files<'_>) -> CheckReport {
     let reports = layout(files).sets("default", false).into_iter().map(|set| {
         let mut input = Input::new(Snapshot::new(Subject::All), "default");
         input.assume_namespace();
@@ -68,20 +69,20 @@ fn load_balancer_app(name: &str, address: &str) -> String {
     with_spec(&app(name), &format!("type: LoadBalancer, loadBalancerIP: {address}"))
 }
 
-pub(super) fn node_port(name: &str) -> String {
+pub(super) fn node_port_app(name: &str) -> String {
     with_spec(&app(name), "type: NodePort").replace("{port: 80", "{port: 80, nodePort: 30080")
 }
 
 fn pool() -> String {
-    ours("LoadBalancerPool", "{addresses: [192.0.2.10-192.0.2.12]}")
+    project_resource("LoadBalancerPool", "{addresses: [192.0.2.10-192.0.2.12]}")
 }
 
-/// Only the Deployment has the namespace.
+/// Puts the Deployment of `app` into the namespace `shop`, and leaves the Service without a namespace.
 fn with_deployment_namespace(app: &str) -> String {
     app.replace("Deployment, metadata: {", "Deployment, metadata: {namespace: shop, ")
 }
 
-fn application() -> String {
+fn argo_application() -> String {
     object(
         "argoproj.io/v1alpha1",
         "Application",
@@ -89,7 +90,7 @@ fn application() -> String {
     )
 }
 
-fn flux() -> String {
+fn flux_kustomization() -> String {
     object("kustomize.toolkit.fluxcd.io/v1", "Kustomization", "{path: ./apps/shop/, targetNamespace: shop}")
 }
 
@@ -97,21 +98,22 @@ fn workload(name: &str, label: &str) -> String {
     DEPLOYMENT.replace("name: web", &format!("name: {name}")).replace("app: web", &format!("app: {label}"))
 }
 
-fn relabeled() -> String {
+fn relabeled_deployment() -> String {
     DEPLOYMENT.replace("app: web", "app: v2")
 }
 
+/// Each case has the files, the expected number of checked Services, and the expected findings as `Severity Code file`.
 #[rstest]
 #[case::environments(
     &[("dev/a", app("web")), ("prod/a", with_selector_typo(&app("web"))), ("staging/a", app("web"))],
     3, &["Problem NoPods prod/a", "Note DuplicateService staging/a"]
 )]
 #[case::nested_folders(
-    &[("eu/apps/a", DEPLOYMENT.into()), ("eu/svc/a", SERVICE.into()), ("us/apps/a", relabeled()), ("us/svc/a", SERVICE.replace("app: web", "app: v2"))],
+    &[("eu/apps/a", DEPLOYMENT.into()), ("eu/svc/a", SERVICE.into()), ("us/apps/a", relabeled_deployment()), ("us/svc/a", SERVICE.replace("app: web", "app: v2"))],
     2, &["Note DuplicateService us/svc/a"]
 )]
-#[case::a_later_workload(&[("a/a", app("web")), ("b/a", relabeled())], 1, &[])]
-#[case::a_service_between_two_workloads(&[("a/a", relabeled()), ("b/a", DEPLOYMENT.into()), ("c/a", SERVICE.into())], 1, &["Problem NoPods c/a"])]
+#[case::a_later_workload(&[("a/a", app("web")), ("b/a", relabeled_deployment())], 1, &[])]
+#[case::a_service_between_two_workloads(&[("a/a", relabeled_deployment()), ("b/a", DEPLOYMENT.into()), ("c/a", SERVICE.into())], 1, &["Problem NoPods c/a"])]
 #[case::workloads_named_after_their_environments(
     &[("common/a", SERVICE.into()), ("dev/a", workload("web-dev", "web")), ("prod/a", workload("web-prod", "wbe"))],
     1, &["Problem NoPods common/a"]
@@ -120,7 +122,7 @@ fn relabeled() -> String {
     &[("common/a", SERVICE.replace("web", "web-prod")), ("dev/a", workload("web-dev", "web-dev")), ("prod/a", workload("web-prod", "web-prod"))],
     1, &[]
 )]
-#[case::capitalized_environments(&[("Dev/a", node_port("a")), ("PROD/a", node_port("b"))], 2, &[])]
+#[case::capitalized_environments(&[("Dev/a", node_port_app("a")), ("PROD/a", node_port_app("b"))], 2, &[])]
 #[case::a_shared_workload(
     &[("base/a", DEPLOYMENT.into()), ("dev/a", SERVICE.into()), ("prod/a", with_selector_typo(SERVICE))],
     2, &["Problem NoPods prod/a", "Note DuplicateService prod/a"]
@@ -154,27 +156,27 @@ fn relabeled() -> String {
     &[("dev/k", ingress("{name: web, port: {number: 80}}")), ("prod/k", ingress("{name: web, port: {number: 81}}")), ("web/k", app("web"))],
     1, &["Problem IngressPortMissing web/k"]
 )]
-#[case::one_node_port(&[("a/k", node_port("a")), ("b/k", node_port("b"))], 2, &["Problem Rejected b/k"])]
-#[case::one_node_port_in_each_overlay(&[("overlays/a/k", node_port("a")), ("overlays/b/k", node_port("b"))], 2, &[])]
+#[case::one_node_port(&[("a/k", node_port_app("a")), ("b/k", node_port_app("b"))], 2, &["Problem Rejected b/k"])]
+#[case::one_node_port_in_each_overlay(&[("overlays/a/k", node_port_app("a")), ("overlays/b/k", node_port_app("b"))], 2, &[])]
 #[case::one_node_port_and_an_unrelated_copy(
-    &[("1/a", node_port("a")), ("2/a", node_port("b")), ("3/a", app("c")), ("old/a", app("c"))],
+    &[("1/a", node_port_app("a")), ("2/a", node_port_app("b")), ("3/a", app("c")), ("old/a", app("c"))],
     4, &["Problem Rejected 2/a", "Note DuplicateService old/a"]
 )]
 #[case::variants_of_a_service(
-    &[("a/lb", node_port("a").replace("NodePort", "LoadBalancer").replace("name: a", "name: lb")), ("a/np", node_port("a"))],
+    &[("a/lb", node_port_app("a").replace("NodePort", "LoadBalancer").replace("name: a", "name: lb")), ("a/np", node_port_app("a"))],
     2, &[]
 )]
 #[case::an_application_whose_folder_was_read(
-    &[("./argo", application()), ("./apps/shop/k", app("web") + "\n" + &policy("[]"))],
+    &[("./argo", argo_application()), ("./apps/shop/k", app("web") + "\n" + &policy("[]"))],
     1, &["Warning NetworkPolicyBlocks ./apps/shop/k"]
 )]
 #[case::an_application_from_elsewhere(
-    &[("./argo", application().replace("shop}}", "default}}")), ("./web/k", app("web") + "\n" + &policy("[]"))],
+    &[("./argo", argo_application().replace("shop}}", "default}}")), ("./web/k", app("web") + "\n" + &policy("[]"))],
     1, &["Note NetworkPolicyBlocks ./web/k"]
 )]
 #[case::a_fault_in_a_base(&[("dev/k", with_selector_typo(&app("web"))), ("prod/k", with_selector_typo(&app("web")))], 2, &["Problem NoPods dev/k"])]
-#[case::argo_cd(&[("./argo", application()), ("./apps/shop/k", with_deployment_namespace(&app("web")))], 1, &[])]
-#[case::flux(&[("/r/flux", flux()), ("/r/apps/shop/k", with_deployment_namespace(&with_selector_typo(&app("web"))))], 1, &["Problem NoPods /r/apps/shop/k"])]
+#[case::argo_cd(&[("./argo", argo_application()), ("./apps/shop/k", with_deployment_namespace(&app("web")))], 1, &[])]
+#[case::flux(&[("/r/flux", flux_kustomization()), ("/r/apps/shop/k", with_deployment_namespace(&with_selector_typo(&app("web"))))], 1, &["Problem NoPods /r/apps/shop/k"])]
 #[case::an_omitted_namespace(&[("shop/a", with_deployment_namespace(&app("web")))], 1, &["Note NamespaceOmitted shop/a"])]
 #[case::an_omitted_namespace_in_another_folder(&[("a/a", SERVICE.into()), ("b/a", with_deployment_namespace(DEPLOYMENT))], 1, &["Note NoPods a/a"])]
 fn references_are_resolved_according_to_the_repository_layout(
@@ -182,7 +184,7 @@ fn references_are_resolved_according_to_the_repository_layout(
     #[case] services: usize,
     #[case] expected: &[&str],
 ) {
-    let report = checked(files);
+    let report = check_files(files);
     let found: Vec<String> = report
         .findings
         .iter()
@@ -210,7 +212,7 @@ fn the_finding_for_a_shared_service_identifies_the_broken_environment(#[values(0
     let mut files: Vec<_> = names.iter().map(|name| (name.as_str(), DEPLOYMENT.to_owned())).collect();
     files[broken].1 = DEPLOYMENT.replace("app: web", "app: wbe");
     files.push(("common/a", SERVICE.into()));
-    let report = checked(&files);
+    let report = check_files(&files);
     let [found] = &report.findings[..] else { panic!("{report:#?}") };
     assert_eq!((found.severity, found.code, report.services), (Severity::Problem, "NoPods", 1));
     assert!(found.message.contains(&names[broken]), "{found:?}");

@@ -1,4 +1,5 @@
-//! Each case is a working Service with one mistake, and names the finding that must come first.
+//! Tests of `check`. Most cases add one mistake to a working Service, and name the finding that must come first. An empty expectation means
+//! that there must be no finding.
 
 mod absence;
 mod allocation;
@@ -22,7 +23,8 @@ use crate::simulate::{ServiceFilter, Simulator};
 const SERVICE: &str = "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80}]}}";
 const DEPLOYMENT: &str = "{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {replicas: 2, selector: {matchLabels: {app: web}}, \
     template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, ports: [{containerPort: 80}]}]}}}}";
-const STORED: &str = "{apiVersion: v1, kind: Service, metadata: {name: web, namespace: default, uid: s}, spec: {type: NodePort, clusterIP: 10.96.0.9, \
+/// The Service as an API server returns it, with a UID, a cluster IP and a node port.
+const STORED_SERVICE: &str = "{apiVersion: v1, kind: Service, metadata: {name: web, namespace: default, uid: s}, spec: {type: NodePort, clusterIP: 10.96.0.9, \
     clusterIPs: [10.96.0.9], ipFamilies: [IPv4], ipFamilyPolicy: SingleStack, selector: {app: web}, ports: [{port: 80, nodePort: 30080}]}}";
 const POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: web-5d-x, namespace: default, uid: p, labels: {app: web}}, \
     spec: {nodeName: n1, containers: [{ports: [{name: http, containerPort: 80}]}]}, status: {podIP: 10.1.0.1, conditions: [{type: Ready, status: 'True'}]}}";
@@ -50,7 +52,8 @@ fn ingress(service: &str) -> String {
     )
 }
 
-fn ours(kind: &str, spec: &str) -> String {
+/// Returns a custom resource in this project's API group.
+fn project_resource(kind: &str, spec: &str) -> String {
     object("service-control-plane.io/v1alpha1", kind, spec)
 }
 
@@ -58,16 +61,16 @@ fn other_service(spec: &str) -> String {
     object("v1", "Service", &format!("{{{SELECTOR}{spec}}}"))
 }
 
-/// Reads one object per line.
+/// Builds an input from the existing `objects` and the manifests to apply (`changes`). Both texts have one object per line.
 fn input(subject: Subject, objects: &str, changes: &str) -> Input {
     let mut input = Input::new(Snapshot::new(subject), "default");
-    for (text, change) in [(objects, false), (changes, true)] {
+    for (text, is_change) in [(objects, false), (changes, true)] {
         for line in text.lines().filter(|line| !line.is_empty()) {
             let value: Value = serde_saphyr::from_str(line).unwrap();
             let group = value["apiVersion"].as_str().unwrap().split_once('/').map_or("", |(group, _)| group);
             let json = value.to_string();
             let object = Object::new(group, value["kind"].as_str().unwrap(), json.as_bytes());
-            if change { input.add_change(object.at("change.yaml", 1, &|_| 1)) } else { input.add(object) }
+            if is_change { input.add_change(object.at("change.yaml", 1, &|_| 1)) } else { input.add(object) }
                 .unwrap();
         }
     }
@@ -86,17 +89,18 @@ fn messages_about_web(report: &CheckReport) -> Vec<&String> {
     of_service.map(|found| &found.message).collect()
 }
 
-/// Asserts the first finding, written as `Severity Code: words`, and that `explain` and `simulate` agree with `check`.
+/// Asserts that the first finding matches `expected`, which has the form `Severity Code: message fragment`. Also asserts that `explain` and
+/// `simulate` agree with `check`.
 fn assert_first(objects: &str, changes: &str, expected: &str) {
     let report = report(objects, changes);
-    let (label, words) = expected.split_once(": ").unwrap_or((expected, ""));
+    let (label, fragment) = expected.split_once(": ").unwrap_or((expected, ""));
     let first = report.findings.first();
     assert_eq!(
         first.map(|found| format!("{} {}", found.severity, found.code)).unwrap_or_default(),
         label,
         "{report:#?}"
     );
-    assert!(first.is_none_or(|found| found.message.contains(words)), "{first:?}");
+    assert!(first.is_none_or(|found| found.message.contains(fragment)), "{first:?}");
 
     let snapshot =
         input(Subject::Service { namespace: "default".into(), name: "web".into() }, objects, changes)
@@ -180,35 +184,44 @@ fn a_mistake_in_manifests_is_reported_first(#[case] from: &str, #[case] to: &str
 #[case(ingress("{name: wbe, port: {number: 80}}"), "Warning ServiceMissing")]
 #[case(DEPLOYMENT.replace("name: web", "name: job").replace("{containerPort: 80}", ""), "Warning MixedBackends: Deployment job")]
 #[case(POD.replace("5d", "6e").replace("True", "False"), "Warning PodsNotReady: 1 of 2")]
-#[case(STORED.replace("name: web", "name: copy"), "Problem AddressOfAnother")]
+#[case(STORED_SERVICE.replace("name: web", "name: copy"), "Problem AddressOfAnother")]
 #[case(CIDR.replace("96", "97"), "Warning OutOfRange")]
-#[case(ours("NodePortRange", "{firstPort: 30000, lastPort: 30100, role: Excluded}"), "Warning PortExcluded")]
-#[case(ours("NodePortRange", "{firstPort: 31000, lastPort: 31100, role: Excluded}"), "")]
-#[case(ours("ServicePool", "{addresses: [10.96.8.0/24], fallback: Forbidden}"), "Warning OutsidePool")]
-#[case(ours("ServicePool", "{addresses: [10.96.8.0/24], fallback: Allowed}"), "Note PoolFallback")]
 #[case(
-    ours(
+    project_resource("NodePortRange", "{firstPort: 30000, lastPort: 30100, role: Excluded}"),
+    "Warning PortExcluded"
+)]
+#[case(project_resource("NodePortRange", "{firstPort: 31000, lastPort: 31100, role: Excluded}"), "")]
+#[case(
+    project_resource("ServicePool", "{addresses: [10.96.8.0/24], fallback: Forbidden}"),
+    "Warning OutsidePool"
+)]
+#[case(
+    project_resource("ServicePool", "{addresses: [10.96.8.0/24], fallback: Allowed}"),
+    "Note PoolFallback"
+)]
+#[case(
+    project_resource(
         "ServicePool",
         "{addresses: [10.96.0.0/24], exclusive: true, serviceSelector: {matchLabels: {a: b}}}"
     ),
     "Warning ExclusivePoolViolated"
 )]
 #[case(
-    ours(
+    project_resource(
         "ServicePool",
         "{addresses: [10.96.0.0/24], exclusive: true, namespaceSelector: {matchLabels: {a: b}}}"
     ),
     ""
 )]
 #[case(
-    ours(
+    project_resource(
         "ServicePool",
         "{addresses: [10.96.0.0/24], reservations: [{address: 10.96.0.9, namespace: a, name: b}]}"
     ),
     "Warning ReservationViolated"
 )]
 fn a_conflict_with_another_stored_object_is_reported(#[case] other: String, #[case] expected: &str) {
-    assert_first(&[POD, STORED, CIDR, &other].join("\n"), "", expected);
+    assert_first(&[POD, STORED_SERVICE, CIDR, &other].join("\n"), "", expected);
 }
 
 #[rstest]
@@ -221,8 +234,11 @@ fn a_conflict_with_another_stored_object_is_reported(#[case] other: String, #[ca
 )]
 fn an_unused_reservation_is_reported(#[case] address: &str, #[case] stored: &str, #[case] manifest: &str) {
     let reservation = format!("{{namespace: default, name: web, address: {address}}}");
-    let pool = ours("ServicePool", &format!("{{addresses: [10.96.0.0/24], reservations: [{reservation}]}}"));
-    assert_first(&[POD, STORED, CIDR, &pool].join("\n"), "", stored);
+    let pool = project_resource(
+        "ServicePool",
+        &format!("{{addresses: [10.96.0.0/24], reservations: [{reservation}]}}"),
+    );
+    assert_first(&[POD, STORED_SERVICE, CIDR, &pool].join("\n"), "", stored);
     assert_first(&[SERVICE, DEPLOYMENT, &pool].join("\n"), "", manifest);
 }
 
@@ -233,7 +249,7 @@ fn an_unused_reservation_is_reported(#[case] address: &str, #[case] stored: &str
 fn a_non_canonical_cluster_ip_is_reported(#[case] ip: &str, #[case] expected: &str) {
     let manifest = SERVICE.replace(SELECTOR, &format!("{SELECTOR}clusterIP: '{ip}', "));
     assert_first(&[&manifest, DEPLOYMENT].join("\n"), "", expected);
-    let stored = STORED.replace("10.96.0.9", &format!("'{ip}'")).replace("IPv4", "IPv6");
+    let stored = STORED_SERVICE.replace("10.96.0.9", &format!("'{ip}'")).replace("IPv4", "IPv6");
     assert_first(&[stored, POD.replace("10.1.0.1", "'fd00:1::1'")].join("\n"), "", expected);
 }
 
@@ -261,7 +277,7 @@ fn faults_in_the_status_of_stored_objects_are_reported(
     #[case] to: &str,
     #[case] expected: &str,
 ) {
-    assert_first(&[STORED, POD].join("\n").replace(from, to), "", expected);
+    assert_first(&[STORED_SERVICE, POD].join("\n").replace(from, to), "", expected);
 }
 
 #[rstest]
@@ -276,12 +292,12 @@ fn faults_in_the_status_of_stored_objects_are_reported(
     "Problem Rejected: default/web uses 10.96.0.9"
 )]
 #[case(other_service("clusterIP: 10.97.0.9, ports: [{port: 80}]"), "Problem Rejected")]
-#[case(other_service("clusterIP: 10.96.0.5, ports: [{port: 80}]") + "\n" + &ours("ServicePool", "{addresses: [10.96.8.0/24], fallback: Forbidden}"), "Problem Rejected: ServicePool other")]
+#[case(other_service("clusterIP: 10.96.0.5, ports: [{port: 80}]") + "\n" + &project_resource("ServicePool", "{addresses: [10.96.8.0/24], fallback: Forbidden}"), "Problem Rejected: ServicePool other")]
 #[case(DEPLOYMENT.replace("Port: 80", "Port: 3000"), "Warning TargetPortNotDeclared: 3000")]
 #[case(DEPLOYMENT.replace("replicas: 2", "replicas: 0"), "Problem RemovesAllEndpoints")]
 #[case([SERVICE, SERVICE].join("\n"), "Warning DuplicateService")]
 fn changes_are_checked_against_the_stored_objects(#[case] changes: String, #[case] expected: &str) {
-    assert_first(&[STORED, POD, CIDR].join("\n"), &changes, expected);
+    assert_first(&[STORED_SERVICE, POD, CIDR].join("\n"), &changes, expected);
 }
 
 #[test]
@@ -297,20 +313,20 @@ fn manual_endpoints_need_the_port_names_of_the_service() {
 #[test]
 fn unpublished_hostnames_and_duplicate_port_names_are_reported() {
     let headless = SERVICE.replace("ports", "clusterIP: None, ports");
-    let set = |service: &str| {
+    let stateful_set = |service: &str| {
         DEPLOYMENT
             .replace("Deployment", "StatefulSet")
             .replace("replicas", &format!("serviceName: {service}, replicas"))
     };
-    assert_first(&format!("{headless}\n{}", set("web")), "", "");
+    assert_first(&format!("{headless}\n{}", stateful_set("web")), "", "");
     assert_first(
         &format!("{headless}\n{}", POD.replace("nodeName", "subdomain: db, nodeName")),
         "",
         "Note HostnameNotPublished: db",
     );
-    let twice = POD.replace("80}]}", "80}]}, {ports: [{name: http, containerPort: 81}]}");
+    let pod_with_duplicate = POD.replace("80}]}", "80}]}, {ports: [{name: http, containerPort: 81}]}");
     assert_first(
-        &format!("{}\n{twice}", SERVICE.replace("80", "80, targetPort: http")),
+        &format!("{}\n{pod_with_duplicate}", SERVICE.replace("80", "80, targetPort: http")),
         "",
         "Warning DuplicatePortName",
     );
@@ -320,9 +336,11 @@ fn unpublished_hostnames_and_duplicate_port_names_are_reported() {
 fn input_without_pods_produces_no_findings() {
     let endpoints = ENDPOINTS.replace("name: web", "name: web, namespace: default, uid: e");
     let elsewhere = POD.replace("default", "shop");
-    for objects in
-        [SERVICE.to_owned(), [STORED, &endpoints].join("\n"), [STORED, &endpoints, &elsewhere].join("\n")]
-    {
+    for objects in [
+        SERVICE.to_owned(),
+        [STORED_SERVICE, &endpoints].join("\n"),
+        [STORED_SERVICE, &endpoints, &elsewhere].join("\n"),
+    ] {
         let report = report(&objects, "");
         assert_eq!((report.findings.len(), report.unknown[0].kind), (0, "Pod"), "{report:#?}");
     }
@@ -339,7 +357,7 @@ fn an_annotation_silences_only_its_codes() {
 
 #[test]
 fn advice_is_given_on_request() {
-    let snapshot = input(Subject::All, &[STORED, POD].join("\n"), "").finish(0);
+    let snapshot = input(Subject::All, &[STORED_SERVICE, POD].join("\n"), "").finish(0);
     let report = check(&snapshot, &Scope { advice: true, ..Scope::default() }, &Question::default());
     let codes: Vec<&str> = report.findings.iter().map(|found| found.code).collect();
     assert_eq!(
@@ -395,14 +413,18 @@ fn a_selector_that_spans_two_releases_is_reported() {
     let pod = |release: &str| {
         POD.replace("5d", release).replace("app: web", &format!("app: web, release: {release}"))
     };
-    let service = STORED.replace("uid: s", "uid: s, labels: {release: a}");
+    let service = STORED_SERVICE.replace("uid: s", "uid: s, labels: {release: a}");
     assert_first(&[service, pod("a"), pod("b")].join("\n"), "", "Warning MixedBackends: a, b");
-    assert_first(&[STORED.to_owned(), pod("a"), pod("b")].join("\n"), "", "");
+    assert_first(&[STORED_SERVICE.to_owned(), pod("a"), pod("b")].join("\n"), "", "");
 }
 
 #[test]
 fn replacing_failing_pods_does_not_hide_them() {
-    assert_first(&[STORED, &POD.replace("True", "False")].join("\n"), DEPLOYMENT, "Warning PodsNotReady");
+    assert_first(
+        &[STORED_SERVICE, &POD.replace("True", "False")].join("\n"),
+        DEPLOYMENT,
+        "Warning PodsNotReady",
+    );
 }
 
 #[test]

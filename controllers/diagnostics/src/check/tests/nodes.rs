@@ -3,7 +3,9 @@
 use rstest::rstest;
 
 use super::codes::edited;
-use super::{CIDR, DEPLOYMENT, POD, SELECTOR, SERVICE, STORED, assert_first, input, ours, report};
+use super::{
+    CIDR, DEPLOYMENT, POD, SELECTOR, SERVICE, STORED_SERVICE, assert_first, input, project_resource, report,
+};
 use crate::check::{Scope, check};
 use crate::explain::code::Code;
 use crate::explain::{self, Question, Subject};
@@ -13,9 +15,10 @@ const NODE: &str = "{apiVersion: v1, kind: Node, metadata: {name: n1}, spec: {po
 const SLICE: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {name: web-1, namespace: default, \
     uid: e, labels: {kubernetes.io/service-name: web, endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io}}, \
     ports: [{port: 80}], endpoints: [{addresses: [10.1.0.1], nodeName: n1}]}";
+// A string of the form `from => to` is a text replacement, which `edited` applies to the test objects.
 const UNREACHABLE: &str = "KubeletReady, status: \"True\" => NodeStatusUnknown, status: Unknown";
 const NOT_READY: &str = "KubeletReady, status: \"True\" => KubeletNotReady, status: 'False'";
-/// The conditions of a formerly ready pod after the node lifecycle controller has marked it as not ready.
+/// Changes the conditions of a ready pod as the node lifecycle controller does when it marks the pod as not ready.
 const MARKED_NOT_READY: &str = "'True'}] => 'False'}, {type: ContainersReady, status: 'True'}]";
 const CRASHING: &str =
     "'True'}] => 'False'}], containerStatuses: [{name: c, state: {waiting: {reason: Error}}}]";
@@ -32,7 +35,7 @@ const PUBLISH_NOT_READY: &str = "type: NodePort => type: NodePort, publishNotRea
 #[case(&[NOT_READY], "Warning NodeNotReady: Ready is False")]
 #[case(&[UNREACHABLE, MARKED_NOT_READY, PUBLISH_NOT_READY], "Warning NodeNotReady: web-5d-x")]
 fn a_failed_node_is_named_as_the_cause(#[case] edits: &[&str], #[case] expected: &str) {
-    let objects = edited(&[STORED, POD, NODE], edits);
+    let objects = edited(&[STORED_SERVICE, POD, NODE], edits);
     assert_first(&objects, "", expected);
     assert_eq!(report(&objects, "").findings[0].fix, Code::NodeNotReady.fix());
 
@@ -44,10 +47,10 @@ fn a_failed_node_is_named_as_the_cause(#[case] edits: &[&str], #[case] expected:
 }
 
 #[rstest]
-#[case::ready(&[STORED, POD, NODE], &[], "")]
-#[case::without_a_condition(&[STORED, POD, NODE], &[UNREACHABLE, "Ready, reason => DiskPressure, reason"], "")]
-#[case::recovered(&[STORED, POD, NODE], &[MARKED_NOT_READY], "Problem NoReadyEndpoint: its node probably is or was not ready")]
-#[case::not_read(&[STORED, POD], &[MARKED_NOT_READY], "Problem NoReadyEndpoint: its node probably is or was not ready")]
+#[case::ready(&[STORED_SERVICE, POD, NODE], &[], "")]
+#[case::without_a_condition(&[STORED_SERVICE, POD, NODE], &[UNREACHABLE, "Ready, reason => DiskPressure, reason"], "")]
+#[case::recovered(&[STORED_SERVICE, POD, NODE], &[MARKED_NOT_READY], "Problem NoReadyEndpoint: its node probably is or was not ready")]
+#[case::not_read(&[STORED_SERVICE, POD], &[MARKED_NOT_READY], "Problem NoReadyEndpoint: its node probably is or was not ready")]
 #[case::predicted_pods(&[SERVICE, DEPLOYMENT, NODE], &[UNREACHABLE, "Deployment => DaemonSet"], "")]
 fn a_node_is_not_reported_as_the_cause_without_evidence(
     #[case] objects: &[&str],
@@ -61,23 +64,23 @@ fn a_node_is_not_reported_as_the_cause_without_evidence(
 #[case::pods_not_read(&[UNREACHABLE])]
 #[case::manually_managed(&[UNREACHABLE, &format!("{SELECTOR} => "), "endpointslice-controller.k8s.io => admin"])]
 fn a_published_endpoint_on_a_failed_node_is_reported(#[case] edits: &[&str]) {
-    let objects = edited(&[STORED, SLICE, NODE], edits);
+    let objects = edited(&[STORED_SERVICE, SLICE, NODE], edits);
     assert_first(&objects, "", "Warning NodeNotReady: (10.1.0.1)");
     let snapshot = input(Subject::All, &objects, "").finish(0);
     let slice = explain::of_slice(&snapshot, "default", "web-1", &Question::default()).unwrap();
     assert_eq!(slice.findings[0].reason, "NodeNotReady");
 }
 
-const IN_RANGE: &str = "10.1.0.0/24 => 10.96.7.0/24";
+const POD_CIDR_IN_SERVICE_CIDR: &str = "10.1.0.0/24 => 10.96.7.0/24";
 
 #[rstest]
 #[case(&[], "")]
-#[case(&[IN_RANGE], "Warning RangeOverlaps: kubernetes (10.96.0.0/16) overlaps the pod network 10.96.7.0/24.")]
+#[case(&[POD_CIDR_IN_SERVICE_CIDR], "Warning RangeOverlaps: kubernetes (10.96.0.0/16) overlaps the pod network 10.96.7.0/24.")]
 #[case(&["10.1.0.0/24 => 10.0.0.0/8"], "Warning RangeOverlaps: the pod network 10.0.0.0/8")]
 #[case(&["192.0.2.5 => 10.96.9.5"], "Warning RangeOverlaps: contains the address 10.96.9.5 of Node n1")]
 #[case(&["podCIDR: 10.1.0.0/24 => podCIDRs: ['fd00::/64']", "0/16 => 0/16, 'fd00::/112'"], "Warning RangeOverlaps: (fd00::/112)")]
 fn an_overlapping_service_cidr_is_reported(#[case] edits: &[&str], #[case] expected: &str) {
-    let objects = edited(&[STORED, POD, NODE, CIDR], edits);
+    let objects = edited(&[STORED_SERVICE, POD, NODE, CIDR], edits);
     assert_first(&objects, "", expected);
     let snapshot = input(Subject::All, &objects, "").finish(0);
     let parts = explain::cidr(&snapshot, "kubernetes", &Question::default()).unwrap().parts;
@@ -86,7 +89,7 @@ fn an_overlapping_service_cidr_is_reported(#[case] edits: &[&str], #[case] expec
 
 #[test]
 fn a_namespaced_check_reports_an_overlap_only_if_the_service_cidr_is_a_manifest() {
-    let cluster = edited(&[STORED, POD, NODE], &[IN_RANGE]);
+    let cluster = edited(&[STORED_SERVICE, POD, NODE], &[POD_CIDR_IN_SERVICE_CIDR]);
     let scope = Scope { namespace: Some("default".to_owned()), ..Scope::default() };
     let findings = |objects: &str, changes: &str| {
         check(&input(Subject::All, objects, changes).finish(0), &scope, &Question::default()).findings
@@ -99,7 +102,8 @@ fn a_namespaced_check_reports_an_overlap_only_if_the_service_cidr_is_a_manifest(
 fn an_annotation_on_the_service_cidr_silences_its_overlap() {
     let ignored =
         "name: kubernetes => name: kubernetes, annotations: {service-control-plane.io/ignore: RangeOverlaps}";
-    let report = report(&edited(&[STORED, POD, NODE, CIDR], &[IN_RANGE, ignored]), "");
+    let report =
+        report(&edited(&[STORED_SERVICE, POD, NODE, CIDR], &[POD_CIDR_IN_SERVICE_CIDR, ignored]), "");
     assert_eq!((report.findings.len(), report.silenced), (0, 1));
 }
 
@@ -107,6 +111,7 @@ fn an_annotation_on_the_service_cidr_silences_its_overlap() {
 #[case("Dynamic", "Note RangeOverlaps: (40000-40009) overlaps the ephemeral ports")]
 #[case("Excluded", "")]
 fn a_node_port_range_among_the_ephemeral_ports_is_noted(#[case] role: &str, #[case] expected: &str) {
-    let range = ours("NodePortRange", &format!("{{firstPort: 40000, lastPort: 40009, role: {role}}}"));
-    assert_first(&[STORED, POD, &range].join("\n"), "", expected);
+    let range =
+        project_resource("NodePortRange", &format!("{{firstPort: 40000, lastPort: 40009, role: {role}}}"));
+    assert_first(&[STORED_SERVICE, POD, &range].join("\n"), "", expected);
 }

@@ -1,21 +1,26 @@
-//! Load balancer pools: planned for manifests, and read from the conditions of stored Services.
+//! Tests the findings about load balancer pools and ServicePools. For a manifest, `check` predicts the load balancer address. For a Service
+//! that is stored in a cluster, `check` reads the status conditions.
 
 use rstest::rstest;
 
 use super::codes::edited;
-use super::{CIDR, DEPLOYMENT, POD, SERVICE, STORED, assert_first, input, other_service, ours, report};
+use super::{
+    CIDR, DEPLOYMENT, POD, SERVICE, STORED_SERVICE, assert_first, input, other_service, project_resource,
+    report,
+};
 use crate::check::{Scope, check};
 use crate::explain::report::others::Holding;
 use crate::explain::{self, Question, Subject};
 
-const METALLB: &str = "{apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {name: lan}, spec: {addresses: [192.0.2.10-192.0.2.11]}}";
-const L2: &str = "{apiVersion: metallb.io/v1beta1, kind: L2Advertisement, metadata: {name: l2}}";
+const METALLB_POOL: &str = "{apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {name: lan}, spec: {addresses: [192.0.2.10-192.0.2.11]}}";
+const ADVERTISEMENT: &str = "{apiVersion: metallb.io/v1beta1, kind: L2Advertisement, metadata: {name: l2}}";
 const NODE: &str = "{apiVersion: v1, kind: Node, metadata: {name: n1, labels: {rack: a}}, status: {addresses: [{type: InternalIP, address: 192.0.2.1}]}}";
-const SHARED: &str = "annotations: {metallb.io/allow-shared-ip: key, metallb.io/loadBalancerIPs: 192.0.2.10}";
+const SHARED_IP_ANNOTATIONS: &str =
+    "annotations: {metallb.io/allow-shared-ip: key, metallb.io/loadBalancerIPs: 192.0.2.10}";
 const ASSIGNED: &str = "AddressAssigned True Assigned";
 
 fn pool(addresses: &str) -> String {
-    ours("LoadBalancerPool", &format!("{{addresses: {addresses}}}"))
+    project_resource("LoadBalancerPool", &format!("{{addresses: {addresses}}}"))
 }
 
 fn manifests(others: &[&str], edits: &[&str]) -> String {
@@ -27,10 +32,11 @@ fn second_load_balancer() -> String {
     other_service("type: LoadBalancer, ports: [{port: 80}]")
 }
 
-/// A stored pool, and a stored Service with this address (unless it is empty) and these conditions, each written as `Type Status Reason`.
+/// Returns the objects of a cluster with a pool and a LoadBalancer Service. The Service has `conditions`, each written as
+/// `Type Status Reason`. Its load balancer address is `address`, or none if `address` is empty.
 fn cluster(address: &str, conditions: &[&str]) -> String {
-    let conditions = conditions.iter().map(|words| {
-        let [type_, status, reason] = words.split(' ').collect::<Vec<_>>()[..] else { panic!("{words}") };
+    let conditions = conditions.iter().map(|fragment| {
+        let [type_, status, reason] = fragment.split(' ').collect::<Vec<_>>()[..] else { panic!("{fragment}") };
         format!(
             "{{type: service-control-plane.io/{type_}, status: '{status}', reason: {reason}, message: about {reason}, \
              lastTransitionTime: '2026-01-01T00:00:00Z'}}"
@@ -40,46 +46,49 @@ fn cluster(address: &str, conditions: &[&str]) -> String {
     let conditions = conditions.collect::<Vec<_>>().join(", ");
     let status =
         format!("30080}}]}}, status: {{loadBalancer: {{ingress: [{ingress}]}}, conditions: [{conditions}]}}");
-    let service = STORED.replace("NodePort", "LoadBalancer").replace("30080}]}", &status);
-    edited(&[&service, POD, METALLB, L2], &["name: lan => name: lan, uid: a", "name: l2 => name: l2, uid: b"])
+    let service = STORED_SERVICE.replace("NodePort", "LoadBalancer").replace("30080}]}", &status);
+    edited(
+        &[&service, POD, METALLB_POOL, ADVERTISEMENT],
+        &["name: lan => name: lan, uid: a", "name: l2 => name: l2, uid: b"],
+    )
 }
 
 #[rstest]
 #[case("", manifests(&[], &[]))]
-#[case("", manifests(&[L2], &["LoadBalancer => LoadBalancer, loadBalancerIP: 192.0.2.1"]))]
-#[case("", manifests(&[METALLB, L2, NODE, &second_load_balancer()], &[]))]
-#[case("", manifests(&[METALLB, L2], &["L2Adv => BGPAdv"]))]
+#[case("", manifests(&[ADVERTISEMENT], &["LoadBalancer => LoadBalancer, loadBalancerIP: 192.0.2.1"]))]
+#[case("", manifests(&[METALLB_POOL, ADVERTISEMENT, NODE, &second_load_balancer()], &[]))]
+#[case("", manifests(&[METALLB_POOL, ADVERTISEMENT], &["L2Adv => BGPAdv"]))]
 #[case("", manifests(&[&pool("['fd00::/120']")], &["LoadBalancer, s => LoadBalancer, loadBalancerClass: example.com/x, s"]))]
-#[case("", manifests(&[L2], &["l2} => l2}, spec: {interfaces: eth0}"]))]
+#[case("", manifests(&[ADVERTISEMENT], &["l2} => l2}, spec: {interfaces: eth0}"]))]
 #[case("", manifests(&[&pool("['${RANGE}']")], &[]))]
-#[case("", manifests(&[METALLB, L2], &["LoadBalancer => LoadBalancer, loadBalancerIP: '${IP}'"]))]
+#[case("", manifests(&[METALLB_POOL, ADVERTISEMENT], &["LoadBalancer => LoadBalancer, loadBalancerIP: '${IP}'"]))]
 #[case("Problem PoolInvalid: beyond its prefix", manifests(&[&pool("[192.0.2.9/24, 192.0.2.9]")], &[]))]
 #[case("Problem PoolInvalid: spec.addresses: invalid type", manifests(&[&pool("192.0.2.9")], &[]))]
-#[case("Problem PoolInvalid: metadata.name", manifests(&[METALLB, L2], &["name: lan => "]))]
-#[case("Problem PoolInvalid: missing or empty", manifests(&[METALLB, L2], &["192.0.2.10-192.0.2.11 => "]))]
-#[case("Problem UnknownField: spec.adresses", manifests(&[METALLB, L2], &["addresses => adresses"]))]
-#[case("Warning PoolOverlaps: IPAddressPool lan", manifests(&[&pool("[192.0.2.8/29]"), METALLB, L2], &[]))]
+#[case("Problem PoolInvalid: metadata.name", manifests(&[METALLB_POOL, ADVERTISEMENT], &["name: lan => "]))]
+#[case("Problem PoolInvalid: missing or empty", manifests(&[METALLB_POOL, ADVERTISEMENT], &["192.0.2.10-192.0.2.11 => "]))]
+#[case("Problem UnknownField: spec.adresses", manifests(&[METALLB_POOL, ADVERTISEMENT], &["addresses => adresses"]))]
+#[case("Warning PoolOverlaps: IPAddressPool lan", manifests(&[&pool("[192.0.2.8/29]"), METALLB_POOL, ADVERTISEMENT], &[]))]
 #[case("Warning PoolOverlaps: Node n1", manifests(&[&pool("[192.0.2.0/29]"), NODE], &[]))]
 #[case("Warning PoolOverlaps: ServiceCIDR", manifests(&[&pool("[10.96.0.0/15]"), CIDR], &[]))]
 #[case("Problem AddressNotAssigned: PoolFull", manifests(&[&pool("[192.0.2.9]"), &second_load_balancer()], &[]))]
-#[case("Problem AddressNotAssigned: InvalidRequest", manifests(&[METALLB, L2], &["{name: web}, spec: {type => {name: web, annotations: {metallb.io/loadBalancerIPs: x}}, spec: {type"]))]
-#[case("Problem AddressNotAssigned: both use port 80/TCP", manifests(&[METALLB, L2, &second_load_balancer()], &[&format!("}}, spec: {{type => , {SHARED}}}, spec: {{type"), &format!("other}} => other, {SHARED}}}")]))]
-#[case("Warning AddressNotAssigned: in no pool", manifests(&[METALLB, L2], &["LoadBalancer => LoadBalancer, loadBalancerIP: 192.0.2.1"]))]
-#[case("Warning AddressNotAnnounced: pool's addresses", edited(&[SERVICE, DEPLOYMENT, METALLB], &[]))]
+#[case("Problem AddressNotAssigned: InvalidRequest", manifests(&[METALLB_POOL, ADVERTISEMENT], &["{name: web}, spec: {type => {name: web, annotations: {metallb.io/loadBalancerIPs: x}}, spec: {type"]))]
+#[case("Problem AddressNotAssigned: both use port 80/TCP", manifests(&[METALLB_POOL, ADVERTISEMENT, &second_load_balancer()], &[&format!("}}, spec: {{type => , {SHARED_IP_ANNOTATIONS}}}, spec: {{type"), &format!("other}} => other, {SHARED_IP_ANNOTATIONS}}}")]))]
+#[case("Warning AddressNotAssigned: in no pool", manifests(&[METALLB_POOL, ADVERTISEMENT], &["LoadBalancer => LoadBalancer, loadBalancerIP: 192.0.2.1"]))]
+#[case("Warning AddressNotAnnounced: pool's addresses", edited(&[SERVICE, DEPLOYMENT, METALLB_POOL], &[]))]
 fn load_balancer_manifests_are_checked_against_the_pools(#[case] expected: &str, #[case] objects: String) {
     assert_first(&objects, "", expected);
 }
 
 #[rstest]
-#[case("no L2Advertisement selects IPAddressPool lan;", manifests(&[METALLB], &[]))]
-#[case("no L2Advertisement selects", manifests(&[METALLB, L2], &["l2} => l2}, spec: {ipAddressPools: [wan]}"]))]
-#[case("and this Service", manifests(&[METALLB, L2], &["l2} => l2}, spec: {serviceSelectors: [{matchLabels: {a: b}}]}"]))]
-#[case("no node matches the nodeSelectors", manifests(&[METALLB, L2, NODE], &["l2} => l2}, spec: {nodeSelectors: [{matchLabels: {rack: b}}]}"]))]
+#[case("no L2Advertisement selects IPAddressPool lan;", manifests(&[METALLB_POOL], &[]))]
+#[case("no L2Advertisement selects", manifests(&[METALLB_POOL, ADVERTISEMENT], &["l2} => l2}, spec: {ipAddressPools: [wan]}"]))]
+#[case("and this Service", manifests(&[METALLB_POOL, ADVERTISEMENT], &["l2} => l2}, spec: {serviceSelectors: [{matchLabels: {a: b}}]}"]))]
+#[case("no node matches the nodeSelectors", manifests(&[METALLB_POOL, ADVERTISEMENT, NODE], &["l2} => l2}, spec: {nodeSelectors: [{matchLabels: {rack: b}}]}"]))]
 #[case("no node matches the nodeSelector of", manifests(&[&pool("[192.0.2.10], nodeSelector: {matchLabels: {rack: b}}"), NODE], &[]))]
-#[case("has the label node.kubernetes.io/exclude", manifests(&[METALLB, L2, NODE], &["rack => node.kubernetes.io/exclude-from-external-load-balancers"]))]
+#[case("has the label node.kubernetes.io/exclude", manifests(&[METALLB_POOL, ADVERTISEMENT, NODE], &["rack => node.kubernetes.io/exclude-from-external-load-balancers"]))]
 #[case("about NoAdvertisement", cluster("192.0.2.10", &[ASSIGNED, "Announced False NoAdvertisement"]))]
 #[case("about NoEligibleNode", cluster("192.0.2.10", &[ASSIGNED, "Announced False NoEligibleNode"]))]
-fn case_14_explain_names_a_missing_advertisement_or_the_exclusion_of_every_node(
+fn explain_names_a_missing_advertisement_or_the_exclusion_of_every_node(
     #[case] cause: &str,
     #[case] objects: String,
 ) {
@@ -128,7 +137,7 @@ fn changes_are_planned_around_the_addresses_in_use() {
     let found = report(&cluster, &format!("{reapplied}\n{requested}")).findings;
     assert!(found[0].message.contains("is used by Service default/web"), "{found:?}");
 
-    let snapshot = input(Subject::All, &cluster, &METALLB.replace("-192.0.2.11", "")).finish(0);
+    let snapshot = input(Subject::All, &cluster, &METALLB_POOL.replace("-192.0.2.11", "")).finish(0);
     let found =
         check(&snapshot, &Scope { only_changed: true, ..Scope::default() }, &Question::default()).findings;
     assert_eq!((found[0].code, &*found[0].name), ("AddressDisputed", "web"));
@@ -137,7 +146,7 @@ fn changes_are_planned_around_the_addresses_in_use() {
 #[test]
 fn an_incomplete_list_of_pools_produces_no_findings() {
     let mut input =
-        input(Subject::All, &manifests(&[METALLB, &second_load_balancer()], &["-192.0.2.11 => "]), "");
+        input(Subject::All, &manifests(&[METALLB_POOL, &second_load_balancer()], &["-192.0.2.11 => "]), "");
     input.miss_pools();
     let report = check(&input.finish(0), &Scope::default(), &Question::default());
     assert!(report.findings.is_empty(), "{report:?}");
@@ -150,18 +159,18 @@ fn an_address_is_explained_with_its_pool_and_node() {
     let snapshot = input(Subject::All, &format!("{objects}\n{NODE}"), "").finish(0);
     let web = explain::of_service(&snapshot, "default", "web", &Question::default()).unwrap();
     assert_eq!(web.addresses[1].origin.message, "from IPAddressPool lan; about Announced");
-    for (address, holding, words) in [
+    for (address, availability, fragment) in [
         ("192.0.2.10", Holding::Held, "Service default/web; from IPAddressPool lan; about Announced"),
         ("192.0.2.11", Holding::Free, "in IPAddressPool lan"),
         ("192.0.2.1", Holding::Unavailable, "belongs to Node n1"),
     ] {
         let found = explain::address(&snapshot, address.parse().unwrap());
-        assert!(found.holding == holding && found.message.contains(words), "{found:?}");
+        assert!(found.holding == availability && found.message.contains(fragment), "{found:?}");
     }
 }
 
 fn service_pool(fields: &str) -> String {
-    ours("ServicePool", &format!("{{addresses: [10.96.16.0/24], {fields}}}"))
+    project_resource("ServicePool", &format!("{{addresses: [10.96.16.0/24], {fields}}}"))
 }
 
 #[rstest]
@@ -172,9 +181,12 @@ fn service_pool(fields: &str) -> String {
 #[case("Problem UnknownField: \"sepc\"", service_pool("").replace("spec", "sepc"))]
 #[case("Problem Rejected: 10.96.300.0/24", service_pool("").replace(".16.", ".300."))]
 #[case("Problem Rejected: lastPort", service_pool("nodePorts: [{firstPort: 31099, lastPort: 31000}]"))]
-#[case("Problem Rejected: lastPort", ours("NodePortRange", "{firstPort: 31099, lastPort: 31000}"))]
+#[case(
+    "Problem Rejected: lastPort",
+    project_resource("NodePortRange", "{firstPort: 31099, lastPort: 31000}")
+)]
 #[case("Problem UnknownKind: LoadBalancerPool", pool("[192.0.2.9]").replace("Balancer", "balancer"))]
-#[case("Problem UnknownKind: ServicePool", ours("ServicesPools", "{}"))]
+#[case("Problem UnknownKind: ServicePool", project_resource("ServicesPools", "{}"))]
 #[case("Problem UnknownKind: service-control-plane.io/v1alpha1", service_pool("").replace("control-plane", "controlplane"))]
 #[case("Problem UnknownField: spec.autoassign", pool("[192.0.2.9], autoassign: false"))]
 #[case(
@@ -185,9 +197,9 @@ fn service_pool(fields: &str) -> String {
     "Problem Rejected: spec.coolDownSeconds: must be at least 0",
     pool("[192.0.2.9], coolDownSeconds: -1")
 )]
-#[case("Problem UnknownKind: IPAddressPool", METALLB.replace("IPA", "IpA"))]
-#[case("Problem UnknownField: spec.autoassign", METALLB.replace("addresses", "autoassign: false, addresses"))]
-#[case("", METALLB.replace("IPAddressPool", "AddressPool"))]
+#[case("Problem UnknownKind: IPAddressPool", METALLB_POOL.replace("IPA", "IpA"))]
+#[case("Problem UnknownField: spec.autoassign", METALLB_POOL.replace("addresses", "autoassign: false, addresses"))]
+#[case("", METALLB_POOL.replace("IPAddressPool", "AddressPool"))]
 #[case("Warning PoolNotReady: cannot be used", service_pool("") + "\n" + &service_pool("").replace("other", "two"))]
 #[case(
     "Warning PoolNotReady: OutsideOfRanges",
@@ -204,7 +216,8 @@ fn a_mistake_in_a_pool_gives_one_finding(#[case] expected: &str, #[case] pool: S
 #[test]
 fn a_new_service_pool_affects_the_services_that_would_violate_it() {
     let snapshot =
-        input(Subject::All, &[STORED, POD, CIDR].join("\n"), &service_pool("fallback: Forbidden")).finish(0);
+        input(Subject::All, &[STORED_SERVICE, POD, CIDR].join("\n"), &service_pool("fallback: Forbidden"))
+            .finish(0);
     let scope = Scope { only_changed: true, namespaces_read: Some([].into()), ..Scope::default() };
     let report = check(&snapshot, &scope, &Question::default());
     assert_eq!((report.findings[0].code, report.unchecked_selectors), ("OutsidePool", 0));
@@ -225,8 +238,12 @@ const RESERVATIONS_AND_COOL_DOWNS: &str = "exclusive: true, coolDownSeconds: 600
 #[case("10.96.17.1", Holding::Free, "Request it")]
 #[case("10.96.0.0", Holding::Unavailable, "Choose another")]
 #[case("192.0.2.1", Holding::Unavailable, "an address of Node n1")]
-fn an_unused_value_is_not_always_free(#[case] value: &str, #[case] holding: Holding, #[case] words: &str) {
-    let objects = [STORED, CIDR, NODE, &service_pool(RESERVATIONS_AND_COOL_DOWNS)].join("\n");
+fn an_unused_ip_or_port_is_not_always_free(
+    #[case] value: &str,
+    #[case] availability: Holding,
+    #[case] fragment: &str,
+) {
+    let objects = [STORED_SERVICE, CIDR, NODE, &service_pool(RESERVATIONS_AND_COOL_DOWNS)].join("\n");
     let snapshot = input(Subject::All, &objects, "").finish(1000);
     let (found, text) = if let Ok(port) = value.parse() {
         let port = explain::node_port(&snapshot, port);
@@ -236,7 +253,7 @@ fn an_unused_value_is_not_always_free(#[case] value: &str, #[case] holding: Hold
         (address.holding, format!("{} {}", address.message, address.frees))
     };
     assert!(
-        found == holding && text.contains(words) && !text.contains("add a ServiceCIDR"),
+        found == availability && text.contains(fragment) && !text.contains("add a ServiceCIDR"),
         "{found:?} {text}"
     );
 }
@@ -262,8 +279,8 @@ fn the_origin_of_an_address_in_a_pool_includes_its_band_and_reservation(
     #[case] band: &str,
     #[case] message: &str,
 ) {
-    let pool = ours("ServicePool", &format!("{{addresses: [{addresses}], {fields}}}"));
-    let snapshot = input(Subject::All, &[STORED, CIDR, &pool].join("\n"), "").finish(0);
+    let pool = project_resource("ServicePool", &format!("{{addresses: [{addresses}], {fields}}}"));
+    let snapshot = input(Subject::All, &[STORED_SERVICE, CIDR, &pool].join("\n"), "").finish(0);
     let service = explain::of_service(&snapshot, "default", "web", &Question::default()).unwrap();
     let origin = &service.addresses[0].origin;
     assert_eq!((origin.band, origin.message.as_str()), (Some(band), message));
@@ -310,15 +327,15 @@ fn the_finding_lists_nodes_with_the_exclude_from_load_balancers_label() {
 #[case(Some("Debian"), "(NoAnnouncer)", true)]
 #[case(Some("simulated"), "(NoAnnouncer)", false)]
 fn advice_depends_on_the_nodes_of_the_cluster(
-    #[case] system: Option<&str>,
+    #[case] os_image: Option<&str>,
     #[case] cause: &str,
     #[case] can_probe: bool,
 ) {
-    let node = system
-        .map(|system| NODE.replace("status: {", &format!("status: {{nodeInfo: {{osImage: {system}}}, ")));
+    let node = os_image
+        .map(|os_image| NODE.replace("status: {", &format!("status: {{nodeInfo: {{osImage: {os_image}}}, ")));
     let objects = [cluster("192.0.2.10", &[ASSIGNED]), node.unwrap_or_default()].join("\n");
     let mut snapshot = input(Subject::All, &objects, "").finish(0);
-    snapshot.of_server = true;
+    snapshot.is_from_server = true;
     snapshot.know(explain::Kind::Node);
     let findings = check(&snapshot, &Scope::default(), &Question::default()).findings;
     assert!(findings.iter().any(|finding| finding.message.contains(cause)), "{findings:?}");

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
-use super::layout::{app, checked, node_port};
+use super::layout::{app, check_files, node_port_app};
 use super::{DEPLOYMENT, SERVICE, ingress, object};
 use crate::explain::report::Severity;
 
@@ -34,7 +34,8 @@ struct Manifest {
 /// The code of each finding, and the name of its object.
 type FindingSet = BTreeSet<(&'static str, String)>;
 
-/// The objects of an application, each with its environment if it has one, and the code of its fault.
+/// Returns the manifests of an application that has `fault`, and the finding code that the fault must cause. A manifest that belongs to
+/// one environment is paired with the name of that environment.
 fn application(name: &str, fault: Fault) -> (Vec<(Option<&'static str>, String)>, Option<&'static str>) {
     let mut service = SERVICE.to_owned();
     let mut workloads = vec![(None, DEPLOYMENT.to_owned())];
@@ -60,7 +61,7 @@ fn application(name: &str, fault: Fault) -> (Vec<(Option<&'static str>, String)>
             Some("ClientPortMismatch")
         }
         Fault::NodePort => {
-            node_port("web").lines().next().unwrap().clone_into(&mut service);
+            node_port_app("web").lines().next().unwrap().clone_into(&mut service);
             None
         }
         Fault::DevLabels | Fault::ProdLabels => {
@@ -80,7 +81,7 @@ fn file_location() -> impl Strategy<Value = (&'static str, usize)> {
     (select(FOLDERS.to_vec()), 0..3_usize)
 }
 
-/// Applications that are scattered over files, and the findings that their faults must give.
+/// Generates applications whose manifests are scattered over files, together with the findings that are expected for their faults.
 fn repository() -> impl Strategy<Value = (Vec<Manifest>, FindingSet)> {
     let fault = select(vec![
         Fault::None,
@@ -99,10 +100,10 @@ fn repository() -> impl Strategy<Value = (Vec<Manifest>, FindingSet)> {
             if applications.iter().filter(|(fault, _)| *fault == Fault::NodePort).count() > 1 {
                 expected.insert(("Rejected", String::new()));
             }
-            for (name, (fault, places)) in NAMES.into_iter().zip(applications) {
+            for (name, (fault, locations)) in NAMES.into_iter().zip(applications) {
                 let (objects, code) = application(name, fault);
                 expected.extend(code.map(|code| (code, name.to_owned())));
-                for ((environment, text), (folder, file)) in objects.into_iter().zip(places) {
+                for ((environment, text), (folder, file)) in objects.into_iter().zip(locations) {
                     manifests.push(Manifest { folder: environment.unwrap_or(folder).to_owned(), file, text });
                 }
             }
@@ -117,9 +118,9 @@ fn findings_of(manifests: &[Manifest]) -> FindingSet {
         files.entry(format!("{folder}/{file}")).or_default().push(text);
     }
     let files: Vec<_> = files.iter().map(|(name, objects)| (name.as_str(), objects.join("\n"))).collect();
-    let findings = checked(&files).findings.into_iter();
-    // `DuplicateService` is skipped, because repeating an object rightly causes it. The name of a rejected Service is ignored, because,
-    // as with kubectl, the order decides which Service loses a node port.
+    let findings = check_files(&files).findings.into_iter();
+    // `DuplicateService` is skipped, because it is the correct finding for a repeated object. The name of a rejected Service is ignored,
+    // because the order of the files decides which of two Services gets a node port, as it does with kubectl.
     findings
         .filter(|finding| finding.severity != Severity::Note && finding.code != "DuplicateService")
         .map(|finding| (finding.code, if finding.code == "Rejected" { String::new() } else { finding.name }))
@@ -165,9 +166,9 @@ proptest! {
     #[test]
     fn adding_an_unrelated_application_does_not_change_the_findings(
         (mut manifests, expected) in repository(),
-        places in prop::collection::vec(file_location(), 1..4),
+        locations in prop::collection::vec(file_location(), 1..4),
     ) {
-        for (version, (folder, file)) in places.into_iter().enumerate() {
+        for (version, (folder, file)) in locations.into_iter().enumerate() {
             let text = app("unrelated").replace("app: unrelated", &format!("app: version-{version}"));
             manifests.push(Manifest { folder: folder.to_owned(), file, text });
         }

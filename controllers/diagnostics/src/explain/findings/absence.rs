@@ -1,8 +1,11 @@
-//! The rule of evidence, which sets the severity of a finding that is based on a missing object.
+//! Sets the severity of a finding that is based on a missing object.
 //!
 //! Files are an incomplete view of a cluster. Two objects that contradict each other are a fault in any input. A missing object is a fault
-//! only on a cluster, in a complete dump, or in an input where nothing else could supply it. Otherwise the finding becomes a note that
-//! explains why it was not checked. Rules pass such findings through [`weigh`].
+//! only if the input is a live cluster or a complete dump, or if the object cannot come from elsewhere, such as a chart. Otherwise the
+//! finding becomes a note that explains why the check is inconclusive. Every check that reports a missing object passes its finding
+//! through [`adjust_severity`].
+//!
+//! The "subject" is the object that the finding is about.
 
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
@@ -16,11 +19,11 @@ use crate::explain::snapshot::Snapshot;
 #[derive(Clone, Copy)]
 pub(crate) enum Absent<'a> {
     /// Pods with these labels, in the subject's namespace.
-    Pods { labels: &'a [(&'a str, &'a str)], workload: Fit },
+    Pods { labels: &'a [(&'a str, &'a str)], workload: Confidence },
     /// An autoscaler for a workload manifest that has no replicas.
     Autoscaler,
     /// The endpoints of a Service without a selector.
-    Endpoints { workload: Fit },
+    Endpoints { workload: Confidence },
     /// A Service. `closest` is the existing Service that was probably meant.
     Service { namespace: &'a str, name: &'a str, closest: Option<&'a Key> },
     /// A NetworkPolicy rule, in the subject's namespace, that allows some traffic.
@@ -38,27 +41,27 @@ impl Absent<'_> {
             Self::Autoscaler => "an autoscaler",
             Self::Endpoints { .. } => "the endpoints",
             Self::Service { .. } => "the Service",
-            Self::PolicyRule => "a policy that allows it",
+            Self::PolicyRule => "a policy that allows the traffic",
             Self::Pool => "other pools and advertisements",
             Self::PortRange => "a wider node port range",
         }
     }
 
-    /// Whether the missing object is often managed separately, which leaves no trace in the files.
+    /// Whether the missing object is often managed separately, so that the input files would not mention it.
     fn is_often_separate(self) -> bool {
         match self {
             Self::Service { .. } | Self::PolicyRule | Self::Pool | Self::PortRange => true,
-            // Unless the Service seems to be meant for a workload, it probably omits the selector on purpose, so that a script can supply
-            // its endpoints.
-            Self::Endpoints { workload } => workload < Fit::Likely,
+            // If no workload seems to belong to the Service, the Service probably omits its selector on purpose and gets its
+            // endpoints from a script.
+            Self::Endpoints { workload } => workload < Confidence::Likely,
             Self::Pods { .. } | Self::Autoscaler => false,
         }
     }
 }
 
-/// How well the best workload in the input fits a Service that has no backends.
+/// How likely it is that a workload in the input is the intended backend of a Service that has no backends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Fit {
+pub(crate) enum Confidence {
     /// No workload could be the intended backend.
     None,
     /// A workload could be the intended backend.
@@ -69,8 +72,8 @@ pub(crate) enum Fit {
     Certain,
 }
 
-/// Gives a finding about `subject` the severity that the input supports.
-pub(crate) fn weigh(
+/// Adjusts the severity of a finding about a missing object, according to how sure it is that the object is missing.
+pub(crate) fn adjust_severity(
     snapshot: &Snapshot,
     subject: &ObjectId,
     absent: Absent<'_>,
@@ -97,30 +100,30 @@ struct Evidence<'a> {
 impl Evidence<'_> {
     /// Returns the reason why the absence is inconclusive, if there is one.
     fn inconclusive_reason(&self) -> Option<String> {
-        if let Some(policy) = self.other_policy() {
-            return Some(format!("other kinds of policy, such as {policy}, may allow it"));
+        if let Some(policy) = self.network_plugin_policy() {
+            return Some(format!("other kinds of policy, such as {policy}, may allow the traffic"));
         }
-        // The range is a flag of the API server, which no chart, operator or unread file sets.
+        // The node port range is set by a flag of the API server, so it cannot come from a chart, an operator or an unread file.
         if matches!(self.absent, Absent::PortRange) || (self.is_complete() && !self.is_manifest()) {
             return None;
         }
-        let fit = self.fit();
-        if fit == Fit::Certain {
+        let confidence = self.confidence();
+        if confidence == Confidence::Certain {
             return None;
         }
-        if let Some(resource) = self.operator() {
+        if let Some(resource) = self.operator_resource() {
             return Some(format!("an operator may create {} from {resource}", self.absent.name()));
         }
         if let Some(file) = self.unparsed_file_in_folder() {
             return Some(format!("{} may be in {file}, which was not read", self.absent.name()));
         }
-        if fit == Fit::Likely {
+        if confidence == Confidence::Likely {
             return None;
         }
         if let Some(installer) = self.installer() {
             return Some(format!("{installer} installs objects that are not in the input"));
         }
-        if self.is_complete() { None } else { self.uncovered_part(fit) }
+        if self.is_complete() { None } else { self.gap_in_input(confidence) }
     }
 
     fn namespace(&self) -> &str {
@@ -130,15 +133,17 @@ impl Evidence<'_> {
         }
     }
 
-    /// Whether the input would have the absent object if the cluster had it.
+    /// Whether the input is complete enough to show that the object is really missing from the cluster.
     fn is_complete(&self) -> bool {
         let snapshot = self.snapshot;
         match self.absent {
-            // A few exported pods among manifests are not a dump of the manifests' namespaces.
-            Absent::Pods { .. } => snapshot.knows(Kind::Pod) && (snapshot.of_server || !self.is_manifest()),
-            Absent::Endpoints { .. } | Absent::Autoscaler => snapshot.of_server || !self.is_manifest(),
+            // If files mix manifests with a few exported pods, the manifests' namespaces may have other pods that were not exported.
+            Absent::Pods { .. } => {
+                snapshot.knows(Kind::Pod) && (snapshot.is_from_server || !self.is_manifest())
+            }
+            Absent::Endpoints { .. } | Absent::Autoscaler => snapshot.is_from_server || !self.is_manifest(),
             Absent::Service { .. } | Absent::PolicyRule | Absent::Pool | Absent::PortRange => {
-                snapshot.of_server
+                snapshot.is_from_server
             }
         }
     }
@@ -153,35 +158,42 @@ impl Evidence<'_> {
         }
     }
 
-    fn fit(&self) -> Fit {
+    /// How likely it is that an object in the input was meant instead of the missing object.
+    fn confidence(&self) -> Confidence {
         match self.absent {
             Absent::Pods { workload, .. } | Absent::Endpoints { workload } => workload,
-            Absent::Service { name, .. } if has_placeholder(name) => Fit::None,
+            Absent::Service { name, .. } if has_placeholder(name) => Confidence::None,
             Absent::Service { namespace, closest: Some(closest), .. }
                 if closest.0 == namespace
-                    && self.snapshot.related.are_alongside(self.subject, &ObjectId::service(closest)) =>
+                    && self
+                        .snapshot
+                        .related
+                        .are_in_same_folder(self.subject, &ObjectId::service(closest)) =>
             {
-                Fit::Likely
+                Confidence::Likely
             }
             // Another application may have a Service of the same name.
             Absent::Service { namespace, closest: Some(closest), .. }
                 if closest.0 != namespace
-                    && !self.snapshot.related.are_alongside(self.subject, &ObjectId::service(closest)) =>
+                    && !self
+                        .snapshot
+                        .related
+                        .are_in_same_folder(self.subject, &ObjectId::service(closest)) =>
             {
-                Fit::None
+                Confidence::None
             }
-            _ => Fit::Possible,
+            _ => Confidence::Possible,
         }
     }
 
-    /// A network plugin's own kind of policy. Such policies are not evaluated, even on a cluster.
-    fn other_policy(&self) -> Option<&String> {
+    /// Returns a policy that is specific to a network plugin, such as a `CiliumNetworkPolicy`. Such policies are never evaluated.
+    fn network_plugin_policy(&self) -> Option<&String> {
         let others = &self.snapshot.related.other_policies;
         others.get(self.namespace()).or(others.get("")).filter(|_| matches!(self.absent, Absent::PolicyRule))
     }
 
-    /// A custom resource that the absent object is named or labeled after.
-    fn operator(&self) -> Option<String> {
+    /// Returns a custom resource from which an operator may create the missing object, judging by that object's name or labels.
+    fn operator_resource(&self) -> Option<String> {
         let operators = &self.snapshot.related.operators;
         match self.absent {
             Absent::Pods { labels, .. } => operators.of_pods(self.namespace(), labels),
@@ -191,10 +203,10 @@ impl Evidence<'_> {
         }
     }
 
-    /// A manifest in the subject's folder that could not be parsed, such as a template for `envsubst`.
+    /// Returns an unparsable manifest in the subject's folder, such as a template for `envsubst`.
     fn unparsed_file_in_folder(&self) -> Option<&String> {
         let related = &self.snapshot.related;
-        related.damaged.get(related.directory_of(self.subject)?)
+        related.unparsable_by_folder.get(related.directory_of(self.subject)?)
     }
 
     /// A resource that installs a chart or a repository into the namespace.
@@ -204,20 +216,26 @@ impl Evidence<'_> {
         related.operators.installer(namespace).filter(|_| !matches!(self.absent, Absent::Pool))
     }
 
-    /// Describes a part of the cluster that these files evidently do not cover.
-    fn uncovered_part(&self, fit: Fit) -> Option<String> {
+    /// Describes a gap in the input files that could explain why the object is missing, such as a file that was not read.
+    fn gap_in_input(&self, confidence: Confidence) -> Option<String> {
         let related = &self.snapshot.related;
         if let Absent::Service { namespace, closest: Some(closest), .. } = self.absent
             && closest.0 != namespace
             && [self.subject, &ObjectId::service(closest)].iter().any(|id| related.assumes_namespace(id))
         {
-            return Some("a manifest has no namespace, so the two may be applied to the same one".to_owned());
+            return Some(
+                "a manifest has no namespace, so both objects may be applied to the same namespace"
+                    .to_owned(),
+            );
         }
-        let what = self.absent.name();
-        if fit == Fit::None || self.namespace() == "kube-system" {
-            Some(format!("{what} may be defined outside this input"))
+        let missing_object = self.absent.name();
+        if confidence == Confidence::None || self.namespace() == "kube-system" {
+            Some(format!("{missing_object} may be defined outside this input"))
         } else {
-            Some(format!("{what} may be in input that was not read, such as {}", related.unread.as_ref()?))
+            Some(format!(
+                "{missing_object} may be in input that was not read, such as {}",
+                related.unread.as_ref()?
+            ))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The path to a Service: load balancers, routes and traffic policies.
+//! Findings about how traffic reaches a Service: its load balancer, the routes to it, and its traffic policies.
 
 use foldhash::HashMap;
 use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION, condition};
@@ -38,12 +38,12 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     if case.service.external_name {
         return;
     }
-    let of_pools = case.lookup.balancers.of_service(case.key, case.object);
-    // The pool findings name the cause, which the Service's last warning Event would only repeat.
-    if of_pools.is_empty() {
+    let pool_findings = case.lookup.balancers.of_service(case.key, case.object);
+    // A pool finding already names the cause, so a finding about the Service's last warning Event would add nothing.
+    if pool_findings.is_empty() {
         findings.extend(load_balancer(case));
     }
-    findings.extend(of_pools);
+    findings.extend(pool_findings);
     findings.extend(scheduler(case));
     traffic_policies(case, findings);
     if let Some(proxy) = case.service.labels.get(PROXY_NAME) {
@@ -80,7 +80,7 @@ fn scheduler(case: &Case<'_, '_>) -> Option<Finding> {
 fn is_superseded(case: &Case<'_, '_>, reason: &str) -> bool {
     [(ANNOUNCED_CONDITION, ANNOUNCER_REASONS), (ASSIGNED_CONDITION, ASSIGNMENT_REASONS)].iter().any(
         |(name, reasons)| {
-            reasons.split(' ').any(|known| known == reason)
+            reasons.split(' ').any(|candidate| candidate == reason)
                 && condition(case.object, name).is_some_and(|stored| stored.status == "True")
         },
     )
@@ -95,17 +95,17 @@ fn load_balancer(case: &Case<'_, '_>) -> Option<Finding> {
     if case.explanation.service.r#type != "LoadBalancer" || has_address || case.is_changed() {
         return event.map(|event| Code::WarningEvent.note(event));
     }
-    let overdue = case.created().is_some_and(|time| case.lookup.now - time > PROVISIONING_SECONDS);
-    // Clusters without a controller often use such a Service through its node ports.
-    let failed = event.is_some() || case.spec().allocate_load_balancer_node_ports == Some(false);
-    let why = event.or_else(|| case.lookup.balancers.no_controller(case.object));
-    let why = why.unwrap_or_else(|| match &case.spec().load_balancer_class {
+    let is_overdue = case.created().is_some_and(|time| case.lookup.now - time > PROVISIONING_SECONDS);
+    // A pending address alone is not a failure. In a cluster without a load balancer controller, clients often use the node ports instead.
+    let has_failed = event.is_some() || case.spec().allocate_load_balancer_node_ports == Some(false);
+    let cause = event.or_else(|| case.lookup.balancers.no_controller(case.object));
+    let cause = cause.unwrap_or_else(|| match &case.spec().load_balancer_class {
         Some(class) => format!("No controller for loadBalancerClass {class} has assigned one."),
         None => "No load balancer controller has assigned one.".to_owned(),
     });
     Some(
         Code::LoadBalancerPending
-            .problem_if(overdue && failed, format!("The external address is pending. {why}")),
+            .problem_if(is_overdue && has_failed, format!("The external address is pending. {cause}")),
     )
 }
 
@@ -204,14 +204,16 @@ fn traffic_policies(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     for policy in
         policies.filter(|policy| policy.nodes_that_drop.count > 0 && policy.nodes_with_endpoints > 0)
     {
-        let health_checked =
+        let is_health_checked =
             policy.policy == "externalTrafficPolicy" && case.explanation.service.r#type == "LoadBalancer";
         findings.push(if case.snapshot.related.predicted_nodes {
             Code::LocalPolicyDrops
                 .note(format!("{} is Local: nodes without a pod drop the traffic.", policy.policy))
-        } else if health_checked {
-            Code::LocalPolicyDrops
-                .note(format!("{}. The load balancer's health check should avoid them.", policy.message))
+        } else if is_health_checked {
+            Code::LocalPolicyDrops.note(format!(
+                "{}. The load balancer's health check should keep traffic away from those nodes.",
+                policy.message
+            ))
         } else {
             Code::LocalPolicyDrops.warning(format!("{}.", policy.message))
         });

@@ -1,4 +1,4 @@
-//! Finds the Services whose traffic the manifests may affect without changing the Services or their pods.
+//! Finds the Services whose traffic may be affected by the manifests, even if the manifests do not change those Services or their pods.
 
 use foldhash::HashSet;
 
@@ -6,7 +6,11 @@ use super::{Application, Lookup};
 use crate::explain::related::{Key, ObjectId, selects};
 
 impl<'a> Lookup<'a> {
-    /// The Services that a manifest refers to, and the Services whose pods or clients a manifest defines, configures or isolates.
+    /// Returns the affected Services. A manifest affects a Service if it does one of the following:
+    ///
+    /// - It refers to the Service, as an Ingress does.
+    /// - It defines the workload of the Service's pods or clients.
+    /// - It is a ConfigMap or NetworkPolicy for the Service's pods or clients.
     ///
     /// A load balancer pool affects every Service that uses pools, and a ServicePool or NodePortRange affects all Services.
     pub(crate) fn affected(&self) -> HashSet<&'a Key> {
@@ -57,7 +61,7 @@ impl<'a> Lookup<'a> {
             keys.extend(monitored.map(|(key, _)| key));
         }
         keys.extend(self.balancers.planned.keys().filter(|_| related.has_pool_manifests));
-        keys.extend(self.snapshot.services.keys().filter(|_| related.has_policy_manifests));
+        keys.extend(self.snapshot.services.keys().filter(|_| related.has_allocation_policy_manifests));
         keys
     }
 }

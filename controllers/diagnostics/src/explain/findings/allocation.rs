@@ -50,7 +50,7 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     for (ip, spelling) in non_canonical_addresses(case.spec()) {
         findings.push(Code::ClusterIPNotCanonical.warning(format!(
             "Cluster IP {spelling:?} is not in its canonical form, {ip}. kube-apiserver deletes the IPAddress of such a \
-             Service, and can then allocate the address to another."
+             Service, and can then allocate the address to another Service."
         )));
     }
     for port in &case.explanation.ports {
@@ -72,8 +72,8 @@ fn check_policy(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let policy = Policy { pools: &origins.pools, ledger: &origins.ledger, now: case.lookup.now };
     let labels = case.snapshot.labels_for_pools(&case.key.0);
     for violation in policy.violations(case.object, labels.as_ref()) {
-        // Each finding code has the same name as the reason of the Event that the audit emits for the violation.
-        let code = Code::named(violation.reason()).unwrap_or(Code::OutsidePool);
+        // The allocation audit reports a violation in an Event. The reason of that Event is also the name of the finding code.
+        let code = Code::from_name(violation.reason()).unwrap_or(Code::OutsidePool);
         let message = format!("{violation}.");
         findings.push(if violation.is_fallback() { code.note(message) } else { code.warning(message) });
     }

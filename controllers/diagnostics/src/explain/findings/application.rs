@@ -36,9 +36,12 @@ impl<'s> Application<'s> {
             .collect()
     }
 
-    /// The name to use in messages: `pod web-1`, or the kind and name of the manifest that the pod is predicted from.
+    /// The name to use in messages, such as `pod web-1`. A predicted pod does not exist yet, but is derived from a manifest. Such a pod is
+    /// described by the kind and name of its manifest.
     pub(super) fn name(&self) -> String {
-        self.snapshot.related.qualified(self.namespace, &self.snapshot.describe_pod(self.namespace, self.pod))
+        self.snapshot
+            .related
+            .unambiguous_name(self.namespace, &self.snapshot.describe_pod(self.namespace, self.pod))
     }
 
     /// Identifies the manifest that the pod is predicted from, or the pod itself if it is not predicted.

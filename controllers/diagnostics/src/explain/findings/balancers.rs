@@ -2,6 +2,8 @@
 //!
 //! The findings for a stored Service are based on its status conditions. If a manifest changes the Service or the pools, the conditions
 //! describe an earlier state, so this module plans the Service's addresses as the controller would plan them.
+//!
+//! The announcer is the node agent that responds to ARP and NDP requests for load balancer addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,7 +14,7 @@ use service_allocators::load_balancer::{
     condition, ingress, is_load_balancer, is_served, recorded_pools, virtual_addresses,
 };
 
-use super::absence::{Absent, weigh};
+use super::absence::{Absent, adjust_severity};
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 use crate::explain::nodes::Node;
@@ -23,7 +25,8 @@ use crate::explain::snapshot::Snapshot;
 use crate::words::listed;
 
 const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
-/// The label that the nodes of a lab cluster have if the lab was started without `--network`. Such a lab runs no announcer.
+/// The `lab` command sets this label on the nodes of its simulated cluster, unless `--network` is given. A cluster with this label runs no
+/// announcer.
 const NO_NETWORK_LABEL: &str = "lab.service-controller-manager.io/no-network";
 
 /// The load balancer pools of a snapshot, and the addresses that they would assign once the snapshot's manifests are applied.
@@ -38,7 +41,8 @@ impl<'a> Balancers<'a> {
     pub(crate) fn new(snapshot: &'a Snapshot, now: i64) -> Self {
         let related = &snapshot.related;
         let services = || snapshot.accepted_services().filter(|(_, service)| is_load_balancer(service));
-        let mut allocator = related.pools.allocator(&snapshot.cidrs, services().map(|(_, one)| one), now);
+        let mut allocator =
+            related.pools.allocator(&snapshot.cidrs, services().map(|(_, service)| service), now);
         let mut planned = BTreeMap::new();
         let can_plan = !related.pools.is_empty() && !related.pools.is_incomplete;
         for (key, service) in services().filter(|_| can_plan) {
@@ -82,7 +86,7 @@ impl<'a> Balancers<'a> {
         let pool = self.pool_of(address).map(|pool| format!("from {pool}")).or_else(assigned)?;
         Some(match condition(service, ANNOUNCED_CONDITION).filter(|stored| stored.status == "True") {
             _ if !virtual_addresses(service).contains(&address) => {
-                format!("{pool}; an example, the real address is assigned after creation")
+                format!("{pool}; this address is an example, and the real address is assigned after creation")
             }
             Some(announced) => format!("{pool}; {}", announced.message),
             None => pool,
@@ -99,7 +103,7 @@ impl<'a> Balancers<'a> {
         }
     }
 
-    /// Returns the reason why an unused address of a pool cannot be assigned to a new Service, or `None` if nothing prevents that.
+    /// Returns the reason why an unused address of a pool cannot be assigned to a new Service, or `None` if it can be assigned.
     pub(crate) fn why_unassignable(&self, address: IpAddr) -> Option<String> {
         let spec = ServiceSpec { load_balancer_ip: Some(address.to_string()), ..ServiceSpec::default() };
         let service = Service { spec: Some(spec), ..Service::default() };
@@ -107,8 +111,8 @@ impl<'a> Balancers<'a> {
         (problem.reason != Reason::NotSelected).then_some(problem.message)
     }
 
-    /// Explains why a Service that is waiting for an address has no status condition. Returns `None` unless there are pools that the
-    /// Service could use.
+    /// Returns a message for a Service that is waiting for an address although no controller has written its status. Returns `None` if
+    /// there are no pools that the Service could use.
     pub(super) fn no_controller(&self, service: &Service) -> Option<String> {
         (!self.snapshot.related.pools.is_empty() && is_served(service, None)).then(|| {
             format!(
@@ -130,7 +134,7 @@ impl<'a> Balancers<'a> {
                 let message = format!("The Service gets no external address ({reason}): {message}.");
                 let finding = Code::AddressNotAssigned.problem_if(is_proven, message);
                 if self.lacks_pool(key) {
-                    weigh(self.snapshot, &ObjectId::service(key), Absent::Pool, finding)
+                    adjust_severity(self.snapshot, &ObjectId::service(key), Absent::Pool, finding)
                 } else {
                     finding
                 }
@@ -142,7 +146,7 @@ impl<'a> Balancers<'a> {
         assignment.into_iter().chain(self.check_announcement(key, service, &addresses)).collect()
     }
 
-    /// Whether the Service was planned and got no address because no suitable pool exists, so that adding a pool would help.
+    /// Whether planning found no suitable pool for the Service. In that case, adding a pool would help.
     fn lacks_pool(&self, key: &Key) -> bool {
         let problem = self.planned.get(key).and_then(|planned| planned.problem.as_ref());
         problem.is_some_and(|problem| {
@@ -150,7 +154,8 @@ impl<'a> Balancers<'a> {
         })
     }
 
-    /// Returns the reason and message of a failed assignment, and whether the inputs that the failure depends on are known.
+    /// Returns the reason and message of a failed assignment, and whether the failure is certain. A predicted failure is
+    /// uncertain if it depends on objects that the input lacks.
     fn assignment_failure<'s>(&'s self, key: &Key, service: &'s Service) -> Option<(&'s str, &'s str, bool)> {
         let Some(planned) = self.planned.get(key) else {
             let stored =
@@ -175,7 +180,7 @@ impl<'a> Balancers<'a> {
     }
 
     fn check_announcement(&self, key: &Key, service: &Service, addresses: &[IpAddr]) -> Option<Finding> {
-        let subject = listed(Some(addresses).filter(|all| !all.is_empty())?);
+        let subject = listed(Some(addresses).filter(|addresses| !addresses.is_empty())?);
         let (is_planned, has_bgp) = (self.planned.contains_key(key), self.snapshot.related.pools.has_bgp);
         if let Some(stored) = condition(service, ANNOUNCED_CONDITION).filter(|_| !is_planned) {
             if stored.status == "True" {
@@ -197,8 +202,8 @@ impl<'a> Balancers<'a> {
         let cause = |address: &IpAddr| {
             self.check_advertisements(&address.to_string(), self.pool_of(*address)?, Some(&labels))
         };
-        // If the Service lacks the condition that our controller sets on assignment, MetalLB assigned the address. MetalLB's speakers write
-        // no condition, so a missing Announced condition is then normal.
+        // Our controller sets `ASSIGNED_CONDITION`. Without that condition, the address comes from MetalLB, which never writes the
+        // condition Announced.
         let is_assigned =
             condition(service, ASSIGNED_CONDITION).is_some_and(|stored| stored.status == "True");
         addresses.iter().find_map(cause).or_else(|| {
@@ -210,16 +215,16 @@ impl<'a> Balancers<'a> {
                 if self.snapshot.lacks_nodes() {
                     return not_announced(&subject, "NoEligibleNode", "the cluster has no Nodes", false);
                 }
-                let why = "no announcer has written the Service's status; check that the DaemonSet that runs \
-                           `announce` is ready, with the controller's --load-balancer-class";
-                not_announced(&subject, "NoAnnouncer", why, false)
+                let cause = "no announcer has written the Service's status; check that the DaemonSet that runs \
+                             `announce` is ready and has the same --load-balancer-class as the controller";
+                not_announced(&subject, "NoAnnouncer", cause, false)
             })
         })
     }
 
-    /// Warns if the cluster has no announcer pod, because the last announcer to stop leaves the condition Announced true.
+    /// Warns if the cluster has no announcer pod. The condition Announced cannot show this: it stays true after the last announcer stops.
     ///
-    /// A lab cluster is exempt, because it runs announcers without pods.
+    /// A simulated cluster from the `lab` command is exempt, because it runs announcers without pods.
     fn check_announcer_pods(&self, subject: &str) -> Option<Finding> {
         let related = &self.snapshot.related;
         (related.lacks_announcers && !related.pools.nodes.values().any(Node::is_simulated)).then(|| {
@@ -243,8 +248,8 @@ impl<'a> Balancers<'a> {
         })
     }
 
-    /// Returns a sentence that names the nodes that do not announce addresses because they have the label `EXCLUDE_LABEL`. kubeadm sets that
-    /// label on control plane nodes.
+    /// Returns a sentence that lists the nodes with the label `EXCLUDE_LABEL`. Such nodes announce no addresses. kubeadm sets the label on
+    /// control plane nodes.
     fn excluded_nodes(&self) -> Option<String> {
         let nodes = self.snapshot.related.pools.nodes.iter();
         let names = listed(
@@ -258,7 +263,7 @@ impl<'a> Balancers<'a> {
     }
 
     /// Returns a finding if the advertisements of a pool allow no node to announce the pool's addresses. `service` holds the labels of the
-    /// Service to check, or is `None` to check for any Service.
+    /// Service to check. If it is `None`, the Service selectors of the advertisements are ignored.
     fn check_advertisements(&self, subject: &str, pool: &Pool, service: Option<&Labels>) -> Option<Finding> {
         let objects = &self.snapshot.related.pools;
         let is_load_balancer_pool = pool.kind == PoolKind::LoadBalancerPool;
@@ -266,21 +271,23 @@ impl<'a> Balancers<'a> {
             return None;
         }
         let mut advertisements = pool.advertisements.clone();
-        advertisements.retain(|one| service.is_none_or(|labels| one.selects_service(labels)));
+        advertisements
+            .retain(|advertisement| service.is_none_or(|labels| advertisement.selects_service(labels)));
         if advertisements.is_empty() {
             let scope = if pool.advertisements.is_empty() { "" } else { " and this Service" };
-            let why = format!("no L2Advertisement selects {pool}{scope}; create one");
+            let explanation = format!("no L2Advertisement selects {pool}{scope}; create one");
             let id = self.snapshot.related.pool_ids.get(&pool.to_string())?;
-            return Some(weigh(
+            return Some(adjust_severity(
                 self.snapshot,
                 id,
                 Absent::Pool,
-                not_announced(subject, "NoAdvertisement", &why, false),
+                not_announced(subject, "NoAdvertisement", &explanation, false),
             ));
         }
         let nodes = objects.nodes.values().map(|node| &node.metadata.labels);
-        let mut selected =
-            nodes.filter(|node| advertisements.iter().any(|one| one.selects_node(node))).peekable();
+        let mut selected = nodes
+            .filter(|node| advertisements.iter().any(|advertisement| advertisement.selects_node(node)))
+            .peekable();
         if objects.nodes.is_empty() {
             None
         } else if selected.peek().is_none() {
@@ -297,15 +304,15 @@ impl<'a> Balancers<'a> {
             ))
         } else {
             selected.all(|node| node.contains_key(EXCLUDE_LABEL)).then(|| {
-                let why = format!(
+                let explanation = format!(
                     "every node that {pool} may use has the label {EXCLUDE_LABEL}; remove it, or pass --ignore-exclude-lb"
                 );
-                not_announced(subject, "NoEligibleNode", &why, false)
+                not_announced(subject, "NoEligibleNode", &explanation, false)
             })
         }
     }
 
-    /// The positions of the pools that have an address range which overlaps another range.
+    /// Returns the positions of the pools with overlapping address ranges.
     fn overlapping_pools(&self) -> BTreeSet<usize> {
         let pools = self.allocator.pools().enumerate();
         let mut ranges: Vec<_> = pools
@@ -364,6 +371,7 @@ impl<'a> Balancers<'a> {
     }
 }
 
-fn not_announced(subject: &str, reason: &str, why: &str, is_proven: bool) -> Finding {
-    Code::AddressNotAnnounced.problem_if(is_proven, format!("No node announces {subject} ({reason}): {why}."))
+fn not_announced(subject: &str, reason: &str, explanation: &str, is_proven: bool) -> Finding {
+    Code::AddressNotAnnounced
+        .problem_if(is_proven, format!("No node announces {subject} ({reason}): {explanation}."))
 }

@@ -75,7 +75,8 @@ pub(super) fn index<'s>(lookup: &Lookup<'s>) -> (Clients<'s>, Vec<(Application<'
     (clients, unresolved)
 }
 
-/// The Service that a pod in the namespace `client_namespace` reaches by a host name, or that it was probably meant to reach.
+/// Resolves `host` to a Service, as seen from a pod in `client_namespace`. If the name is wrong, returns the Service that was probably
+/// meant.
 fn resolve<'s>(
     lookup: &Lookup<'s>,
     client_namespace: &'s str,
@@ -98,8 +99,8 @@ fn resolve<'s>(
     let exact =
         |namespace: &str, name: &str| names.anywhere(name, namespace).filter(|key| key.0 == namespace);
     let labels: Vec<&str> = host.split('.').collect();
-    let end = labels.iter().skip(1).position(|label| *label == "svc").map(|position| position + 1);
-    let (pod, name, namespace) = match (&labels[..end.unwrap_or(labels.len())], end) {
+    let svc_position = labels.iter().skip(1).position(|label| *label == "svc").map(|position| position + 1);
+    let (pod, name, namespace) = match (&labels[..svc_position.unwrap_or(labels.len())], svc_position) {
         (&[name], Some(_)) | (&[name, .., "cluster", "local"], None) => {
             return Some((names.anywhere(name, client_namespace)?, HostMatch::WrongName));
         }
@@ -133,26 +134,26 @@ fn resolve<'s>(
         .snapshot
         .index
         .namespace(client_namespace)
-        .is_some_and(|space| space.pods.get(host).is_some_and(|(pod, _)| pod.hostname.is_some()));
+        .is_some_and(|cached| cached.pods.get(host).is_some_and(|(pod, _)| pod.hostname.is_some()));
     if name == "kubernetes"
         || (is_pod && port.is_none())
         || lookup.snapshot.related.operators.may_create_service(namespace, name)
         || !lookup.snapshot.has_all_services()
-        || (!is_namespace_read && end.is_none() && namespace != "default")
+        || (!is_namespace_read && svc_position.is_none() && namespace != "default")
     {
         return None;
     }
     let elsewhere = names
         .anywhere(name, client_namespace)
         .filter(|key| is_namespace_read || lookup.snapshot.related.created.contains(*key));
-    let of_workload = || lookup.services_of(lookup.workload(namespace, name)?).next();
+    let service_of_workload = || lookup.services_of(lookup.workload(namespace, name)?).next();
     Some((
-        elsewhere.or_else(|| names.similar(namespace, name, port)).or_else(of_workload)?,
+        elsewhere.or_else(|| names.similar(namespace, name, port)).or_else(service_of_workload)?,
         HostMatch::WrongName,
     ))
 }
 
-/// The Service that a variable such as `DB_HOST=localhost` should probably point at, if the pod itself runs no such server.
+/// A variable such as `DB_HOST=localhost` is a mistake if the pod runs no such server. Returns the Service that was probably meant.
 fn service_meant_by_localhost<'s>(
     lookup: &Lookup<'s>,
     app: &Application<'s>,
@@ -188,7 +189,7 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     found.extend(check_peer_discovery(case, clients));
 }
 
-/// Reports an init container that waits for a Service whose only backends are the pods of the init container's own workload.
+/// Reports a deadlock: an init container waits for a Service, but all backends of that Service belong to the container's own workload.
 pub(super) fn check_init_deadlock(case: &Case<'_, '_>) -> Option<Finding> {
     let [app] = &case.applications[..] else { return None };
     let full_name = format!("{}.{}.svc.cluster.local.", case.key.1, case.key.0);
@@ -197,14 +198,15 @@ pub(super) fn check_init_deadlock(case: &Case<'_, '_>) -> Option<Finding> {
         full_name.starts_with(&format!("{}.", wait.host)) && (!wait.resolves_only || needs_ready_pod)
     })?;
     Some(Code::WaitsForItself.warning(format!(
-        "An init container of {} waits for {}, which only its own pods serve, so the first pod can never start.",
+        "An init container of {} waits for {}, which only the pods of the same workload serve, so the first pod can never start.",
         app.name(),
         wait.host
     )))
 }
 
 fn check_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
-    let message = |why: &str| {
+    // Describes the client and the address that it uses, followed by a clause that states the problem.
+    let message = |problem: &str| {
         let port = client.port.map(|port| format!(":{port}")).unwrap_or_default();
         let location = if **client.app.namespace == case.key.0 {
             String::new()
@@ -212,7 +214,7 @@ fn check_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
             format!(" in namespace {}", client.app.namespace)
         };
         format!(
-            "The client {}{location} uses {}{port} ({}), {why}.",
+            "The client {}{location} uses {}{port} ({}), {problem}.",
             client.app.name(),
             client.host,
             client.setting.name
@@ -220,7 +222,7 @@ fn check_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
     };
     let (namespace, name) = case.key;
     if client.host_match == HostMatch::ClusterIp {
-        return wrong_port(case, client).map(|why| Code::ClientPortMismatch.warning(message(&why)));
+        return wrong_port(case, client).map(|problem| Code::ClientPortMismatch.warning(message(&problem)));
     }
     if is_for_browser(&client.setting.key) {
         return Some(
@@ -230,25 +232,32 @@ fn check_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
     }
     let wrong_host = match client.host_match {
         HostMatch::WrongName => {
-            Some(format!("which names no known Service. This one is {name}.{namespace}.svc"))
+            Some(format!("which names no known Service. This Service is {name}.{namespace}.svc"))
         }
-        HostMatch::Localhost => Some(format!("which is its own pod. This Service is {name}.{namespace}.svc")),
+        HostMatch::Localhost => {
+            Some(format!("which is the client's own pod. This Service is {name}.{namespace}.svc"))
+        }
         HostMatch::Pod
             if !case.pods.is_empty()
                 && !case.pods.iter().any(|pod| pod.subdomain.as_deref() == Some(name)) =>
         {
             Some(format!(
-                "but the pods have no DNS records here: none has the subdomain or serviceName {name}"
+                "but the pods have no DNS records under this Service: no pod has the subdomain or serviceName {name}"
             ))
         }
         _ => None,
     };
-    if let Some(why) = wrong_host {
-        let finding = Code::ClientHostMismatch.warning(message(&why));
+    if let Some(problem) = wrong_host {
+        let finding = Code::ClientHostMismatch.warning(message(&problem));
         if client.host_match != HostMatch::WrongName {
             return Some(finding);
         }
-        return Some(absence::weigh(case.snapshot, &client.app.id(), missing_service(case, client), finding));
+        return Some(absence::adjust_severity(
+            case.snapshot,
+            &client.app.id(),
+            missing_service(case, client),
+            finding,
+        ));
     }
     let connects = client.port.is_some() || client.setting.key.ends_with("host");
     if let Some(setting) = client.app.profile.node_dns.filter(|_| connects && !client.app.profile.custom_dns)
@@ -257,8 +266,8 @@ fn check_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
             Code::ClientWithoutClusterDNS.warning(message(&format!("but {setting} bypasses cluster DNS"))),
         );
     }
-    if let Some(why) = wrong_port(case, client) {
-        return Some(Code::ClientPortMismatch.warning(message(&why)));
+    if let Some(problem) = wrong_port(case, client) {
+        return Some(Code::ClientPortMismatch.warning(message(&problem)));
     }
     // A server sends its advertised address to its clients, and does not connect to that address itself.
     if client.setting.key.contains("advertise") {
@@ -267,7 +276,7 @@ fn check_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
     isolation::check_client_access(case, &client.app, client.port, &message)
 }
 
-/// Describes the missing Service that a client's wrong host name literally refers to.
+/// Describes the Service that would have to exist for the client's host name to be correct.
 fn missing_service<'a>(case: &Case<'a, '_>, client: &Client<'a>) -> Absent<'a> {
     let mut labels = client.host.split('.').take_while(|label| !matches!(*label, "svc" | "cluster"));
     let name = labels.next().unwrap_or_default();
@@ -276,24 +285,27 @@ fn missing_service<'a>(case: &Case<'a, '_>, client: &Client<'a>) -> Absent<'a> {
 }
 
 fn wrong_port(case: &Case<'_, '_>, client: &Client<'_>) -> Option<String> {
-    let (wanted, all) = (client.port?, ports(case.spec()));
+    let (client_port, service_ports) = (client.port?, ports(case.spec()));
     let server = case.applications.first();
     let targets = || case.service.ports.iter().map(|port| server?.target(port));
-    let position = all.iter().position(|port| port.port == i32::from(wanted));
-    let is_target = targets().any(|target| target == Some(wanted));
+    let position = service_ports.iter().position(|port| port.port == i32::from(client_port));
+    let is_target = targets().any(|target| target == Some(client_port));
     if case.explanation.service.headless || client.host_match == HostMatch::Pod {
         let target = targets().nth(position?)?.filter(|_| !is_target)?;
         return Some(format!("but that name resolves to the pods, whose port is {target}"));
     }
     let role = if is_target {
         "the target port"
-    } else if all.iter().any(|port| port.node_port == Some(wanted.into())) {
+    } else if service_ports.iter().any(|port| port.node_port == Some(client_port.into())) {
         "the node port"
     } else {
         "not one of its ports"
     };
     (position.is_none() && !case.service.external_name).then(|| {
-        format!("but the Service listens on {}; {wanted} is {role}", listed(all.iter().map(|port| port.port)))
+        format!(
+            "but the Service listens on {}; {client_port} is {role}",
+            listed(service_ports.iter().map(|port| port.port))
+        )
     })
 }
 

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Service;
 use service_api::labels::{Operator, Selector};
 use service_api::service::{ports, spec_of};
 
-use super::absence::{Absent, weigh};
+use super::absence::{Absent, adjust_severity};
 use super::{Lookup, unknown_codes};
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
@@ -25,8 +25,9 @@ pub(crate) struct Dangling<'s> {
     pub service: Option<&'s Key>,
 }
 
-/// An index of items by namespace and label, so that a selector need not be tested against every item. Every item is also indexed under the
-/// empty namespace.
+/// An index of items by namespace and label, so that a selector need not be tested against every item. The key is
+/// `(namespace, label key, label value)`. Every item is also indexed under the empty namespace and under the empty label, which act as
+/// wildcards.
 struct LabelIndex<'a, T>(HashMap<(&'a str, &'a str, &'a str), Vec<T>>);
 
 impl<'a, T: Copy> LabelIndex<'a, T> {
@@ -72,7 +73,7 @@ pub(super) fn all<'s>(lookup: &Lookup<'s>) -> Vec<Dangling<'s>> {
     findings
 }
 
-/// Returns the Service that an unknown name was probably meant for, and a sentence that suggests it.
+/// For an unknown Service name, returns the Service that was probably meant, and a sentence that suggests this Service.
 fn suggestion<'s>(lookup: &Lookup<'s>, namespace: &'s str, name: &'s str) -> (Option<&'s Key>, String) {
     let names = lookup.names();
     let key = names.similar(namespace, name, None).or_else(|| names.anywhere(name, namespace));
@@ -87,7 +88,7 @@ fn check_references<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
             let (service, hint) = suggestion(lookup, namespace, name);
             let is_namespace_read = *namespace == id.key.0 || lookup.names().has_namespace(namespace);
             // A VirtualService may also route to a ServiceEntry.
-            if (!is_namespace_read && snapshot.of_server)
+            if (!is_namespace_read && snapshot.is_from_server)
                 || (service.is_none() && (!is_namespace_read || id.kind == "VirtualService"))
             {
                 continue;
@@ -100,16 +101,18 @@ fn check_references<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
             let absent = Absent::Service { namespace, name, closest: service };
             let finding = match service {
                 None if !is_route => code.note(message),
-                None if !snapshot.of_server => code.note(message + " It may be defined outside this input."),
-                _ => weigh(snapshot, id, absent, code.problem_if(is_route, message)),
+                None if !snapshot.is_from_server => {
+                    code.note(message + " It may be defined outside this input.")
+                }
+                _ => adjust_severity(snapshot, id, absent, code.problem_if(is_route, message)),
             };
             findings.push(Dangling { object: id.clone(), finding, service });
         }
     }
 }
 
-/// Reports host names in client settings that can only refer to a Service, if the namespace has neither that Service nor a Service with a
-/// similar name.
+/// Reports clients whose settings contain the DNS name of a nonexistent Service. If a Service with a similar name exists, the
+/// `clients` module reports the mistake instead.
 ///
 /// Each missing Service is reported on only one of its clients.
 fn check_clients<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
@@ -125,11 +128,11 @@ fn check_clients<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
             && name != "kubernetes"
             && !lookup.snapshot.related.operators.may_create_service(namespace, name)
         {
-            // Prefer a client that comes from a manifest, because the check of a change to a cluster reports only the findings on
-            // manifests.
-            let example = missing.entry((namespace, name)).or_insert((app, host));
-            if app.is_predicted() && !example.0.is_predicted() {
-                *example = (app, host);
+            // Prefer a client that comes from a manifest. When manifests are checked against a cluster, a finding on any other client
+            // would be omitted from the report.
+            let reported_client = missing.entry((namespace, name)).or_insert((app, host));
+            if app.is_predicted() && !reported_client.0.is_predicted() {
+                *reported_client = (app, host);
             }
         }
     }
@@ -198,14 +201,14 @@ fn check_monitors<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
             );
             let is_namespace_read =
                 |namespace: &String| *namespace == id.key.0 || lookup.names().has_namespace(namespace);
-            if snapshot.of_server && !monitor.namespaces.iter().all(is_namespace_read) {
+            if snapshot.is_from_server && !monitor.namespaces.iter().all(is_namespace_read) {
                 continue;
             }
             let code = Code::MonitorSelectsNothing;
             let namespace = monitor.namespaces.first().filter(|name| !name.is_empty()).unwrap_or(&id.key.0);
             let absent = Absent::Service { namespace, name: &id.key.1, closest: service };
             match service {
-                Some(_) => (weigh(snapshot, id, absent, code.warning(message)), service),
+                Some(_) => (adjust_severity(snapshot, id, absent, code.warning(message)), service),
                 None => (code.note(message), None),
             }
         };
@@ -213,7 +216,7 @@ fn check_monitors<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     }
 }
 
-/// Returns a `targetPort` name of a ServiceMonitor that no pod of the monitored Services declares, together with one of those Services.
+/// Finds a `targetPort` name that a ServiceMonitor uses but no monitored pod declares. Returns the first monitored Service and the name.
 fn undeclared_target<'s>(
     lookup: &Lookup<'s>,
     monitor: &'s Monitor,
@@ -234,9 +237,9 @@ fn undeclared_target<'s>(
 }
 
 fn check_endpoints<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
-    for (namespace, space) in &lookup.snapshot.index.namespaces {
-        for (name, object) in &space.endpoints {
-            if object.ready > 0 && !object.is_lock() && !space.services.contains_key(name) {
+    for (namespace, in_namespace) in &lookup.snapshot.index.namespaces {
+        for (name, object) in &in_namespace.endpoints {
+            if object.ready > 0 && !object.is_lock() && !in_namespace.services.contains_key(name) {
                 let (service, hint) = suggestion(lookup, namespace, name);
                 let finding = Code::EndpointsWithoutService
                     .note(format!("No Service has this name, so the addresses get no traffic.{hint}"));
@@ -256,11 +259,12 @@ fn check_policies<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
         return;
     }
     let mut index: LabelIndex<'_, &Labels> = LabelIndex(HashMap::default());
-    let spaces = lookup.snapshot.index.namespaces.iter();
-    let of_pods = spaces
-        .flat_map(|(namespace, space)| space.pods.by_labels().map(|(labels, _)| (&**namespace, labels)));
+    let namespaces = lookup.snapshot.index.namespaces.iter();
+    let pod_labels = namespaces.flat_map(|(namespace, in_namespace)| {
+        in_namespace.pods.by_labels().map(|(labels, _)| (&**namespace, labels))
+    });
     for (namespace, labels) in
-        of_pods.chain(related.templates.iter().map(|(id, template)| (&*id.key.0, &template.labels)))
+        pod_labels.chain(related.templates.iter().map(|(id, template)| (&*id.key.0, &template.labels)))
     {
         index.add(namespace, labels.iter().map(|(key, value)| (&**key, &**value)), labels);
     }
@@ -285,7 +289,7 @@ fn check_policies<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
             }
         } else if let Some(peer) = same_namespace_peers.find(|peer| peer.pods.as_ref().is_some_and(is_unused))
         {
-            code.note(format!("A rule allows {}, but there are none.", peer.description))
+            code.note(format!("A rule allows {}, but no such pods exist.", peer.description))
         } else {
             continue;
         };
@@ -297,8 +301,8 @@ fn check_policies<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     }
 }
 
-/// Reports failing pods of the node agents that every Service depends on. Cluster DNS is not checked here, because it has a Service that
-/// gets its own findings.
+/// Reports failing pods of the node agents that every Service depends on. Cluster DNS is not checked here, because its failures are
+/// reported on its own Service.
 fn check_node_agents<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) {
     const AGENTS: [&str; 8] = [
         "service-node-proxy",
@@ -313,7 +317,7 @@ fn check_node_agents<'s>(lookup: &Lookup<'s>, findings: &mut Vec<Dangling<'s>>) 
     let mut reported = BTreeSet::new();
     for ((namespace, name), detail) in &lookup.snapshot.pods {
         let Some((pod, labels)) =
-            lookup.snapshot.index.namespace(namespace).and_then(|space| space.pods.get(name))
+            lookup.snapshot.index.namespace(namespace).and_then(|in_namespace| in_namespace.pods.get(name))
         else {
             continue;
         };

@@ -1,10 +1,11 @@
-//! Findings about published endpoints: mistakes in manually managed endpoints, and differences from what the controllers would write.
+//! Findings about published endpoints, meaning the endpoints in a Service's EndpointSlices and Endpoints object. The findings cover
+//! mistakes in manually managed endpoints, and differences from what the controllers would write.
 
 use std::net::IpAddr;
 
 use service_allocators::pools::Value;
 
-use super::absence::{Absent, Fit};
+use super::absence::{Absent, Confidence};
 use super::{Application, Case, selector};
 use crate::cache::{Hinting, Port, TargetPort};
 use crate::explain::code::Code;
@@ -30,7 +31,7 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
             let is_routed = case.lookup.references.contains_key(case.key);
             findings.push(if is_routed {
                 Code::ExternalNameIsIP
-                    .note(format!("{message} Its route works only if the controller reads the field itself."))
+                    .note(format!("{message} A route to this Service works only if the route's controller reads externalName directly."))
             } else {
                 Code::ExternalNameIsIP.problem(message)
             });
@@ -78,7 +79,7 @@ fn lists_non_pod_address(case: &Case<'_, '_>) -> bool {
 }
 
 fn check_external_name(case: &Case<'_, '_>, name: &str, findings: &mut Vec<Finding>) {
-    let incomplete = match name.split('.').collect::<Vec<_>>()[..] {
+    let is_incomplete = match name.split('.').collect::<Vec<_>>()[..] {
         [_] | [.., "svc"] => true,
         [service, namespace] => {
             case.snapshot.services.contains_key(&(namespace.to_owned(), service.to_owned()))
@@ -87,7 +88,7 @@ fn check_external_name(case: &Case<'_, '_>, name: &str, findings: &mut Vec<Findi
     };
     // Tailscale's operator replaces `externalName`, so the value in the manifest does not matter.
     let mut annotations = case.object.metadata.annotations.iter().flatten();
-    if incomplete && !annotations.any(|(key, _)| key.starts_with("tailscale.com/")) {
+    if is_incomplete && !annotations.any(|(key, _)| key.starts_with("tailscale.com/")) {
         findings.push(Code::ExternalNameIncomplete.warning(format!(
             "externalName {name} is not a full DNS name, and search domains do not apply to an alias."
         )));
@@ -119,7 +120,8 @@ fn orphaned_manifest_hint(case: &Case<'_, '_>) -> Option<String> {
     })
 }
 
-/// For a Service without a selector, returns a sentence that gives the pod labels of the workload that has the same name.
+/// Looks for a workload with the same name as the Service, and returns a sentence that lists the workload's pod labels. The sentence is a
+/// hint for a Service without a selector.
 fn same_name_workload_hint(case: &Case<'_, '_>) -> Option<String> {
     let (namespace, name) = case.key;
     let app = case.lookup.workload(namespace, name);
@@ -129,7 +131,8 @@ fn same_name_workload_hint(case: &Case<'_, '_>) -> Option<String> {
         Some((format!("{kind} {name}"), &template.labels))
     });
     let (workload, labels) = template.or_else(|| app.map(|app| (app.name(), app.labels)))?;
-    (!labels.is_empty()).then(|| format!(" The {workload} has the pod labels {}.", selector::pairs(labels)))
+    (!labels.is_empty())
+        .then(|| format!(" The {workload} has the pod labels {}.", selector::format_labels(labels)))
 }
 
 /// The subsets of the Service's Endpoints object. Empty if the controller generates that object from the Service's pods.
@@ -168,12 +171,12 @@ fn check_published_endpoints(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let ready =
         slices.clone().map(|slice| slice.ready).sum::<usize>() + object.map_or(0, |object| object.ready);
     if ready == 0 {
-        let has_any = slices.clone().any(|slice| slice.endpoints > 0)
+        let has_unready_endpoints = slices.clone().any(|slice| slice.endpoints > 0)
             || subsets.iter().any(|subset| !subset.not_ready.is_empty());
         let has_objects = object.is_some() || slices.count() > 0;
         let knows_endpoints =
             case.is_new() || case.snapshot.knows(Kind::EndpointSlice) || case.snapshot.knows(Kind::Endpoints);
-        if has_any || (case.service.selects_pods() && has_objects) {
+        if has_unready_endpoints || (case.service.selects_pods() && has_objects) {
             findings.push(
                 Code::NoReadyEndpoint
                     .problem("The Service's EndpointSlices and Endpoints list no ready address."),
@@ -182,13 +185,13 @@ fn check_published_endpoints(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
             findings.push(Code::NoEndpoints.warning("The Service has no selector and its endpoints are empty. The application may fill them at run time."));
         } else if !case.service.selects_pods() && knows_endpoints {
             let hint = orphaned_manifest_hint(case).or_else(|| same_name_workload_hint(case));
-            let workload = if hint.is_some() { Fit::Likely } else { Fit::Possible };
+            let workload = if hint.is_some() { Confidence::Likely } else { Confidence::Possible };
             let finding = Code::NoEndpoints.problem(format!(
                 "The Service has no endpoints: it has no selector, and no Endpoints or EndpointSlice for {} lists an address.{}",
                 case.key.1,
                 hint.unwrap_or_default()
             ));
-            findings.push(case.weigh_absence(Absent::Endpoints { workload }, finding));
+            findings.push(case.adjust_for_absence(Absent::Endpoints { workload }, finding));
         }
         return;
     }
@@ -210,7 +213,7 @@ fn check_published_endpoints(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
         if same_name.iter().any(|endpoint_port| endpoint_port.ends_with(protocol)) {
             continue;
         }
-        let wanted = if port.name.is_empty() {
+        let port_description = if port.name.is_empty() {
             "without a name".to_owned()
         } else {
             format!("named \"{}\"", port.name)
@@ -219,11 +222,11 @@ fn check_published_endpoints(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
             let available =
                 if endpoint_ports.is_empty() { "no ports".to_owned() } else { listed(&endpoint_ports) };
             format!(
-                "The Service needs an endpoint port {wanted} ({protocol}), but the endpoints have {available}."
+                "The Service needs an endpoint port {port_description} ({protocol}), but the endpoints have {available}."
             )
         } else {
             format!(
-                "The protocols differ: the Service port {wanted} is {protocol}, but the endpoints have {}. An omitted protocol means TCP.",
+                "The protocols differ: the Service port {port_description} is {protocol}, but the endpoints have {}. An omitted protocol means TCP.",
                 listed(same_name)
             )
         };
@@ -233,8 +236,8 @@ fn check_published_endpoints(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Whether pods have been ready for a while and the input shows that none of them is published.
-fn is_unpublished(case: &Case<'_, '_>) -> bool {
+/// Whether a pod has been ready for longer than `GRACE_SECONDS`, but the Service's slices still list no ready endpoint.
+fn has_unpublished_pod(case: &Case<'_, '_>) -> bool {
     const GRACE_SECONDS: i64 = 60;
     let (snapshot, explanation) = (case.snapshot, case.explanation);
     let is_old = |time: Option<i64>| time.is_none_or(|time| case.lookup.now - time > GRACE_SECONDS);
@@ -243,7 +246,7 @@ fn is_unpublished(case: &Case<'_, '_>) -> bool {
     let in_endpoints = explanation.endpoints.as_ref().is_some_and(|object| object.ready > 0);
     // The input files may contain EndpointSlices and Endpoints for other namespaces only. Their absence from this namespace then proves
     // nothing.
-    let is_proven = (snapshot.of_server && snapshot.knows(Kind::EndpointSlice))
+    let is_proven = (snapshot.is_from_server && snapshot.knows(Kind::EndpointSlice))
         || (!in_endpoints && snapshot.published_in.contains(&case.key.0));
     is_proven
         && !in_slices
@@ -253,8 +256,9 @@ fn is_unpublished(case: &Case<'_, '_>) -> bool {
 }
 
 fn check_drift(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
-    let unpublished = is_unpublished(case);
-    let effect = if unpublished { " No ready pod is published, so the Service gets no traffic." } else { "" };
+    let is_unpublished = has_unpublished_pod(case);
+    let effect =
+        if is_unpublished { " No ready pod is published, so the Service gets no traffic." } else { "" };
     let count =
         |state: SliceState| case.explanation.slices.iter().filter(|slice| slice.state == state).count();
     let changes = listed(case.explanation.slices.iter().filter_map(|slice| {
@@ -263,7 +267,7 @@ fn check_drift(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     }));
     if !changes.is_empty() {
         let message = format!("The EndpointSlices are out of date. Pending: {changes}.{effect}");
-        findings.push(Code::SlicesDiffer.problem_if(unpublished, message));
+        findings.push(Code::SlicesDiffer.problem_if(is_unpublished, message));
     }
     let foreign = count(SliceState::NotOurs);
     if foreign > 0 {
@@ -279,7 +283,7 @@ fn check_drift(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     if let Some(endpoints) = &case.explanation.endpoints {
         let message = || format!("Endpoints object: {}.", endpoints.message);
         if matches!(endpoints.state, "ToUpdate" | "ToCreate" | "ToDelete") {
-            findings.push(if unpublished && changes.is_empty() {
+            findings.push(if is_unpublished && changes.is_empty() {
                 Code::EndpointsDiffer.problem(message() + effect)
             } else {
                 Code::EndpointsDiffer.warning(message())

@@ -1,6 +1,6 @@
 //! EndpointSlices that have the label `service.kubernetes.io/headless` although their Service has a cluster IP.
 //!
-//! Proxies do not watch slices with that label, whichever controller or user wrote them.
+//! Proxies ignore every slice with that label, no matter who wrote the slice. This module calls such slices "labeled".
 
 use service_api::service::{CLUSTER_IP_NONE, cluster_ip, spec_of};
 
@@ -20,7 +20,7 @@ struct LabeledObject {
     ready: usize,
 }
 
-/// The findings for a Service: one for each source of its labeled slices, such as a controller or a user.
+/// Reports the labeled slices of a Service. Slices from the same source, such as the EndpointSlice controller, share one finding.
 pub(in crate::explain) fn of_service(snapshot: &Snapshot, service: &Key) -> Vec<Finding> {
     findings(snapshot, service, &|_| true)
 }
@@ -37,7 +37,7 @@ fn findings(snapshot: &Snapshot, service: &Key, is_wanted: &dyn Fn(&str) -> bool
     }
     let has_selector =
         snapshot.index.service(&service.0, &service.1).is_some_and(|cached| cached.selector.is_some());
-    let controller_fix = if has_selector { Fix::RepairSlices } else { Fix::AbandonedSlices };
+    let controller_fix = if has_selector { Fix::RepairSlices } else { Fix::DeleteAbandonedSlices };
     let sources = [
         ("EndpointSlice", labeled_managed_slices(snapshot, service, SliceManager::Slices), controller_fix),
         (
@@ -74,8 +74,11 @@ fn labeled_managed_slices(
     (namespace, name): &Key,
     manager: SliceManager,
 ) -> Vec<LabeledObject> {
-    let slices =
-        snapshot.index.namespace(namespace).into_iter().flat_map(|space| space.slices_of(manager, name));
+    let slices = snapshot
+        .index
+        .namespace(namespace)
+        .into_iter()
+        .flat_map(|in_namespace| in_namespace.slices_of(manager, name));
     slices
         .filter(|slice| slice.labels.get(HEADLESS).is_some())
         .map(|slice| LabeledObject {
@@ -87,7 +90,7 @@ fn labeled_managed_slices(
 
 /// The labeled slices that a user or another controller wrote.
 fn labeled_custom_slices(snapshot: &Snapshot, service: &Key) -> Vec<LabeledObject> {
-    let names = snapshot.foreign_of.get(service).into_iter().flatten();
+    let names = snapshot.foreign_by_service.get(service).into_iter().flatten();
     names
         .filter_map(|name| snapshot.foreign.get(&(service.0.clone(), name.clone())))
         .filter(|slice| slice.is_labeled_headless && slice.service == service.1)

@@ -17,10 +17,11 @@ use crate::explain::snapshot::Snapshot;
 use crate::keys;
 use crate::words::listed;
 
-/// How much later than its regular interval a warning Event may be repeated. This includes an allowance for clock skew.
-const SLACK_SECONDS: i64 = 300;
+/// The controller repeats a warning Event at a fixed interval while the fault lasts. An Event still counts as current for this many seconds
+/// after that interval, to allow for delays and clock skew.
+const EVENT_GRACE_SECONDS: i64 = 300;
 
-/// The findings for each slice of a Service that has the health check annotation.
+/// Returns the findings for each of the Service's slices with the health check annotation.
 pub(crate) fn of_service(snapshot: &Snapshot, key: &Key) -> Vec<(ObjectId, Vec<Finding>)> {
     let slices = snapshot.health.of_service.get(key).into_iter().flatten();
     slices
@@ -35,7 +36,7 @@ pub(crate) fn misplaced(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
     let annotations = snapshot.services.get(key).and_then(|service| service.metadata.annotations.as_ref());
     if annotations.is_some_and(|annotations| annotations.contains_key(HEALTH_CHECK)) {
         let message =
-            format!("The annotation {HEALTH_CHECK} is ignored on a Service, so nothing is probed for it.");
+            format!("The annotation {HEALTH_CHECK} is ignored on a Service, so it causes no health checks.");
         findings.push(Code::InvalidHealthCheck.warning(message).with_fix(Fix::AnnotateSlice));
     }
     // A mirrored slice inherits the annotation. If such a slice exists, the finding is reported for the slice instead.
@@ -104,34 +105,36 @@ pub(crate) fn of_slice(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
     let endpoints = || slice.endpoints.iter().flatten();
     let cidrs = snapshot.health.cidrs.as_deref();
     let never_probed = addresses(slice).filter_map(|address| {
-        let why = refusal(address, cidrs.unwrap_or_default())?;
-        (cidrs.is_some() || why != Refusal::NotAllowed).then(|| format!("{address} {why}"))
+        let refusal_reason = refusal(address, cidrs.unwrap_or_default())?;
+        (cidrs.is_some() || refusal_reason != Refusal::NotAllowed)
+            .then(|| format!("{address} {refusal_reason}"))
     });
     let never_probed = listed(never_probed);
-    let latest = |reasons: &[&str]| latest(snapshot, key, slice, reasons);
+    let current_warning = |reasons: &[&str]| current_warning(snapshot, key, slice, reasons);
     let quote_event =
         |event: &EventFacts| format!("EndpointSlice {name}, as of {}: {}.", event.time, event.message);
-    let not_probed = |reason: &str| {
-        latest(&[reason, "HealthCheckResumed"])
+    let warning_from_event = |reason: &str| {
+        current_warning(&[reason, "HealthCheckResumed"])
             .map(|event| Code::EndpointNotProbed.warning(quote_event(event)))
     };
 
     let mut findings = unchecked_copies(snapshot, key, slice);
     if never_probed.is_empty() {
-        findings.extend(not_probed("HealthCheckAddressNotAllowed"));
+        findings.extend(warning_from_event("HealthCheckAddressNotAllowed"));
     } else {
         findings.push(
             Code::EndpointNotProbed.warning(format!("EndpointSlice {name}: never probed: {never_probed}.")),
         );
     }
-    findings.extend(not_probed("HealthCheckLimited"));
+    findings.extend(warning_from_event("HealthCheckLimited"));
     findings.extend(
-        not_probed("HealthCheckImpossible").map(|finding| finding.with_fix(Fix::HealthControllerPod)),
+        warning_from_event("HealthCheckImpossible")
+            .map(|finding| finding.with_fix(Fix::RepairHealthControllerPod)),
     );
     let has_unready = endpoints().any(|endpoint| {
         endpoint.conditions.as_ref().is_some_and(|conditions| conditions.ready == Some(false))
     });
-    match latest(&["EndpointUnhealthy", "AllEndpointsUnhealthy", "EndpointsHealthy"]) {
+    match current_warning(&["EndpointUnhealthy", "AllEndpointsUnhealthy", "EndpointsHealthy"]) {
         // By default, endpoints stay ready if all of them are unhealthy, so their conditions do not show the failure.
         Some(event) if event.reason == "AllEndpointsUnhealthy" => {
             findings.push(Code::AllEndpointsUnhealthy.problem(quote_event(event)));
@@ -143,7 +146,7 @@ pub(crate) fn of_slice(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
 }
 
 /// The slice's latest Event with one of these reasons, if it is a warning that still applies.
-fn latest<'a>(
+fn current_warning<'a>(
     snapshot: &'a Snapshot,
     key: &Key,
     slice: &EndpointSlice,
@@ -158,6 +161,6 @@ fn latest<'a>(
     // If a fault ends while no controller runs, no Event reports the recovery. The warning is then no longer repeated, so an old warning
     // does not count.
     let age = snapshot.now - event.time.parse::<k8s_openapi::jiff::Timestamp>().ok()?.as_second();
-    let is_recent = age <= REPEAT_WARNINGS.as_secs().cast_signed() + SLACK_SECONDS;
-    (event.r#type == "Warning" && (is_recent || !snapshot.of_server)).then_some(event)
+    let is_recent = age <= REPEAT_WARNINGS.as_secs().cast_signed() + EVENT_GRACE_SECONDS;
+    (event.r#type == "Warning" && (is_recent || !snapshot.is_from_server)).then_some(event)
 }

@@ -1,4 +1,4 @@
-//! Checks whether NetworkPolicies admit any client to a Service's pods, and whether they admit a particular client.
+//! Checks whether NetworkPolicies block traffic to a Service's pods, either from all clients or from a particular client.
 
 use foldhash::HashMap;
 use k8s_openapi::api::networking::v1::NetworkPolicyPort;
@@ -27,7 +27,7 @@ pub(super) fn index(related: &Related) -> Policies<'_> {
     index
 }
 
-/// The policies that isolate a pod in one direction.
+/// The name and rules of each policy that isolates a pod in one direction (ingress or egress).
 struct Isolation<'a>(Vec<(&'a str, &'a Vec<Rule>)>);
 
 impl<'a> Isolation<'a> {
@@ -94,7 +94,7 @@ fn check_application(case: &Case<'_, '_>, app: &Application<'_>, findings: &mut 
             egress.subject_and_verb("allows", "allow"),
             app.name()
         ));
-        findings.push(absence::weigh(case.snapshot, &app.id(), Absent::PolicyRule, finding));
+        findings.push(absence::adjust_severity(case.snapshot, &app.id(), Absent::PolicyRule, finding));
     }
     let Some(isolation) = Isolation::of(policies, app, |policy| policy.ingress.as_ref()) else {
         if case.lookup.advice
@@ -137,14 +137,14 @@ fn check_application(case: &Case<'_, '_>, app: &Application<'_>, findings: &mut 
     }
 }
 
-/// Builds a warning about traffic that the policies which isolate `app` do not allow.
+/// Builds a warning about traffic that is blocked by the NetworkPolicies of `app`.
 fn blocked_traffic_warning(
     case: &Case<'_, '_>,
     app: &Application<'_>,
     code: Code,
     message: String,
 ) -> Finding {
-    absence::weigh(case.snapshot, &app.id(), Absent::PolicyRule, code.warning(message))
+    absence::adjust_severity(case.snapshot, &app.id(), Absent::PolicyRule, code.warning(message))
 }
 
 /// Reports why a client cannot reach `port` of the Service. If `port` is `None`, reports why the client can reach none of the ports.
@@ -161,37 +161,47 @@ pub(super) fn check_client_access(
     let ports = case.service.ports.iter().zip(service_api::service::ports(case.spec()));
     let used = ports.filter(|(_, service_port)| port.is_none_or(|port| service_port.port == i32::from(port)));
     let targets: Vec<_> = used.filter_map(|(port, _)| Some((server.target(port)?, port.protocol))).collect();
-    let rules_admit =
+    let evaluate_rules =
         |isolation: &Isolation<'_>, policy_namespace: &str, other: &Application<'_>| -> Vec<bool> {
             let rules = targets.iter().flat_map(|(target, protocol)| {
                 isolation.rules_for(*target, *protocol, &server.pod.named_ports)
             });
             rules.map(|rule| rule.admits(|peer| may_match(related, peer, policy_namespace, other))).collect()
         };
-    let first = targets.first()?.0;
+    let first_target = targets.first()?.0;
     if let Some(egress) = Isolation::of(policies, client, |policy| policy.egress.as_ref()) {
-        let denied = |what: &str| {
-            let why = format!("but {} it no egress to {what}", egress.subject_and_verb("allows", "allow"));
-            Some(blocked_traffic_warning(case, client, Code::EgressBlocked, message(&why)))
+        let denied = |destination: &str| {
+            let problem = format!(
+                "but {} the client no egress to {destination}",
+                egress.subject_and_verb("allows", "allow")
+            );
+            Some(blocked_traffic_warning(case, client, Code::EgressBlocked, message(&problem)))
         };
         if !egress.allows_dns(client.namespace) {
             return denied("cluster DNS (53/UDP)");
         }
-        if !rules_admit(&egress, client.namespace, server).contains(&true) {
-            return denied(&format!("port {first} of {}", server.name()));
+        if !evaluate_rules(&egress, client.namespace, server).contains(&true) {
+            return denied(&format!("port {first_target} of {}", server.name()));
         }
     }
     let ingress = Isolation::of(policies, server, |policy| policy.ingress.as_ref())?;
-    let verdicts = rules_admit(&ingress, server.namespace, client);
-    // A port that no rule covers is reported elsewhere, once for all clients. The Service's own pods are skipped, because a pod often has
-    // its own address in a setting without connecting to it.
-    (!verdicts.is_empty() && !verdicts.contains(&true) && !case.lookup.selects(case.key, client)).then(|| {
-        let why = format!("but {} not admit it to port {first}", ingress.subject_and_verb("does", "do"));
-        blocked_traffic_warning(case, server, Code::NetworkPolicyBlocks, message(&why))
+    let admitted_by_rule = evaluate_rules(&ingress, server.namespace, client);
+    // If no rule covers the port, `check_application` reports that once for all clients. The Service's own pods are skipped, because a pod
+    // often has its own address in a setting without connecting to that address.
+    (!admitted_by_rule.is_empty()
+        && !admitted_by_rule.contains(&true)
+        && !case.lookup.selects(case.key, client))
+    .then(|| {
+        let problem = format!(
+            "but {} not admit the client to port {first_target}",
+            ingress.subject_and_verb("does", "do")
+        );
+        blocked_traffic_warning(case, server, Code::NetworkPolicyBlocks, message(&problem))
     })
 }
 
-/// Whether a peer of a policy in namespace `policy_namespace` may match a pod. IP blocks and unknown namespace labels are assumed to match.
+/// Whether `peer` may match the pod of `app`. The peer belongs to a policy in `policy_namespace`. IP blocks and unknown namespace labels
+/// are assumed to match.
 fn may_match(related: &Related, peer: &Peer, policy_namespace: &str, app: &Application<'_>) -> bool {
     let namespace = &**app.namespace;
     let in_namespace = match (&peer.namespaces, related.namespace_labels.get(namespace)) {

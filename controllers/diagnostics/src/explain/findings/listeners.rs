@@ -1,4 +1,4 @@
-//! Compares target ports and probes with the addresses on which the application listens, as far as its pod spec shows them.
+//! Compares target ports and probes with the addresses on which the application listens. Those addresses are inferred from the pod spec.
 
 use super::{Application, Case};
 use crate::cache::{Pod, Protocol, ServicePort};
@@ -45,7 +45,7 @@ fn check_loopback_listener(app: &Application<'_>, server: &Container, target: u1
         setting.meaning == Meaning::Loopback
             && configuration.port_of(setting).map_or(app.profile.containers.len() == 1, |port| port == target)
     };
-    let how = match (configuration.settings().find(applies), server.program) {
+    let evidence = match (configuration.settings().find(applies), server.program) {
         (Some(setting), _) => format!("sets {}", setting.name),
         (None, Program::Loopback(server)) => {
             format!("runs `{server}`, which listens on 127.0.0.1 by default")
@@ -54,7 +54,7 @@ fn check_loopback_listener(app: &Application<'_>, server: &Container, target: u1
     };
     Some(
         Code::ListensOnLoopback
-            .warning(format!("Traffic arrives at the pod's IP address, but {} {how}.", app.name())),
+            .warning(format!("Traffic arrives at the pod's IP address, but {} {evidence}.", app.name())),
     )
 }
 
@@ -65,7 +65,8 @@ fn check_listen_port(
     port: &ServicePort,
     target: u16,
 ) -> Option<Finding> {
-    let message = |why: String| format!("Traffic goes to port {target} of {}, but {why}.", app.name());
+    let message =
+        |problem: String| format!("Traffic goes to port {target} of {}, but {problem}.", app.name());
     // Headless Services often have a placeholder port, because they only provide DNS records.
     if case.explanation.service.headless && !server.ports.contains(&target) {
         return None;
@@ -101,19 +102,21 @@ fn check_listen_port(
     if let Some(default) = defaults.first().filter(|_| configuration.complete && !defaults.contains(&target))
         && (server.ports.is_empty() || server.ports.contains(&target))
     {
-        let why = format!(
+        let problem = format!(
             "the image {} listens on {default} by default, and nothing configures {target}",
             server.image
         );
-        return Some(Code::NotListening.warning(message(why)));
+        return Some(Code::NotListening.warning(message(problem)));
     }
     if !server.ports.is_empty() || server.probes_port(target) || defaults.contains(&target) {
         return None;
     }
-    let bound =
+    let bound_ports =
         configuration.own_ports().filter(|(setting, _)| setting.key.contains("addr")).map(|(_, port)| port);
     let others = listed(
-        bound.chain(server.probes.iter().filter_map(|probe| probe.port)).filter(|other| is_unused(*other)),
+        bound_ports
+            .chain(server.probes.iter().filter_map(|probe| probe.port))
+            .filter(|other| is_unused(*other)),
     );
     (!others.is_empty()).then(|| {
         Code::NotListening
@@ -121,7 +124,7 @@ fn check_listen_port(
     })
 }
 
-/// Whether a probe is what keeps a pod from being ready.
+/// Whether a pod is not ready because it fails a probe.
 fn fails_probe(case: &Case<'_, '_>, pod: &Pod) -> bool {
     let detail = case.snapshot.pods.get(&(case.key.0.clone(), pod.name.to_string()));
     let container = detail.and_then(|detail| detail.container.as_ref());
@@ -130,7 +133,7 @@ fn fails_probe(case: &Case<'_, '_>, pod: &Pod) -> bool {
         && case.snapshot.node_failure_of(&case.service.namespace, pod).is_none()
 }
 
-/// Reports the first probe whose port nothing else in the pod refers to.
+/// Reports the first probe whose port is not declared in the pod.
 fn check_probe_ports(case: &Case<'_, '_>, app: &Application<'_>) -> Option<Finding> {
     let containers = &app.profile.containers;
     let mut probes =
@@ -147,12 +150,12 @@ fn check_probe_ports(case: &Case<'_, '_>, app: &Application<'_>) -> Option<Findi
                 Code::ProbePortMissing.problem(message)
             });
         }
-        let port = probe.port.filter(|port| !containers.iter().any(|any| any.ports.contains(port)))?;
-        // Many servers have a separate health port that they do not declare. A probe copied from another workload usually has a common
-        // port.
+        let port = probe.port.filter(|port| !containers.iter().any(|other| other.ports.contains(port)))?;
+        // Many servers have a separate health port that they do not declare. In contrast, a probe that was copied from another
+        // workload by mistake usually has a popular port number, such as 80 or 8080.
         let may_be_copied =
             matches!(port, 80 | 443 | 3000 | 5000 | 8000 | 8080) || !image_ports(&container.image).is_empty();
-        let plausible = (!may_be_copied && container.ports.len() > 1)
+        let is_plausible = (!may_be_copied && container.ports.len() > 1)
             || app.is_proven_ready()
             || app.configuration(container).mentions(port)
             || image_ports(&container.image).contains(&port)
@@ -169,13 +172,13 @@ fn check_probe_ports(case: &Case<'_, '_>, app: &Application<'_>) -> Option<Findi
             )
         };
         let code = Code::ProbePortNotDeclared;
-        if plausible {
+        if is_plausible {
             return case.lookup.advice.then(|| code.note(message()));
         }
-        let is_cause = case.explanation.counts.ready == 0
+        let explains_unready_pods = case.explanation.counts.ready == 0
             && probe.field != "livenessProbe"
             && case.pods.iter().any(|pod| fails_probe(case, pod));
-        Some(if is_cause {
+        Some(if explains_unready_pods {
             code.problem(message())
         } else if may_be_copied && container.ports.len() == 1 {
             code.warning(message())

@@ -48,11 +48,12 @@ use super::snapshot::Snapshot;
 use crate::cache::{NamedPort, Pod, Service};
 use crate::text::Labels;
 
-/// Indexes over a snapshot that all its Services share.
+/// Indexes over a snapshot. They are built once and used to check all of its Services.
 pub(crate) struct Lookup<'a> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) origins: Origins<'a>,
     pub(crate) balancers: Balancers<'a>,
+    /// Information that the input lacks, such as redacted pod addresses or the labels of a namespace. See `Snapshot::other_unknowns`.
     pub(super) gaps: Vec<Unknown>,
     references: access::References<'a>,
     policies: isolation::Policies<'a>,
@@ -63,8 +64,9 @@ pub(crate) struct Lookup<'a> {
     /// The findings on objects other than Services, sorted by the Service that each object is probably meant for.
     pub(crate) dangling: Vec<Dangling<'a>>,
     names: OnceCell<names::Names<'a>>,
-    /// Positions in `applications`, by namespace and the words of the workload's name.
+    /// Positions in `applications`, by namespace and workload name. The name is normalized with `names::words`.
     workloads: OnceCell<HashMap<Key, usize>>,
+    /// The Services that use each cluster IP.
     holders: allocation::Holders<'a>,
     capacity: OnceCell<Capacity>,
     labels: OnceCell<selector::LabelIndex<'a>>,
@@ -130,18 +132,18 @@ impl<'a> Lookup<'a> {
 
     /// Returns the Services that select `app`. This scans the namespace, so call it only to confirm a suspected fault.
     fn services_of(&self, app: &Application<'_>) -> impl Iterator<Item = &'a Key> {
-        let from =
+        let remaining =
             self.snapshot.services.range((app.namespace.to_string(), String::new())..).map(|(key, _)| key);
-        from.take_while(|key| key.0 == **app.namespace).filter(|key| self.selects(key, app))
+        remaining.take_while(|key| key.0 == **app.namespace).filter(|key| self.selects(key, app))
     }
 
-    /// The findings on objects that were probably meant to refer to the Service `key`. That link is a guess, so each finding is at most a
-    /// warning.
-    pub(super) fn meant_for(&self, key: &Key) -> impl Iterator<Item = Finding> {
-        let from = &self.dangling[self.dangling.partition_point(|found| found.service < Some(key))..];
-        let related = from.iter().take_while(move |found| found.service == Some(key));
+    /// Returns the findings on other objects, such as an Ingress with a misspelled backend, that were probably meant for the Service `key`.
+    /// The intended Service is only a guess, so each finding is at most a warning.
+    pub(super) fn findings_meant_for(&self, key: &Key) -> impl Iterator<Item = Finding> {
+        let remaining = &self.dangling[self.dangling.partition_point(|found| found.service < Some(key))..];
+        let related = remaining.iter().take_while(move |found| found.service == Some(key));
         related
-            .filter(|found| !is_ignored(self.snapshot.ignored_by(&found.object), found.finding.reason))
+            .filter(|found| !is_ignored(self.snapshot.ignored_codes(&found.object), found.finding.reason))
             .map(|found| Finding {
                 severity: found.finding.severity.max(Severity::Warning),
                 ..with_object_prefix(&found.object, &found.finding)
@@ -186,9 +188,10 @@ impl<'s> Case<'_, 's> {
         self.snapshot.related.changed.contains(self.key)
     }
 
-    /// Gives a finding that is based on a missing object the severity that the input supports. See the `absence` module.
-    fn weigh_absence(&self, absent: Absent<'_>, finding: Finding) -> Finding {
-        absence::weigh(self.snapshot, &ObjectId::service(self.key), absent, finding)
+    /// Adjusts the severity of a finding about a missing object, according to how sure it is that the object is missing. See the `absence`
+    /// module.
+    fn adjust_for_absence(&self, absent: Absent<'_>, finding: Finding) -> Finding {
+        absence::adjust_severity(self.snapshot, &ObjectId::service(self.key), absent, finding)
     }
 
     /// The Service's creation time, in seconds since the Unix epoch.
@@ -200,11 +203,12 @@ impl<'s> Case<'_, 's> {
         Some(self.snapshot.index.namespace(&self.service.namespace)?.pods.get(&pod.name)?.1)
     }
 
-    /// The name to use in messages: `pod web-1`, or the kind and name of the manifest that the pod is predicted from.
+    /// The name to use in messages, such as `pod web-1`. A pod that would only be created from a manifest is described by the kind and name
+    /// of that manifest.
     fn name_of(&self, pod: &Pod) -> String {
         self.snapshot
             .related
-            .qualified(&self.key.0, &self.snapshot.describe_pod(&self.service.namespace, pod))
+            .unambiguous_name(&self.key.0, &self.snapshot.describe_pod(&self.service.namespace, pod))
     }
 }
 
@@ -244,16 +248,16 @@ pub(super) fn of_service(
     };
 
     let mut findings = Vec::new();
-    // A reference to the Service is checked whenever the referring object is checked, even if the Service is in the snapshot only as the
-    // target of references. The finding is still reported on the Service.
+    // A "context" Service is in the snapshot only because other objects refer to it. For such a Service, only those references are checked,
+    // and their findings are reported on the Service.
     access::references(&case, &mut findings);
     clients::check(&case, &mut findings);
     if snapshot.related.is_context(&ObjectId::service(key)) {
         return findings;
     }
-    let of_manifest = snapshot.related.findings.get(&ObjectId::service(key)).into_iter().flatten();
-    findings.extend(of_manifest.map(|(finding, _)| finding.clone()));
-    findings.extend(unknown_codes(snapshot.ignored_by(&ObjectId::service(key))));
+    let manifest_findings = snapshot.related.findings.get(&ObjectId::service(key)).into_iter().flatten();
+    findings.extend(manifest_findings.map(|(finding, _)| finding.clone()));
+    findings.extend(unknown_codes(snapshot.ignored_codes(&ObjectId::service(key))));
     if service.selects_pods() {
         findings.extend(selector::check(&case));
     }
@@ -284,13 +288,13 @@ pub(super) fn of_service(
     findings
 }
 
-/// The findings for the manifests that provide a Service's backends. `check` lists them under those objects.
+/// Returns the findings for the manifests of a Service's backends. `check` reports these findings on the manifests, not on the Service.
 pub(super) fn of_backend_manifests(snapshot: &Snapshot, service: &Service) -> Vec<Finding> {
     let mut found = Vec::new();
     let key = (service.namespace.to_string(), service.name.to_string());
     for (id, mut findings) in health::of_service(snapshot, &key) {
-        findings.retain(|one| {
-            snapshot.related.is_from_file(&id) && !is_ignored(snapshot.ignored_by(&id), one.reason)
+        findings.retain(|finding| {
+            snapshot.related.is_from_file(&id) && !is_ignored(snapshot.ignored_codes(&id), finding.reason)
         });
         found.extend(findings);
     }
@@ -313,7 +317,7 @@ pub(super) fn of_backend_manifests(snapshot: &Snapshot, service: &Service) -> Ve
             let may_be_backend = finding.reason == Code::UnknownKind.name()
                 && service.selects_pods()
                 && snapshot.selected_pods(service).next().is_none();
-            if (is_backend || may_be_backend) && !is_ignored(snapshot.ignored_by(id), finding.reason) {
+            if (is_backend || may_be_backend) && !is_ignored(snapshot.ignored_codes(id), finding.reason) {
                 found.push(with_object_prefix(id, finding));
             }
         }
@@ -324,19 +328,19 @@ pub(super) fn of_backend_manifests(snapshot: &Snapshot, service: &Service) -> Ve
     found
 }
 
-/// The maximum number of notes about definitions that a later definition replaced. Notes about a Service's backends do not count.
+/// The maximum number of `DuplicateObject` notes in a Service's explanation, in addition to the notes about the Service's own backends.
 ///
 /// A few notes are enough, because they all have the same fix.
 const MAX_REPLACED: usize = 3;
 
-/// Returns the notes about replaced definitions that may concern a namespace. The content of a replaced definition is not kept, so it may
-/// have affected any Service of its namespace.
+/// Returns the `DuplicateObject` notes for a namespace and for cluster-scoped objects. When an object is defined twice, the earlier
+/// definition is discarded, so there is no way to tell which Services it would have affected.
 fn replaced_objects(snapshot: &Snapshot, namespace: &str) -> impl Iterator<Item = Finding> {
     let code = Code::DuplicateObject.name();
     snapshot.related.findings.iter().filter_map(move |(id, findings)| {
         let (note, _) = findings.iter().find(|(finding, _)| finding.reason == code)?;
         let may_affect_namespace = id.key.0.is_empty() || id.key.0 == namespace;
-        (may_affect_namespace && !is_ignored(snapshot.ignored_by(id), code))
+        (may_affect_namespace && !is_ignored(snapshot.ignored_codes(id), code))
             .then(|| with_object_prefix(id, note))
     })
 }

@@ -1,4 +1,4 @@
-//! Finds the Service that a wrong name was probably meant for.
+//! Given a wrong Service name, finds the Service that was probably meant.
 
 use foldhash::HashMap;
 use k8s_openapi::api::core::v1::Service;
@@ -14,11 +14,11 @@ type Entries<'a> = Vec<(&'a Key, &'a Service)>;
 
 #[derive(Default)]
 pub(super) struct Names<'a> {
-    named: HashMap<&'a str, Entries<'a>>,
+    by_name: HashMap<&'a str, Entries<'a>>,
     /// Services by namespace and by each word of their name. The empty word maps to all Services of the namespace.
-    words: HashMap<(&'a str, &'a str), Entries<'a>>,
+    by_word: HashMap<(&'a str, &'a str), Entries<'a>>,
     /// Services by namespace and port.
-    ports: HashMap<(&'a str, i32), Entries<'a>>,
+    port_users: HashMap<(&'a str, i32), Entries<'a>>,
 }
 
 /// Splits a name into words, and omits the words that only indicate the kind of object, such as `svc`.
@@ -42,36 +42,36 @@ impl<'a> Names<'a> {
     pub(super) fn new(snapshot: &'a Snapshot) -> Self {
         let mut index = Self::default();
         for entry @ ((namespace, name), service) in &snapshot.services {
-            index.named.entry(name).or_default().push(entry);
+            index.by_name.entry(name).or_default().push(entry);
             for word in words(name).into_iter().chain([""]) {
-                index.words.entry((namespace, word)).or_default().push(entry);
+                index.by_word.entry((namespace, word)).or_default().push(entry);
             }
             for port in ports(spec_of(service)) {
-                index.ports.entry((namespace, port.port)).or_default().push(entry);
+                index.port_users.entry((namespace, port.port)).or_default().push(entry);
             }
         }
         index
     }
 
     pub(super) fn has_namespace(&self, namespace: &str) -> bool {
-        self.words.contains_key(&(namespace, ""))
+        self.by_word.contains_key(&(namespace, ""))
     }
 
     pub(super) fn with_port(&self, namespace: &'a str, port: u16) -> Option<&'a Key> {
-        Some(self.ports.get(&(namespace, port.into()))?.first()?.0)
+        Some(self.port_users.get(&(namespace, port.into()))?.first()?.0)
     }
 
-    /// A Service of this name in any namespace. A Service in the namespace `preferred_namespace` is preferred.
+    /// Returns the Service of this name in `preferred_namespace`, or else in any other namespace.
     pub(super) fn anywhere(&self, name: &str, preferred_namespace: &str) -> Option<&'a Key> {
-        let all = self.named.get(name)?;
-        Some(all[all.binary_search_by_key(&preferred_namespace, |(key, _)| &key.0).unwrap_or(0)].0)
+        let services = self.by_name.get(name)?;
+        Some(services[services.binary_search_by_key(&preferred_namespace, |(key, _)| &key.0).unwrap_or(0)].0)
     }
 
     /// A Service whose name differs from `name` by a typo or by a word such as `svc`. If the Service has `port`, its name may also differ
     /// by other words.
     pub(super) fn similar(&self, namespace: &'a str, name: &'a str, port: Option<u16>) -> Option<&'a Key> {
         let wanted = words(name);
-        let lists = wanted.iter().chain(&[""]).filter_map(|word| self.words.get(&(namespace, *word)));
+        let lists = wanted.iter().chain(&[""]).filter_map(|word| self.by_word.get(&(namespace, *word)));
         let scored = lists.flat_map(|list| list.iter().take(MAX_CANDIDATES)).filter_map(|(key, service)| {
             let candidate = words(&key.1);
             let is_subset = |subset: &[&str], superset: &[&str]| {
@@ -84,10 +84,11 @@ impl<'a> Names<'a> {
                 && name.len().abs_diff(key.1.len()) <= 2
                 && strsim::osa_distance(name, &key.1) <= 1 + usize::from(name.len() > 7);
             let is_variant = match has_port {
-                Some(has) => {
-                    has && (is_subset(&candidate, &wanted)
-                        || is_subset(&wanted, &candidate)
-                        || candidate.last() == wanted.last())
+                Some(has_port) => {
+                    has_port
+                        && (is_subset(&candidate, &wanted)
+                            || is_subset(&wanted, &candidate)
+                            || candidate.last() == wanted.last())
                 }
                 None => !wanted.is_empty() && candidate.ends_with(&wanted),
             };

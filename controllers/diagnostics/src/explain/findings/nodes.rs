@@ -1,8 +1,8 @@
 //! Ready endpoints on Nodes that are not ready.
 //!
 //! The node lifecycle controller marks the pods of a Node as unready only when it sees the Node's condition Ready change from True to
-//! another status. If the kubelet has reported False itself and then stops, the pods stay ready until they are evicted. A Service with
-//! `publishNotReadyAddresses` and a manually managed EndpointSlice keep their endpoints ready in any case.
+//! another status. If the kubelet itself reports False and then stops, the pods stay ready until they are evicted. Endpoints also stay
+//! ready if their Service has `publishNotReadyAddresses`, or if their EndpointSlice is managed manually.
 
 use std::collections::BTreeSet;
 
@@ -26,23 +26,26 @@ struct AffectedEndpoint {
 /// The finding for a Service. The endpoints are taken from the Service's pods if the pods are known, and otherwise from its slices.
 pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     let (snapshot, (namespace, name)) = (case.snapshot, case.key);
-    let space = snapshot.index.namespace(namespace).filter(|_| !case.service.external_name)?;
+    let in_namespace = snapshot.index.namespace(namespace).filter(|_| !case.service.external_name)?;
     let mut affected = Vec::new();
     if case.service.selects_pods() && snapshot.knows_state_of_pods(case.service) {
         let ready = case.explanation.pods.iter().filter(|pod| pod.state == PodState::Ready);
         affected.extend(ready.filter_map(|verdict| {
-            let (pod, _) = space.pods.get(&verdict.name)?;
+            let (pod, _) = in_namespace.pods.get(&verdict.name)?;
             let node_failure = snapshot.node_failure_of(&case.service.namespace, pod)?;
             Some(AffectedEndpoint { endpoint: verdict.name.clone(), node_failure })
         }));
     } else {
         for manager in [SliceManager::Slices, SliceManager::Mirrors] {
             affected.extend(
-                space.slices_of(manager, name).iter().flat_map(|slice| affected_in_slice(snapshot, slice)),
+                in_namespace
+                    .slices_of(manager, name)
+                    .iter()
+                    .flat_map(|slice| affected_in_slice(snapshot, slice)),
             );
         }
     }
-    let names = snapshot.foreign_of.get(case.key).into_iter().flatten();
+    let names = snapshot.foreign_by_service.get(case.key).into_iter().flatten();
     let foreign = names.filter_map(|slice| snapshot.foreign.get(&(namespace.clone(), slice.clone())));
     affected.extend(
         foreign

@@ -1,6 +1,6 @@
 //! ServiceCIDRs that overlap the networks of pods or nodes, and node port ranges that overlap the ephemeral ports.
 //!
-//! The overlaps come from the report that `ranges` prints, so the two commands always agree.
+//! The overlaps come from the report that `ranges` prints, so `check` and `ranges` always agree.
 
 use service_allocators::ranges::{self, Objects, ReportOptions};
 
@@ -11,7 +11,7 @@ use crate::explain::kind::Kind;
 use crate::explain::related::ObjectId;
 use crate::explain::snapshot::Snapshot;
 
-/// The maximum number of overlaps that one finding names. A ServiceCIDR can overlap the pod network of every Node.
+/// The maximum number of overlaps listed in one finding. A ServiceCIDR can overlap the pod network of every Node.
 const MAX_NAMED: usize = 3;
 
 /// One finding for each CIDR and each node port range that has an overlap.

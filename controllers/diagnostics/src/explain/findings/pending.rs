@@ -1,4 +1,4 @@
-//! The finding for a stored Service that is waiting for a cluster IP or a node port, with the cause.
+//! Reports a Service that exists in the cluster but is still waiting for a cluster IP or a node port, and explains why it is waiting.
 
 use super::Case;
 use crate::explain::capacity::Shortage;
@@ -10,8 +10,8 @@ use crate::explain::pending::{MissingValue, missing_values};
 use crate::explain::related::ObjectId;
 use crate::words::listed;
 
-/// Returns one finding for all missing cluster IPs and node ports. They are allocated together, so a shortage of one kind of value also
-/// delays the other kinds.
+/// Returns one finding for all missing cluster IPs and node ports. They are allocated together, so a shortage of node ports also delays
+/// the cluster IP, and vice versa.
 pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     // Skip manifests, which have no UID. A manifest gets its cluster IPs and node ports when it is applied.
     case.object.metadata.uid.as_ref()?;
@@ -25,7 +25,7 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     let computed_shortage =
         case.lookup.capacity().shortage(case.object, labels.as_ref(), in_known_ranges.copied());
     let is_count_complete = labels.is_some() && missing.iter().all(|value| knows_usage(case, *value));
-    // An Event can outlast its cause, so Events are used only if the input is too incomplete to count the free values.
+    // An Event can outlast its cause, so Events are used only if the input is too incomplete to count the free addresses and ports.
     let shortage = if is_count_complete {
         computed_shortage
     } else {
@@ -34,14 +34,14 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     Some(match shortage {
         Some(Shortage { message, fix }) => code.problem(format!("{waiting} {message}")).with_fix(fix),
         None if is_count_complete => code.problem(format!(
-            "{waiting} Enough values are free, so probably no allocator is running, unless the Service's Events show \
+            "{waiting} The ranges have enough room, so probably no allocator is running. The Service's Events may show \
              another cause."
         )),
         None => code.problem(waiting),
     })
 }
 
-/// Whether the input has the ranges from which `value` would be allocated, and the records of all allocations from those ranges.
+/// Whether the input has the ranges from which `value` would be allocated, and the IPAddress or NodePort objects for those ranges.
 fn knows_usage(case: &Case<'_, '_>, value: MissingValue<'_>) -> bool {
     let snapshot = case.snapshot;
     if value.is_cluster_ip() {

@@ -44,13 +44,13 @@ fn check_readiness(case: &Case<'_, '_>) -> Option<Finding> {
     let (name, cause) = (&pod.name, cause(case, pod));
     let finding = match (counts.ready, counts.selected) {
         (0, 1) => Code::NoReadyEndpoint.problem(format!("The only pod, {name}, is not ready: {cause}.")),
-        (0, all) => {
-            Code::NoReadyEndpoint.problem(format!("None of the {all} pods is ready. {name}: {cause}."))
+        (0, total) => {
+            Code::NoReadyEndpoint.problem(format!("None of the {total} pods is ready. {name}: {cause}."))
         }
-        (_, all) => {
-            let (count, all) = (pods.iter().filter(is_failing).count(), counted(all, "pod"));
+        (_, total) => {
+            let (count, total) = (pods.iter().filter(is_failing).count(), counted(total, "pod"));
             let verb = if count == 1 { "is" } else { "are" };
-            Code::PodsNotReady.warning(format!("{count} of {all} {verb} not ready. {name}: {cause}."))
+            Code::PodsNotReady.warning(format!("{count} of {total} {verb} not ready. {name}: {cause}."))
         }
     };
     let cached = case.pods.iter().find(|cached| *cached.name == **name);
@@ -58,7 +58,8 @@ fn check_readiness(case: &Case<'_, '_>) -> Option<Finding> {
     Some(if node_failure.is_some() { finding.with_fix(Fix::InspectNode) } else { finding })
 }
 
-/// Describes why a pod is not ready, from its status and its latest warning Event. Only an Event explains why a probe or a mount fails.
+/// Describes why a pod is not ready, from its status and its latest warning Event. The status alone does not say why a probe or a mount
+/// fails.
 fn cause(case: &Case<'_, '_>, pod: &PodVerdict) -> String {
     let id = ObjectId { kind: "Pod".to_owned(), key: (case.key.0.clone(), pod.name.clone()) };
     let from_status = pod.message.trim_end_matches('.');
@@ -85,13 +86,13 @@ fn check_host_names(case: &Case<'_, '_>) -> Option<Finding> {
     let service = &case.service.name;
     let mut named = case.pods.iter().filter(|pod| pod.hostname.is_some() || pod.subdomain.is_some());
     let pod = named.find(|pod| pod.hostname.is_none() || pod.subdomain.as_ref() != Some(service))?;
-    let why = match &pod.subdomain {
+    let problem = match &pod.subdomain {
         Some(subdomain) if subdomain == service => "it sets no hostname".to_owned(),
         Some(subdomain) => format!("its subdomain is {subdomain}, not {service}"),
         None => "it sets no subdomain".to_owned(),
     };
     let message =
-        format!("The host name of {} is not published under this Service: {why}.", case.name_of(pod));
+        format!("The host name of {} is not published under this Service: {problem}.", case.name_of(pod));
     case.explanation.service.headless.then(|| Code::HostnameNotPublished.note(message))
 }
 
@@ -103,9 +104,9 @@ fn check_mixed_releases(case: &Case<'_, '_>) -> Option<Finding> {
     let releases = case.pods.iter().filter_map(|pod| case.labels_of(pod)?.get(key));
     // A Service that does not belong to one release may span several on purpose.
     let service_release = case.service.labels.get(key)?;
-    let mixed = releases.clone().any(|release| release == service_release)
+    let is_mixed = releases.clone().any(|release| release == service_release)
         && releases.clone().any(|release| release != service_release);
-    mixed.then(|| {
+    is_mixed.then(|| {
         Code::MixedBackends.warning(format!(
             "The selector omits {key}, so it matches the pods of several releases: {}.",
             listed(releases)

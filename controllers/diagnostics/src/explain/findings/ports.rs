@@ -54,7 +54,7 @@ fn check_target_port(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Op
         ports => format!("only {}", listed(ports.iter().map(describe_port))),
     };
     let count = |groups: &[&Backends<'_>]| groups.iter().map(|group| group.count).sum::<usize>();
-    let share =
+    let affected_pods =
         format!("{} of {}", count(&without_port), counted(count(&without_port) + count(&with_port), "pod"));
     let other_protocol = group.ports.iter().find(|declared| is_target(port, declared));
     let gets_sidecars = case.snapshot.related.gets_sidecars(&case.service.namespace, &group.example.name);
@@ -75,16 +75,16 @@ fn check_target_port(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Op
         )),
         (TargetPort::Name(name), false, _) => {
             let message = format!(
-                "Port {number} targets the {protocol} port named \"{name}\", which is missing on {share}: {pod} declares {declared}."
+                "Port {number} targets the {protocol} port named \"{name}\", which is missing on {affected_pods}: {pod} declares {declared}."
             );
             if is_selected_by_mistake(case, port, group, &with_port) {
                 Code::MixedBackends.warning(message)
             } else {
-                Code::NamedPortMissing.warning(message).with_fix(Fix::PortOnSomePods)
+                Code::NamedPortMissing.warning(message).with_fix(Fix::NamePortInOtherPods)
             }
         }
         (TargetPort::Number(target), false, _) => Code::MixedBackends.warning(format!(
-            "Port {number} also sends traffic to pods that do not declare {target}/{protocol} ({share}): {pod} declares {declared}."
+            "Port {number} also sends traffic to pods that do not declare {target}/{protocol} ({affected_pods}): {pod} declares {declared}."
         )),
         (TargetPort::Number(target), true, Some(other)) => Code::ProtocolMismatch.warning(format!(
             "Port {number} is {protocol}, but {pod} declares its target port {target} as {}.",
@@ -100,7 +100,7 @@ fn check_target_port(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Op
             } else if group.ports.iter().any(|declared| declared.number == number) {
                 code.warning(format!("{message} port and targetPort may be swapped."))
             } else if gets_sidecars && SIDECAR_PORTS.contains(target) {
-                code.note(format!("{message} An injected sidecar may listen there."))
+                code.note(format!("{message} An injected sidecar may listen on that port."))
             } else if case.service.ports.iter().any(|other| group.ports.iter().any(|declared| serves(other, declared))) {
                 // Another port of the Service does match. Additional ports, such as a metrics port, are often left undeclared.
                 code.note(message)
@@ -133,7 +133,7 @@ fn is_selected_by_mistake(
     !has_any_port && !with_port.iter().any(is_variant_of)
 }
 
-/// Reports a port name that two containers of one pod give to different ports.
+/// Reports two different ports of one pod that have the same name.
 fn check_duplicate_port_name(case: &Case<'_, '_>, port: &ServicePort) -> Option<Finding> {
     case.backends.iter().find_map(|group| {
         let mut matching = group.ports.iter().filter(|declared| serves(port, declared));
@@ -149,13 +149,13 @@ fn check_duplicate_port_name(case: &Case<'_, '_>, port: &ServicePort) -> Option<
     })
 }
 
-/// Reports a Service port that leads to a declared container port, but apparently not to the intended container port.
+/// Reports a Service port that seems to target the wrong container port, such as a port named `http` that targets the port `metrics`.
 fn check_crossed_ports(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Finding> {
     let group = case.backends.first()?;
     let reached = group.ports.iter().find(|declared| serves(port, declared))?;
-    let message = |why: &str| {
+    let message = |problem: &str| {
         format!(
-            "Port {} targets {} of {}, {why}.",
+            "Port {} targets {} of {}, {problem}.",
             format_port(&port.name, &number.to_string(), port.protocol.name()),
             describe_port(reached),
             case.name_of(group.example)
@@ -186,15 +186,15 @@ fn check_crossed_ports(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> 
                 .all(|port| container.ports.iter().any(|declared| i32::from(*declared) == port.number))
         })
     };
-    let swapped =
+    let is_swapped =
         case.service.ports.iter().any(|other| other.name == reached.name && serves(other, intended));
     let message = message(&format!("which also has {}", describe_port(intended)));
     if is_dedicated {
         None
-    } else if swapped || is_auxiliary(&reached.name) != is_auxiliary(&port.name) {
+    } else if is_swapped || is_auxiliary(&reached.name) != is_auxiliary(&port.name) {
         Some(Code::PortsCrossed.warning(message))
     } else {
-        // If the two ports belong to different containers, the reached port is often a proxy in front of the port with the matching name.
+        // If the two ports belong to different containers, the setup is often deliberate: `reached` is a proxy in front of `intended`.
         case.applications.iter().any(same_container).then(|| Code::PortsCrossed.note(message))
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use foldhash::HashMap;
 use strsim::osa_distance;
 
-use super::absence::{Absent, Fit};
+use super::absence::{Absent, Confidence};
 use super::{Case, names};
 use crate::explain::code::Code;
 use crate::explain::finding::Finding;
@@ -21,7 +21,7 @@ use crate::words::listed;
 /// The maximum number of candidates scored per index entry. This limits the cost of a suggestion, and never suppresses the finding itself.
 const MAX_CANDIDATES: usize = 50;
 
-/// Pods with the same labels, or a workload's pod template.
+/// Something that a selector may have been meant to match: either a group of pods with the same labels, or a workload's pod template.
 struct Candidate<'a> {
     namespace: &'a str,
     name: &'a str,
@@ -62,8 +62,8 @@ impl<'a> LabelIndex<'a> {
         let mut add = |namespace: &'a str, name: &'a str, description, labels, template| {
             index.all.push(Candidate { namespace, name, description, labels, template, has_service: false });
         };
-        for (namespace, space) in &snapshot.index.namespaces {
-            for (labels, mut pods) in space.pods.by_labels() {
+        for (namespace, in_namespace) in &snapshot.index.namespaces {
+            for (labels, mut pods) in in_namespace.pods.by_labels() {
                 let Some(pod) = pods.next() else { continue };
                 add(namespace, &pod.name, snapshot.describe_pod(namespace, pod), labels, None);
             }
@@ -148,18 +148,21 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
         return None;
     }
     let index: &LabelIndex<'_> = case.lookup.labels.get_or_init(|| LabelIndex::new(case.snapshot));
-    let mut finding = match index.matching(&case.key.0, selector).first().map(|place| &index.all[*place]) {
-        Some(Candidate { template: Some(template), description, .. }) => {
-            let finding = no_replicas_finding(&related.qualified(&case.key.0, description), template);
-            if template.stored { finding } else { case.weigh_absence(Absent::Autoscaler, finding) }
-        }
-        _ => no_match_finding(case, index, selector)?,
-    };
-    finding.message = format!("The selector {} matches no pods. {}", pairs(selector), finding.message);
+    let mut finding =
+        match index.matching(&case.key.0, selector).first().map(|position| &index.all[*position]) {
+            Some(Candidate { template: Some(template), description, .. }) => {
+                let finding =
+                    no_replicas_finding(&related.unambiguous_name(&case.key.0, description), template);
+                if template.stored { finding } else { case.adjust_for_absence(Absent::Autoscaler, finding) }
+            }
+            _ => no_match_finding(case, index, selector)?,
+        };
+    finding.message =
+        format!("The selector {} matches no pods. {}", format_labels(selector), finding.message);
     Some(finding)
 }
 
-/// The finding for a selector that matches the template of a workload without pods.
+/// The finding for a selector that matches a workload's pod template, when that workload has no pods.
 fn no_replicas_finding(workload: &str, template: &Template) -> Finding {
     let (cause, fix) = match &template.failure {
         _ if template.replicas == Some(0) => (format!("{workload} is scaled to 0 replicas."), Fix::ScaleUp),
@@ -169,14 +172,14 @@ fn no_replicas_finding(workload: &str, template: &Template) -> Finding {
     Code::NoPods.problem_if(template.stored, cause).with_fix(fix)
 }
 
-/// The finding for a selector that matches nothing in its namespace. Returns `None` if the input has too little information about a stored
-/// Service.
+/// The finding for a selector that matches nothing in its namespace. Returns `None` if the input has too little information about the
+/// Service's pods, or if the mistake is in a workload's pod template and is reported on that workload.
 fn no_match_finding(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels) -> Option<Finding> {
     let (namespace, name) = case.key;
     let related = &case.snapshot.related;
     let id = ObjectId::service(case.key);
     let similar = index.similar_candidates(namespace, name, related.directory_of(&id), selector);
-    // The best candidate counts as a typo if it scores higher than it would if every label of the selector had a typo.
+    // The selector is assumed to have a typo if the best candidate scores more than `NEAR_MATCH_SCORE` per label of the selector.
     let typo = similar
         .first()
         .filter(|(score, _)| case.pods_known && *score > NEAR_MATCH_SCORE * selector.iter().len());
@@ -186,11 +189,12 @@ fn no_match_finding(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labe
     let intended = typo
         .into_iter()
         .chain(likely_intended)
-        .min_by_key(|(_, other)| !related.are_alongside(&id, &other.id()));
-    let describe = |other: &Candidate<'_>| related.qualified(other.namespace, &other.description);
+        .min_by_key(|(_, other)| !related.are_in_same_folder(&id, &other.id()));
+    let describe = |other: &Candidate<'_>| related.unambiguous_name(other.namespace, &other.description);
     let hint = match intended.or(similar.first()) {
         Some((0, other)) => {
-            let labels = if other.labels.is_empty() { "no labels".to_owned() } else { pairs(other.labels) };
+            let labels =
+                if other.labels.is_empty() { "no labels".to_owned() } else { format_labels(other.labels) };
             format!("For comparison, {} has {labels}.", describe(other))
         }
         Some((_, other)) => {
@@ -198,16 +202,19 @@ fn no_match_finding(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labe
         }
         None => format!("No pods or workloads were found in namespace {namespace}."),
     };
-    let unverified = |cause: String| Some(Code::NoPods.note(cause).with_fix(Fix::CheckOnCluster));
+    let unverified_note = |cause: String| Some(Code::NoPods.note(cause).with_fix(Fix::CheckOnCluster));
     let labels: Vec<_> = selector.iter().map(|(key, value)| (&**key, &**value)).collect();
-    let without_pods =
-        |workload, finding| Some(case.weigh_absence(Absent::Pods { labels: &labels, workload }, finding));
-    let fits = similar.iter().map(|(score, other)| fit(case, selector, *score, other));
-    let best_fit = fits.max().unwrap_or(Fit::None);
+    let adjust_for_missing_pods = |workload, finding| {
+        Some(case.adjust_for_absence(Absent::Pods { labels: &labels, workload }, finding))
+    };
+    let confidences = similar.iter().map(|(score, other)| confidence(case, selector, *score, other));
+    let best_confidence = confidences.max().unwrap_or(Confidence::None);
 
     let elsewhere =
         index.match_in_any_namespace(selector).filter(|other| case.pods_known || other.lacks_service());
-    if let Some(other) = elsewhere.filter(|_| best_fit < Fit::Certain || case.snapshot.knows(Kind::Pod)) {
+    if let Some(other) =
+        elsewhere.filter(|_| best_confidence < Confidence::Certain || case.snapshot.knows(Kind::Pod))
+    {
         let hint = intended.map(|_| format!(" {hint}")).unwrap_or_default();
         let workload = describe(other);
         let other_namespace = other.namespace;
@@ -215,36 +222,38 @@ fn no_match_finding(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labe
             "It matches {workload} in namespace {other_namespace}, but the Service is in {namespace}.{hint}"
         );
         if related.assumes_namespace(&id) || related.assumes_namespace(&other.id()) {
-            return unverified(format!(
-                "{cause} One of them has no namespace, so both may be applied to the same one."
+            return unverified_note(format!(
+                "{cause} One of the two manifests has no namespace, so both may be applied to the same namespace."
             ));
         }
-        let others_fit = match (other.lacks_service(), related.are_alongside(&id, &other.id())) {
-            (true, true) => Fit::Certain,
-            (false, false) => Fit::None,
-            _ => Fit::Possible,
-        };
-        return without_pods(
-            best_fit.max(others_fit),
-            Code::NoPods.problem(cause).with_fix(Fix::SameNamespace),
+        let other_namespace_confidence =
+            match (other.lacks_service(), related.are_in_same_folder(&id, &other.id())) {
+                (true, true) => Confidence::Certain,
+                (false, false) => Confidence::None,
+                _ => Confidence::Possible,
+            };
+        return adjust_for_missing_pods(
+            best_confidence.max(other_namespace_confidence),
+            Code::NoPods.problem(cause).with_fix(Fix::UseSameNamespace),
         );
     }
     if let Some((_, other)) = intended.or(similar.first()).filter(|_| case.is_new() || !case.pods_known)
         && may_add_labels_at_run_time(case, selector, other)
     {
-        return unverified(format!("{hint} The application may set that label at run time."));
+        return unverified_note(format!("{hint} The application may set that label at run time."));
     }
     if (intended.is_none() && !case.pods_known)
         || similar.iter().any(|(_, other)| is_rejected_for_labels(case, selector, other))
     {
         return None;
     }
-    without_pods(best_fit, Code::NoPods.problem(hint))
+    adjust_for_missing_pods(best_confidence, Code::NoPods.problem(hint))
 }
 
 /// How strongly the input suggests that the Service is meant for a workload.
-fn fit(case: &Case<'_, '_>, selector: &Labels, score: usize, other: &Candidate<'_>) -> Fit {
-    let is_in_same_folder = case.snapshot.related.are_alongside(&ObjectId::service(case.key), &other.id());
+fn confidence(case: &Case<'_, '_>, selector: &Labels, score: usize, other: &Candidate<'_>) -> Confidence {
+    let is_in_same_folder =
+        case.snapshot.related.are_in_same_folder(&ObjectId::service(case.key), &other.id());
     let is_typo = score > NEAR_MATCH_SCORE * selector.iter().len();
     let has_same_name = names::words(other.name) == names::words(&case.key.1);
     let has_port = other.template.is_some_and(|template| declares_target_port(case, template));
@@ -256,22 +265,22 @@ fn fit(case: &Case<'_, '_>, selector: &Labels, score: usize, other: &Candidate<'
     };
     let could_serve = other.lacks_service() && may_have_port;
     if is_certain {
-        Fit::Certain
+        Confidence::Certain
     } else if is_in_same_folder && (could_serve || (score > 0 && has_port)) {
-        Fit::Likely
+        Confidence::Likely
     } else if is_in_same_folder || could_serve {
-        Fit::Possible
+        Confidence::Possible
     } else {
-        Fit::None
+        Confidence::None
     }
 }
 
-/// Whether the mistake is in the pod template of a manifest rather than in the Service. The workload's own selector then does not match the
-/// template either, which is reported separately.
+/// Whether the mistake is in the pod template of a manifest rather than in the Service. In that case, the workload's own selector does not
+/// match the template either. That mismatch is reported separately.
 fn is_rejected_for_labels(case: &Case<'_, '_>, selector: &Labels, other: &Candidate<'_>) -> bool {
     let id = other.id();
     let workload_selector = other.template.and_then(|template| template.selector.as_ref());
-    case.snapshot.related.are_alongside(&id, &ObjectId::service(case.key))
+    case.snapshot.related.are_in_same_folder(&id, &ObjectId::service(case.key))
         && workload_selector.is_some_and(|workload_selector| {
             selects(workload_selector, selector) && !selects(workload_selector, other.labels)
         })
@@ -293,7 +302,7 @@ fn is_likely_intended(case: &Case<'_, '_>, selector: &Labels, score: usize, othe
                 && other.template.is_some_and(|template| declares_target_port(case, template))))
 }
 
-/// Whether pods lack only labels that they may add at run time, as replicated databases do after an election.
+/// Whether the candidate's pods may add the missing labels at run time, as replicated databases do after an election.
 fn may_add_labels_at_run_time(case: &Case<'_, '_>, selector: &Labels, other: &Candidate<'_>) -> bool {
     const ROLES: [&str; 7] = ["active", "leader", "master", "primary", "replica", "slave", "standby"];
     let runs_kubectl =
@@ -344,6 +353,6 @@ fn differences(selector: &Labels, labels: &Labels) -> String {
     }))
 }
 
-pub(super) fn pairs(labels: &Labels) -> String {
+pub(super) fn format_labels(labels: &Labels) -> String {
     labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
 }

@@ -7,7 +7,7 @@ use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 use crate::explain::related::ObjectId;
 
-/// Returns one finding for each partly unusable pool. If a stored pool has a Ready condition, that condition decides.
+/// Returns one finding for each partly unusable pool. If a pool has a Ready condition, the finding is based only on that condition.
 pub(crate) fn check(lookup: &Lookup<'_>) -> Vec<(ObjectId, Finding)> {
     let snapshot = lookup.snapshot;
     let origins = &lookup.origins;

@@ -46,24 +46,27 @@ fn check_copied_selector(case: &Case<'_, '_>) -> Option<Finding> {
 
 fn check_mixed_workloads(case: &Case<'_, '_>) -> Option<Finding> {
     let first = case.applications.iter().find(|app| !app.is_job())?;
-    let differ = |other: &Application<'_>, key: &str| other.labels.get(key) != first.labels.get(key);
+    let label_differs = |other: &Application<'_>, key: &str| other.labels.get(key) != first.labels.get(key);
     let others = case.applications.iter().filter(|other| other.workload() != first.workload());
     let findings = others.filter_map(|other| {
-        let message =
-            |why: &str| format!("The selector matches both {} and {}, {why}.", first.name(), other.name());
+        let message = |problem: &str| {
+            format!("The selector matches both {} and {}, {problem}.", first.name(), other.name())
+        };
         if other.is_job() {
             return Some(Code::MixedBackends.warning(message("which receives traffic while it runs")));
         }
         let [first_image, other_image] = [first, other].map(|app| {
             app.profile.containers.first().and_then(|container| container.image.rsplit('/').next())
         });
-        let identity = IDENTITY_LABELS.into_iter().find(|key| differ(other, key));
+        let differing_identity_label = IDENTITY_LABELS.into_iter().find(|key| label_differs(other, key));
         if case.explanation.service.headless
-            || (identity.is_none() && VARIANT_LABELS.iter().any(|key| differ(other, key)))
+            || (differing_identity_label.is_none()
+                && VARIANT_LABELS.iter().any(|key| label_differs(other, key)))
         {
             None
         } else if first_image == other_image {
-            identity.map(|key| Code::MixedBackends.note(message(&format!("whose {key} labels differ"))))
+            differing_identity_label
+                .map(|key| Code::MixedBackends.note(message(&format!("whose {key} labels differ"))))
         } else {
             Some(Code::MixedBackends.warning(message("which run different images")))
         }

@@ -28,9 +28,9 @@ pub(crate) struct Profile {
     /// Whether the pod has its own host aliases or search domains.
     pub custom_dns: bool,
     pub host_network: bool,
-    /// What the init containers wait for.
+    /// The hosts that the init containers wait for.
     pub waits: Vec<waits::Wait>,
-    /// Whether a manifest enables or disables sidecar injection.
+    /// `Some(true)` if a manifest enables sidecar injection, and `Some(false)` if it disables injection.
     pub injection: Option<bool>,
 }
 
@@ -44,7 +44,8 @@ pub(crate) struct Container {
     pub identical_probes: bool,
     pub program: Program,
     pub settings: Settings,
-    /// The ConfigMaps that the container reads. Each entry has the ConfigMap's name and a key, or `None` if the container reads all keys.
+    /// The ConfigMaps that the container reads. Each entry has the ConfigMap's name and a key. The key is `None` if the container reads all
+    /// keys.
     pub config_maps: Vec<(String, Option<String>)>,
 }
 
@@ -88,7 +89,7 @@ fn command_line(container: &Value) -> String {
     words.map(text).collect::<Vec<_>>().join(" ")
 }
 
-/// Whether the labels or annotations of a pod or namespace enable or disable sidecar injection.
+/// Returns whether the labels or annotations of a pod or namespace enable sidecar injection, or `None` if they do not mention it.
 pub(crate) fn injection(metadata: &Value) -> Option<bool> {
     let pairs =
         ["labels", "annotations"].into_iter().filter_map(|field| metadata[field].as_object()).flatten();
@@ -132,8 +133,8 @@ impl Profile {
         declaring.or(self.containers.first().filter(|_| self.containers.len() == 1))
     }
 
-    /// Whether this profile of a running pod has the settings and probes of a manifest. Additional containers are ignored, because webhooks
-    /// may have added them.
+    /// Whether a running pod (`self`) has the same settings and probes as `manifest`. Additional containers in the pod are ignored, because
+    /// webhooks may have added them.
     pub(crate) fn includes(&self, manifest: &Self) -> bool {
         self.containers.iter().zip(&manifest.containers).all(|(running, wanted)| {
             (&running.settings.found, &running.probes, running.program)
@@ -152,7 +153,7 @@ impl Container {
         let (readiness, liveness) = (&container["readinessProbe"], &container["livenessProbe"]);
         let probes = ["startupProbe", "readinessProbe", "livenessProbe"].into_iter();
         let has_custom_command = !items(&container["command"]).is_empty() || defaults::is_base_image(image);
-        let mut read = Self {
+        let mut parsed = Self {
             name: text(&container["name"]).to_owned(),
             image: image.to_owned(),
             ports: ports.iter().filter_map(|port| u16::deserialize(&port["containerPort"]).ok()).collect(),
@@ -172,18 +173,18 @@ impl Container {
             settings: Settings::default(),
             config_maps: Vec::new(),
         };
-        read.settings.read_command(&line);
-        read.read_environment(container);
+        parsed.settings.read_command(&line);
+        parsed.read_environment(container);
         for mount in items(&container["volumeMounts"]) {
             let volume = volumes.get(text(&mount["name"]));
             if let Some(name) = volume.and_then(|volume| volume["configMap"]["name"].as_str()) {
-                read.config_maps.push((name.to_owned(), None));
+                parsed.config_maps.push((name.to_owned(), None));
             } else {
                 let path = text(&mount["mountPath"]);
-                read.settings.incomplete |= path.contains("/etc") || path.contains("conf");
+                parsed.settings.incomplete |= path.contains("/etc") || path.contains("conf");
             }
         }
-        read
+        parsed
     }
 
     fn read_environment(&mut self, container: &Value) {
@@ -288,7 +289,7 @@ impl<'a> Configuration<'a> {
         })
     }
 
-    /// Whether an address is the value of a variable to which a port is appended elsewhere.
+    /// Whether `address` is a variable that is used elsewhere with a port appended, as in `$(API):80`.
     pub(crate) fn is_port_appended(&self, address: &Setting) -> bool {
         self.parts.iter().flat_map(|part| &part.prefixes).any(|variable| address.key.ends_with(variable))
     }

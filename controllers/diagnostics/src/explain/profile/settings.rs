@@ -25,7 +25,7 @@ const SECONDARY_LISTENER_KEYS: &str =
 /// If a key contains one of these words, its value is not an address that the container connects to.
 const NON_DESTINATION_KEYS: &str =
     "allow callback cors external image issuer noproxy origin password public redirect secret token";
-/// Endings of keys whose value can be `USER:PASSWORD`, which looks like `HOST:PORT` if the password is a number.
+/// Endings of keys whose value can be `USER:PASSWORD`. Such a value looks like `HOST:PORT` if the password is a number.
 const CREDENTIAL_KEYS: &str =
     "apikey auth credential credentials creds login passwd pwd user userinfo userpass users";
 
@@ -55,7 +55,7 @@ pub(crate) struct Settings {
     pub found: Vec<Setting>,
     /// Every number in the text that could be a port, whether or not it belongs to a recognized setting.
     pub numbers: BTreeSet<u16>,
-    /// The keys of variables that are used before a colon, as in `$upstream:3100` or `$(API):80`.
+    /// The normalized names of variables to which a port is appended, as in `$upstream:3100` or `$(API):80`.
     pub prefixes: BTreeSet<String>,
     /// Whether some settings may be missing, because a text was too long to be read or its source is not in the input.
     pub incomplete: bool,
@@ -96,7 +96,8 @@ impl Settings {
         all
     }
 
-    /// The namespace and name of each Service that a host could stand for, for a pod in the namespace `pod_namespace`.
+    /// Returns the namespace and name of each Service that the hosts in these settings could refer to. `pod_namespace` is the namespace of
+    /// the pod that uses the settings.
     pub(crate) fn services(&self, pod_namespace: &str) -> Vec<(String, String)> {
         let mut keys = Vec::new();
         for setting in &self.found {
@@ -188,7 +189,7 @@ impl Settings {
                 }
                 let is_main_listener = key.starts_with("listen") && matches!(section, "server" | "http");
                 let key = if is_main_listener || section == "net" { key } else { format!("{section}{key}") };
-                // A word such as `--auth:value` contains a value in addition to the flag's name, so messages must not quote it.
+                // A word such as `--auth:value` contains a value that may be secret, so messages must not quote the word.
                 let is_flag = before.starts_with("--") && !before.contains(':');
                 self.read_word(&key, if is_flag { before } else { origin }, word);
             }
@@ -216,9 +217,12 @@ impl Settings {
     }
 }
 
+/// Interprets `word` as the value of the setting `key`. Returns its meaning and its explicit port.
+///
+/// Returns `None` if `word` is neither a port nor an address.
 fn interpret(key: &str, word: &str) -> Option<(Meaning, Option<u16>)> {
     if let Ok(port @ 1..) = word.parse::<u16>() {
-        let main = any_word(PORT_KEYS, |known| known == key);
+        let main = any_word(PORT_KEYS, |candidate| candidate == key);
         return (main || key.ends_with("port")).then_some((Meaning::Port { main }, Some(port)));
     }
     if key.ends_with(|c: char| c.is_ascii_digit()) && !word.contains([':', '.']) {
@@ -235,13 +239,13 @@ fn interpret(key: &str, word: &str) -> Option<(Meaning, Option<u16>)> {
     if matches!(host, "" | "0.0.0.0" | "*" | "+") {
         // Only a general key sets the main port. A more specific key, such as `--console-address`, may configure one of several listeners.
         let is_general = key.len() <= 1
-            || [BIND_KEYS, PORT_KEYS, "http"].iter().any(|keys| any_word(keys, |known| known == key))
+            || [BIND_KEYS, PORT_KEYS, "http"].iter().any(|keys| any_word(keys, |candidate| candidate == key))
             || any_word("bind listen", |word| key.contains(word));
         let main = is_general && !any_word(SECONDARY_LISTENER_KEYS, |marker| key.contains(marker));
         return port.map(|port| (Meaning::Port { main }, Some(port)));
     }
     if is_loopback(host) {
-        let binds = any_word(BIND_KEYS, |known| known == key)
+        let binds = any_word(BIND_KEYS, |candidate| candidate == key)
             || (key.contains("bind") || key.contains("listen"))
                 && (port.is_some() || !any_word(SECONDARY_LISTENER_KEYS, |marker| key.contains(marker)));
         if binds && (port.is_some() || port_text.is_empty()) {
@@ -258,7 +262,7 @@ fn interpret(key: &str, word: &str) -> Option<(Meaning, Option<u16>)> {
             && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'))
     };
     let host = host.trim_end_matches('.');
-    // If the host starts with a variable, as in `$(POD).web.shop.svc`, only the part after the variable arrives here.
+    // If the host starts with a variable, as in `$(POD).web.shop.svc`, `host` has only the part after the variable.
     let after_pod_name = host.strip_prefix('.').filter(|rest| rest.split('.').nth(2) == Some("svc"));
     if !is_address
         || host.len() > 253

@@ -5,7 +5,7 @@ const CONNECTING_PROGRAMS: [&str; 9] =
     ["curl", "dockerize", "mongosh", "mysqladmin", "nc", "ncat", "pg_isready", "redis-cli", "wget"];
 /// Programs that succeed as soon as a name resolves.
 const RESOLVING_PROGRAMS: [&str; 2] = ["getent", "nslookup"];
-/// Signs that a script can finish although a step fails.
+/// A script that contains one of these strings may finish even if a step fails.
 const EARLY_EXIT_PATTERNS: [&str; 4] = ["if ", "|| true", "break", "exit 0"];
 
 #[derive(Debug)]

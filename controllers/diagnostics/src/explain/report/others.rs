@@ -94,7 +94,7 @@ pub enum Holding {
     Pod,
 }
 
-/// The [`Unknown::kind`] that reports an unknown node port range, for a cluster that does not use the default range.
+/// The value of [`Unknown::kind`] when a cluster does not use the default node port range and its real range is unknown.
 pub(crate) const PORT_RANGE: &str = "Node port range";
 
 impl Holding {

@@ -1,6 +1,7 @@
-//! Which conclusions a snapshot supports.
+//! Queries about how complete a snapshot is, so that the findings draw only conclusions that the input supports.
 //!
-//! If a kind was not read, its objects are unknown rather than absent. So each conclusion requires that the kinds it is based on were read.
+//! If a kind was not read, its objects are unknown rather than absent. A method named `knows_*` returns whether the snapshot has enough
+//! objects of a kind to draw conclusions from them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::Unknown;
 use crate::text::Text;
 
-/// The name of the ServiceCIDR, and of the NodePortRange, that stands for the API server's own range.
+/// The ServiceCIDR and the NodePortRange with this name stand for the API server's own ranges.
 const DEFAULT_RANGE: &str = "kubernetes";
 
 /// Whether a pod's addresses were replaced by a placeholder, as in support bundles.
@@ -30,15 +31,15 @@ pub(crate) fn is_redacted(pod: &Pod) -> bool {
 }
 
 impl Snapshot {
-    /// The reason to give [`Self::miss`] for a kind that the cluster does not have.
+    /// Pass this reason to [`Self::miss`] if the API server does not serve a kind.
     pub const NOT_SERVED: &'static str = "the server does not have this kind";
 
     pub(crate) fn selected_pods<'a>(&'a self, service: &Service) -> impl Iterator<Item = &'a Arc<Pod>> {
-        let space = self.index.namespace(&service.namespace);
-        space.into_iter().flat_map(|space| space.pods.pods_of(&service.name))
+        let in_namespace = self.index.namespace(&service.namespace);
+        in_namespace.into_iter().flat_map(|in_namespace| in_namespace.pods.pods_of(&service.name))
     }
 
-    /// Whether the snapshot is known to contain the Service's pods. If so, a Service without pods in the snapshot really selects no pods.
+    /// Whether the snapshot is known to contain the Service's pods. If so, an empty list of pods proves that the selector matches nothing.
     pub(crate) fn knows_pods_of(&self, service: &Service) -> bool {
         if self.selected_pods(service).next().is_some() {
             return true;
@@ -48,18 +49,19 @@ impl Snapshot {
         }
         // A dump may have the pods of some namespaces only.
         let is_omitted = || {
-            let space = self.index.namespace(&service.namespace);
-            self.has_endpoints(service) && space.is_some_and(|space| space.pods.names().next().is_none())
+            let in_namespace = self.index.namespace(&service.namespace);
+            self.has_endpoints(service)
+                && in_namespace.is_some_and(|in_namespace| in_namespace.pods.names().next().is_none())
         };
-        self.knows(Kind::Pod) && (self.of_server || !is_omitted())
+        self.knows(Kind::Pod) && (self.is_from_server || !is_omitted())
     }
 
     /// Whether endpoints are published for a Service.
     pub(crate) fn has_endpoints(&self, service: &Service) -> bool {
-        self.index.namespace(&service.namespace).is_some_and(|space| {
-            let slices = space.slices_of(SliceManager::Slices, &service.name);
+        self.index.namespace(&service.namespace).is_some_and(|in_namespace| {
+            let slices = in_namespace.slices_of(SliceManager::Slices, &service.name);
             slices.iter().any(|slice| !slice.endpoints.is_empty())
-                || space.endpoints.get(&service.name).is_some_and(|object| object.ready > 0)
+                || in_namespace.endpoints.get(&service.name).is_some_and(|object| object.ready > 0)
         })
     }
 
@@ -72,7 +74,7 @@ impl Snapshot {
         self.knows_pods_of(service) && (self.knows(Kind::Pod) || is_changed())
     }
 
-    /// Whether the endpoints that a Service should have can be computed.
+    /// Whether the snapshot has enough information to compute a Service's desired endpoints.
     pub(crate) fn can_plan(&self, service: &Service) -> bool {
         self.knows_state_of_pods(service) && !self.selected_pods(service).any(|pod| is_redacted(pod))
     }
@@ -103,10 +105,11 @@ impl Snapshot {
 
     /// Whether the objects come from a cluster that is known to have no Nodes.
     pub(crate) fn lacks_nodes(&self) -> bool {
-        self.of_server && self.knows(Kind::Node) && self.related.pools.nodes.is_empty()
+        self.is_from_server && self.knows(Kind::Node) && self.related.pools.nodes.is_empty()
     }
 
-    /// Whether `probe` may be able to start pods. Pods cannot start in a cluster without nodes, or on the simulated nodes of a lab cluster.
+    /// Whether the `probe` command may be able to start pods. Pods cannot start in a cluster without nodes, or on the simulated nodes of
+    /// the `lab` command.
     #[must_use]
     pub fn may_run_pods(&self) -> bool {
         !self.lacks_nodes() && !self.related.pools.nodes.values().any(Node::is_simulated)
@@ -124,7 +127,7 @@ impl Snapshot {
         Some(if nets.len() > 1 { ClusterFamilies::dual(primary) } else { ClusterFamilies::single(primary) })
     }
 
-    /// The API server's node port range, unless a NodePortRange represents it.
+    /// The API server's node port range. Returns `None` if the NodePortRange `kubernetes` exists, because that object defines the range.
     ///
     /// The API does not publish the range. Unless the user specifies the range, it is assumed to be the default range, widened to include
     /// the ports in use.
@@ -161,8 +164,12 @@ impl Snapshot {
 
     /// The labels of a namespace, for matching ServicePools. Returns `None` if the labels are unknown and a pool has a namespace selector.
     pub(crate) fn labels_for_pools(&self, namespace: &str) -> Option<BTreeMap<String, String>> {
-        let needed = || self.pools.iter().any(|pool| pool.spec.namespace_selector.is_some());
-        self.related.namespace_labels.get(namespace).cloned().or_else(|| (!needed()).then(BTreeMap::new))
+        let are_labels_needed = || self.pools.iter().any(|pool| pool.spec.namespace_selector.is_some());
+        self.related
+            .namespace_labels
+            .get(namespace)
+            .cloned()
+            .or_else(|| (!are_labels_needed()).then(BTreeMap::new))
     }
 
     /// All Services except those from manifests that the API server would reject.
@@ -181,7 +188,7 @@ impl Snapshot {
 
     /// Whether all Services of the namespace were read. If so, a Service that is not in the snapshot does not exist.
     pub(crate) fn has_all_services(&self) -> bool {
-        !self.of_server || !matches!(self.subject, Subject::Service { .. }) || self.lists_services
+        !self.is_from_server || !matches!(self.subject, Subject::Service { .. }) || self.has_other_services
     }
 
     /// Whether any Service has the condition Announced set to true.
@@ -210,27 +217,28 @@ impl Snapshot {
     /// Whether a manifest defines a ServicePool or a NodePortRange, whose rules apply to every namespace.
     #[must_use]
     pub fn has_policy_manifests(&self) -> bool {
-        self.related.has_policy_manifests
+        self.related.has_allocation_policy_manifests
     }
 
     /// Records that the other Services in the subject's namespace were added too.
     pub fn know_other_services(&mut self) {
-        self.lists_services = true;
+        self.has_other_services = true;
     }
 
-    /// The name to use in messages: `pod web-1`, or the kind and name of the manifest that the pod is predicted from.
+    /// The name to use in messages, such as `pod web-1`. A predicted pod is described by the kind and name of its manifest.
     pub(crate) fn describe_pod(&self, namespace: &Text, pod: &Pod) -> String {
         let manifest = self.related.predicted_pods.get(&(Arc::clone(namespace), Arc::clone(&pod.name)));
         manifest.map_or_else(|| format!("pod {}", pod.name), ToString::to_string)
     }
 
     /// The value of an object's [`IGNORE_ANNOTATION`].
-    pub(crate) fn ignored_by(&self, id: &ObjectId) -> &str {
+    pub(crate) fn ignored_codes(&self, id: &ObjectId) -> &str {
         let stored = || self.services.get(&id.key)?.metadata.annotations.as_ref()?.get(IGNORE_ANNOTATION);
         self.related.sources.get(id).map(|source| &source.ignored).or_else(stored).map_or("", String::as_str)
     }
 
-    /// Gaps in the input other than a missing [`Kind`].
+    /// Returns three sorts of gaps in the input: related kinds, such as NetworkPolicies, that could not be listed; redacted pod addresses;
+    /// and unknown namespace labels that ServicePools need.
     pub(crate) fn other_unknowns(&self) -> Vec<Unknown> {
         let unreadable = self.related.unreadable.iter();
         let mut unknown: Vec<Unknown> = unreadable
@@ -255,7 +263,11 @@ impl Snapshot {
                 .any(|key| self.subject.is_in(&key.0) && self.labels_for_pools(&key.0).is_none())
         {
             let why = "some namespaces' labels are unknown".to_owned();
-            unknown.push(Unknown { kind: "Namespace", why, means: "pool membership is not checked there" });
+            unknown.push(Unknown {
+                kind: "Namespace",
+                why,
+                means: "pool membership is not checked in those namespaces",
+            });
         }
         unknown
     }

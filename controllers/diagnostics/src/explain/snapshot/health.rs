@@ -19,9 +19,9 @@ pub(crate) struct Health {
     pub slices: BTreeMap<Key, EndpointSlice>,
     /// The names of the annotated slices, by Service.
     pub of_service: BTreeMap<Key, BTreeSet<String>>,
-    /// The Services whose Endpoints object has the annotation, where it has no effect.
+    /// The Services whose Endpoints object has the annotation. The annotation has no effect on an Endpoints object.
     pub annotated_endpoints: BTreeSet<Key>,
-    /// The objects that list ready addresses without a health check, by Service and then by the kind and name of the object.
+    /// The slices and Endpoints objects that list ready addresses but have no health check, by Service and then by `Kind name`.
     pub unchecked: BTreeMap<Key, BTreeMap<String, Unchecked>>,
     /// The Events of each slice.
     pub events: BTreeMap<Key, Vec<SliceEvent>>,

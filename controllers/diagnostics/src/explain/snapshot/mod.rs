@@ -1,7 +1,7 @@
 //! The objects from which an explanation is built, added one at a time.
 //!
-//! This module decides how much of each object is kept: the controllers' index, and further details of the objects that are
-//! being explained. It neither reads the objects from their source nor interprets them.
+//! A snapshot keeps the same index of objects as the controllers do. It keeps further details only for the subject, which is the object or
+//! set of objects being explained. This module neither fetches the objects nor diagnoses them.
 
 mod evidence;
 mod health;
@@ -40,7 +40,7 @@ use crate::objects::{
 use crate::subsets::{Subset, SubsetAddress};
 use crate::text::{Labels, Text};
 
-/// The subject of an explanation, which decides how much of each object is kept.
+/// The object or objects to explain. The subject determines how much of each object is kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Subject {
     /// A Service.
@@ -70,7 +70,7 @@ pub enum Subject {
     NodePort(u16),
     /// A ServiceCIDR.
     Cidr(String),
-    /// All Services or pods of a namespace with these labels.
+    /// The Services or pods in one namespace whose labels match a selector.
     Selected {
         /// [`Kind::Service`] or [`Kind::Pod`].
         kind: Kind,
@@ -129,33 +129,34 @@ pub(super) type HistoryKey = (String, String);
 pub struct Snapshot {
     pub(super) subject: Subject,
     /// Whether the objects come from an API server, and so include their managed fields.
-    pub(crate) of_server: bool,
+    pub(crate) is_from_server: bool,
     /// The same index that the controllers use.
     pub index: Index,
     pub(crate) services: BTreeMap<(String, String), Service>,
     pub(super) pods: BTreeMap<(String, String), PodDetail>,
+    /// The slices that a user or another controller manages.
     pub(super) foreign: BTreeMap<(String, String), ForeignSlice>,
     pub(super) subsets: BTreeMap<(String, String), Vec<Subset>>,
-    /// The change histories. The key has the object whose explanation shows the history, and the kind and name of the object that changed.
-    /// For example, a Service's explanation shows the changes of its slices.
+    /// The change histories. The key is `(explained object, "Kind name" of the changed object)`. The two objects can differ: for example, a
+    /// Service's explanation shows the changes of its slices.
     pub(super) histories: BTreeMap<(HistoryKey, String), HistoryWire>,
     pub(super) events: BTreeMap<HistoryKey, Vec<EventFacts>>,
     /// The latest warning Event of each pod, and of each Service or its Endpoints.
     pub(super) warnings: BTreeMap<ObjectId, EventFacts>,
     /// The names of the slices in `foreign`, by Service.
-    pub(super) foreign_of: BTreeMap<Key, BTreeSet<String>>,
+    pub(super) foreign_by_service: BTreeMap<Key, BTreeSet<String>>,
     /// If the subject is an address: for each Service, an EndpointSlice or Endpoints object that lists the address.
     pub(super) listed_in: BTreeMap<Key, String>,
     pub(crate) related: Related,
     pub(crate) health: health::Health,
     /// The time at which all input had been read, in seconds since 1970.
     pub(crate) now: i64,
-    /// The namespaces for which the input has Endpoints or slices that the control plane wrote.
+    /// The namespaces in which the input has an Endpoints object, or a slice that the control plane wrote.
     pub(crate) published_in: BTreeSet<String>,
     /// Whether the history and Events of Services are kept.
-    service_details: bool,
+    keeps_service_details: bool,
     has_redacted_pods: bool,
-    lists_services: bool,
+    has_other_services: bool,
     replicas: pods::Replicas,
     /// Pods that are not in the index yet, with their namespace and labels. [`Self::settle`] adds them.
     deferred: Option<Vec<(Text, Pod, Labels)>>,
@@ -175,21 +176,21 @@ impl Snapshot {
     /// Creates an empty snapshot.
     #[must_use]
     pub fn new(subject: Subject) -> Self {
-        Self { service_details: subject.is_of_services(), subject, ..Self::default() }
+        Self { keeps_service_details: subject.is_of_services(), subject, ..Self::default() }
     }
 
-    /// Creates an empty snapshot for objects from an API server, which omit no fields.
+    /// Creates an empty snapshot for objects from an API server. Such objects have all their fields.
     #[must_use]
     pub fn of_server(subject: Subject) -> Self {
-        Self { of_server: true, ..Self::new(subject) }
+        Self { is_from_server: true, ..Self::new(subject) }
     }
 
     /// Keeps the history and Events of every Service if the subject is [`Subject::All`]. [`super::services`] needs them.
     pub fn keep_service_details(&mut self) {
-        self.service_details |= self.subject == Subject::All;
+        self.keeps_service_details |= self.subject == Subject::All;
     }
 
-    /// Whether an EndpointSlice has a health check, so that the Events of slices matter.
+    /// Whether any EndpointSlice has a health check. If so, the Events of slices are needed.
     #[must_use]
     pub fn has_health_checks(&self) -> bool {
         !self.health.slices.is_empty()
@@ -232,8 +233,8 @@ impl Snapshot {
             let selected = in_namespace.filter(|(_, service)| selector.matches(&labels(service)));
             return selected.map(|((_, name), _)| name.clone()).collect();
         }
-        let Some(space) = self.index.namespace(namespace) else { return Vec::new() };
-        let matching = space.pods.by_labels().filter(|(labels, _)| selects(selector, labels));
+        let Some(in_namespace) = self.index.namespace(namespace) else { return Vec::new() };
+        let matching = in_namespace.pods.by_labels().filter(|(labels, _)| selects(selector, labels));
         let mut found: Vec<_> = matching.flat_map(|(_, pods)| pods).map(|pod| pod.name.to_string()).collect();
         found.sort();
         found
@@ -302,7 +303,7 @@ impl Snapshot {
                 if matches!(&self.subject, Subject::Cidr(subject) if *subject == name) {
                     self.record_history(("", &name), "ServiceCIDR", &name, json)?;
                 }
-                self.cidrs.retain(|known| known.metadata.name != object.metadata.name);
+                self.cidrs.retain(|existing| existing.metadata.name != object.metadata.name);
                 self.cidrs.push(object);
                 Ok(())
             }
@@ -318,14 +319,14 @@ impl Snapshot {
             }
             Kind::NodePortRange => {
                 let object: NodePortRange = read(json)?;
-                self.port_ranges.retain(|known| known.metadata.name != object.metadata.name);
+                self.port_ranges.retain(|existing| existing.metadata.name != object.metadata.name);
                 self.port_ranges.push(object);
                 Ok(())
             }
             Kind::ServicePool => {
                 let object: ServicePool = read(json)?;
                 if !self.pool_names.insert(object.metadata.name.clone()) {
-                    self.pools.retain(|known| known.metadata.name != object.metadata.name);
+                    self.pools.retain(|existing| existing.metadata.name != object.metadata.name);
                 }
                 self.pools.push(object);
                 Ok(())
@@ -333,7 +334,7 @@ impl Snapshot {
         }
     }
 
-    /// Removes the IPAddress or NodePort object of an address or port that its Service no longer uses.
+    /// Removes the IPAddress or NodePort object for `value`. Call this when a Service stops using that address or port.
     pub(crate) fn release(&mut self, value: Value) {
         match value {
             Value::Address(address) => drop(self.addresses.remove(&address)),
@@ -344,7 +345,7 @@ impl Snapshot {
     fn add_service(&mut self, json: &[u8]) -> Result<(), serde_json::Error> {
         let wire: ServiceWire = read(json)?;
         let key = (wire.metadata.namespace.clone(), wire.metadata.name.clone());
-        // Every Service is kept, because any Service may hold an address or port that the subject requests. Services outside the subject
+        // Every Service is kept, because any Service may use an address or port that the subject requests. Services outside the subject
         // may arrive as PartialObjectMetadata, when only their names are needed.
         let is_in_subject = self.subject.may_include_service(&key.0, &key.1);
         let mut object: Service = if is_in_subject { read(json)? } else { read(json).unwrap_or_default() };
@@ -361,7 +362,7 @@ impl Snapshot {
             if let Some(described) = described {
                 self.record_history(("", &described), "Service", &format!("{}/{}", key.0, key.1), json)?;
             }
-            if self.service_details {
+            if self.keeps_service_details {
                 self.record_history((&key.0, &key.1), "Service", &key.1, json)?;
             }
         }
@@ -388,7 +389,7 @@ impl Snapshot {
             Subject::Slice { name, .. } if *name == key.1 => {
                 self.record_history((&key.0, &key.1), "EndpointSlice", &key.1, json)?;
             }
-            _ if self.service_details => {
+            _ if self.keeps_service_details => {
                 self.record_history((&key.0, service), "EndpointSlice", &key.1, json)?;
             }
             _ => {}
@@ -403,7 +404,10 @@ impl Snapshot {
         }
         self.health.add_slice(&wire, service, json);
         if crate::cache::manager(meta).is_none() {
-            self.foreign_of.entry((key.0.clone(), service.to_owned())).or_default().insert(key.1.clone());
+            self.foreign_by_service
+                .entry((key.0.clone(), service.to_owned()))
+                .or_default()
+                .insert(key.1.clone());
             self.foreign.insert(key, ForeignSlice::new(&wire));
         } else {
             self.published_in.insert(key.0);
@@ -431,12 +435,12 @@ impl Snapshot {
             self.listed_in.insert(key.clone(), format!("Endpoints {}", key.1));
         }
         self.health.add_endpoints(&wire);
-        if self.service_details {
+        if self.keeps_service_details {
             self.record_history((&key.0, &key.1), "Endpoints", &key.1, json)?;
         }
         self.published_in.insert(key.0);
-        // Unlike the controllers' cache, a snapshot keeps all addresses of the Endpoints object, because it cannot read the object again
-        // when the Service's selector is removed.
+        // Unlike the controllers' cache, a snapshot keeps all addresses of the Endpoints object, because the addresses are needed if the
+        // Service's selector is removed, and a snapshot cannot read the object again.
         let (namespace, name) = self.index.names(&meta.namespace, &meta.name);
         let object = EndpointsObject::read(wire, &mut self.index.shared);
         self.index.endpoints_written(&namespace, &name, object);
@@ -476,7 +480,7 @@ impl Snapshot {
             } else {
                 ObjectId::service(&key)
             };
-            if self.warnings.get(&id).is_none_or(|known| known.time <= event.time) {
+            if self.warnings.get(&id).is_none_or(|existing| existing.time <= event.time) {
                 self.warnings.insert(id, event);
             }
         }
@@ -486,11 +490,11 @@ impl Snapshot {
     /// The pods that have the address `ip`, as `namespace/name`.
     pub(super) fn pods_with(&self, ip: IpAddr) -> Vec<String> {
         let mut found = Vec::new();
-        for (namespace, space) in &self.index.namespaces {
-            for (_, set) in space.pods.by_labels() {
-                let having =
-                    set.filter(|pod| !pod.finished && pod.ips.iter().any(|address| *address == ip.into()));
-                found.extend(having.map(|pod| format!("{namespace}/{}", pod.name)));
+        for (namespace, in_namespace) in &self.index.namespaces {
+            for (_, pods) in in_namespace.pods.by_labels() {
+                let with_address =
+                    pods.filter(|pod| !pod.finished && pod.ips.iter().any(|address| *address == ip.into()));
+                found.extend(with_address.map(|pod| format!("{namespace}/{}", pod.name)));
             }
         }
         found.sort();
@@ -499,8 +503,9 @@ impl Snapshot {
 
     /// The names of the slices of a namespace.
     pub(super) fn slice_names<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a str> {
-        let space = self.index.namespace(namespace).into_iter();
-        let sets = space.flat_map(|space| space.slices.values().chain(space.mirrors.values()));
+        let in_namespace = self.index.namespace(namespace).into_iter();
+        let sets = in_namespace
+            .flat_map(|in_namespace| in_namespace.slices.values().chain(in_namespace.mirrors.values()));
         let managed = sets.flat_map(SliceSet::slices).map(|slice| &*slice.name);
         let foreign = self.foreign.keys().filter(move |(candidate, _)| candidate == namespace);
         managed.chain(foreign.map(|(_, name)| name.as_str()))

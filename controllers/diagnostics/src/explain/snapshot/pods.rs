@@ -24,7 +24,8 @@ use crate::text::{Labels, Text};
 /// A ready pod is reported if one of its containers has restarted at least this many times.
 const MANY_RESTARTS: usize = 5;
 
-/// Profiles, keyed by the properties that the replicas of a workload share: namespace, name prefix, and labels or StatefulSet revision.
+/// The profile of each workload. A profile describes listeners, probes and client settings. The key is the same for all replicas:
+/// `(namespace, revision, None)` for a StatefulSet, and `(namespace, pod name prefix, labels)` for other pods.
 pub(super) type Replicas = foldhash::HashMap<(Text, String, Option<Labels>), Arc<Profile>>;
 
 #[derive(Deserialize)]
@@ -67,17 +68,19 @@ impl Snapshot {
 
     /// Adds a pod that `manifest` is expected to start, and returns the number of Services that select it.
     pub(crate) fn predict_pod(&mut self, wire: &PodWire, manifest: &Text) -> usize {
-        let Some(fact) = self.index.apply_pod(wire) else { return 0 };
-        self.mark_changed(&fact);
-        self.keep_ports(wire, &fact.namespace, &fact.name);
-        self.related.predicted_pods.insert((fact.namespace, fact.name), Arc::clone(manifest));
-        fact.change.services.len()
+        let Some(pod_event) = self.index.apply_pod(wire) else { return 0 };
+        self.mark_changed(&pod_event);
+        self.keep_ports(wire, &pod_event.namespace, &pod_event.name);
+        self.related.predicted_pods.insert((pod_event.namespace, pod_event.name), Arc::clone(manifest));
+        pod_event.change.services.len()
     }
 
-    /// Marks the Services that select a pod as changed by manifests.
-    pub(crate) fn mark_changed(&mut self, fact: &PodFact) {
-        let services = fact.change.services.iter();
-        self.related.changed.extend(services.map(|(name, _)| (fact.namespace.to_string(), name.to_string())));
+    /// Records that the manifests change every Service that selects the pod.
+    pub(crate) fn mark_changed(&mut self, pod_event: &PodFact) {
+        let services = pod_event.change.services.iter();
+        self.related
+            .changed
+            .extend(services.map(|(name, _)| (pod_event.namespace.to_string(), name.to_string())));
     }
 
     /// Records all ports of a pod that has an unnamed port. Other pods need no entry, because the index already has the named ports.
@@ -174,7 +177,7 @@ impl Snapshot {
         for failure in self.related.templates.values_mut().filter_map(|template| template.failure.as_mut()) {
             "see its condition ReplicaFailure.".clone_into(failure);
         }
-        for condition in self.pods.values_mut().flat_map(|pod| &mut pod.not_true) {
+        for condition in self.pods.values_mut().flat_map(|pod| &mut pod.unmet_conditions) {
             condition.message = None;
         }
         for container in self.pods.values_mut().filter_map(|pod| pod.container.as_mut()) {
@@ -189,7 +192,7 @@ impl Snapshot {
         }
     }
 
-    /// Completes the index. Call this once all objects are added. If the Nodes were not read, the nodes that pods and slices name are
+    /// Completes the index. Call this once all objects are added. If the Nodes were not read, every node named by a pod or slice is
     /// assumed to exist.
     pub fn settle(&mut self) {
         if !self.knows(Kind::Node) {
@@ -204,13 +207,13 @@ impl Snapshot {
         let mut nodes: BTreeMap<String, Option<String>> = BTreeMap::new();
         let deferred = self.deferred.iter().flatten();
         nodes.extend(deferred.filter_map(|(_, pod, _)| Some((pod.node.as_deref()?.to_owned(), None))));
-        for space in self.index.namespaces.values() {
-            for (_, set) in space.pods.by_labels() {
-                nodes.extend(set.filter_map(|pod| Some((pod.node.as_deref()?.to_owned(), None))));
+        for in_namespace in self.index.namespaces.values() {
+            for (_, pods) in in_namespace.pods.by_labels() {
+                nodes.extend(pods.filter_map(|pod| Some((pod.node.as_deref()?.to_owned(), None))));
             }
         }
-        for space in self.index.namespaces.values() {
-            for slice in space.slices.values().flat_map(SliceSet::slices) {
+        for in_namespace in self.index.namespaces.values() {
+            for slice in in_namespace.slices.values().flat_map(SliceSet::slices) {
                 let placed =
                     slice.endpoints.iter().filter_map(|e| Some((e.node.as_deref()?, e.zone.as_deref()?)));
                 nodes.extend(placed.map(|(node, zone)| (node.to_owned(), Some(zone.to_owned()))));

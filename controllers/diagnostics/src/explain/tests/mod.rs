@@ -1,4 +1,4 @@
-//! Checks that an explanation and the slice plan agree on the slice, conditions and hints of every endpoint.
+//! Checks that an explanation and the EndpointSlice controller's planned writes agree on the slice, conditions and hints of every endpoint.
 
 mod selected;
 
@@ -16,11 +16,12 @@ use crate::requests::slices::{self, SliceWrite};
 
 /// A pod of the namespace `n`.
 #[derive(Clone, Debug)]
-struct PodDraft {
+struct TestPod {
     selected: bool,
     ready: bool,
     terminating: bool,
     finished: bool,
+    /// Whether the pod has an IPv4 address, and whether it has an IPv6 address.
     ips: [bool; 2],
     node: Option<usize>,
     named_port: bool,
@@ -28,21 +29,22 @@ struct PodDraft {
 
 /// The Service `n/s`, with its pods and nodes.
 #[derive(Clone, Debug)]
-struct Draft {
-    pods: Vec<PodDraft>,
+struct Scenario {
+    pods: Vec<TestPod>,
     families: Vec<&'static str>,
     publish_not_ready: bool,
     uses_named_port: bool,
+    /// The values 0 to 2 choose a `trafficDistribution`, 3 sets the `topology-mode` annotation, and 4 requests no hints.
     hinting: usize,
     max_per_slice: usize,
     zones: [Option<usize>; 4],
 }
 
-fn draft() -> impl Strategy<Value = Draft> {
+fn scenario() -> impl Strategy<Value = Scenario> {
     let flags =
         (any::<bool>(), prop::bool::weighted(0.7), prop::bool::weighted(0.2), prop::bool::weighted(0.1));
     let pod = (flags, any::<[bool; 2]>(), prop::option::of(0..6usize), any::<bool>()).prop_map(
-        |((selected, ready, terminating, finished), ips, node, named_port)| PodDraft {
+        |((selected, ready, terminating, finished), ips, node, named_port)| TestPod {
             selected,
             ready,
             terminating,
@@ -64,7 +66,7 @@ fn draft() -> impl Strategy<Value = Draft> {
         zones,
     )
         .prop_map(
-            |(pods, families, publish_not_ready, uses_named_port, hinting, max_per_slice, zones)| Draft {
+            |(pods, families, publish_not_ready, uses_named_port, hinting, max_per_slice, zones)| Scenario {
                 pods,
                 families,
                 publish_not_ready,
@@ -76,7 +78,7 @@ fn draft() -> impl Strategy<Value = Draft> {
         )
 }
 
-impl PodDraft {
+impl TestPod {
     fn json(&self, number: usize) -> Value {
         let ips: Vec<Value> = [format!("10.0.0.{}", number + 1), format!("fd00::{:x}", number + 1)]
             .into_iter()
@@ -101,7 +103,7 @@ impl PodDraft {
     }
 }
 
-impl Draft {
+impl Scenario {
     /// A snapshot with all objects except the slices. Pods may be bound to nodes 4 and 5, which do not exist.
     fn snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot::new(Subject::Service { namespace: "n".into(), name: "s".into() });
@@ -160,11 +162,11 @@ fn add(snapshot: &mut Snapshot, kind: Kind, object: &Value) {
     snapshot.add(kind, &serde_json::to_vec(object).unwrap()).unwrap();
 }
 
-fn explained(snapshot: &Snapshot, draft: &Draft) -> ServiceExplanation {
-    of_service(snapshot, "n", "s", &draft.question()).unwrap()
+fn explain_scenario(snapshot: &Snapshot, scenario: &Scenario) -> ServiceExplanation {
+    of_service(snapshot, "n", "s", &scenario.question()).unwrap()
 }
 
-/// Slice, conditions and hints of each pod in each family.
+/// Maps an IP family and a pod name to the slice name, conditions and hints of the pod's endpoint.
 type EndpointsByPod = BTreeMap<(String, String), (String, EndpointConditions, Option<EndpointHints>)>;
 
 fn endpoints_in_slices(slices: &[Value]) -> EndpointsByPod {
@@ -210,20 +212,20 @@ fn endpoints_in_explanation(explanation: &ServiceExplanation) -> EndpointsByPod 
 
 proptest! {
     #[test]
-    fn the_explanation_matches_the_written_slices(draft in draft()) {
-        let (snapshot, written) = draft.with_written_slices();
-        let explanation = explained(&snapshot, &draft);
+    fn the_explanation_matches_the_written_slices(scenario in scenario()) {
+        let (snapshot, written) = scenario.with_written_slices();
+        let explanation = explain_scenario(&snapshot, &scenario);
         prop_assert_eq!(endpoints_in_explanation(&explanation), endpoints_in_slices(&written));
         prop_assert_eq!(explanation.slices.len(), written.len());
         prop_assert!(explanation.slices.iter().all(|slice| slice.state == SliceState::Right), "{:?}", explanation.slices);
         prop_assert!(explanation.pods.iter().all(|pod| pod.families.iter().all(|family| family.pending.is_none())));
-        let selected = draft.pods.iter().filter(|pod| pod.selected).count();
+        let selected = scenario.pods.iter().filter(|pod| pod.selected).count();
         prop_assert_eq!((explanation.pods.len(), explanation.counts.selected), (selected, selected));
     }
 
     #[test]
-    fn verdicts_are_the_same_before_and_after_slices_are_written(draft in draft()) {
-        let (before, after) = (explained(&draft.snapshot(), &draft), explained(&draft.with_written_slices().0, &draft));
+    fn verdicts_are_the_same_before_and_after_slices_are_written(scenario in scenario()) {
+        let (before, after) = (explain_scenario(&scenario.snapshot(), &scenario), explain_scenario(&scenario.with_written_slices().0, &scenario));
         for (before, after) in before.pods.iter().zip(&after.pods) {
             prop_assert_eq!((&before.name, before.state, before.reason), (&after.name, after.state, after.reason));
             for family in &before.families {
@@ -234,31 +236,31 @@ proptest! {
     }
 
     #[test]
-    fn each_reason_is_supported_by_the_objects(draft in draft()) {
-        let explanation = explained(&draft.with_written_slices().0, &draft);
+    fn each_reason_is_supported_by_the_objects(scenario in scenario()) {
+        let explanation = explain_scenario(&scenario.with_written_slices().0, &scenario);
         for pod in &explanation.pods {
             let number: usize = pod.name[1..].parse().unwrap();
-            let drafted = &draft.pods[number];
+            let test_pod = &scenario.pods[number];
             let is_supported = match pod.reason {
-                Reason::Ready => drafted.ready && !drafted.terminating,
-                Reason::Published => draft.publish_not_ready && (!drafted.ready || drafted.terminating),
-                Reason::ConditionNotTrue => !drafted.ready && !drafted.terminating && !draft.publish_not_ready,
-                Reason::Terminating => drafted.terminating,
-                Reason::TerminalPhase => drafted.finished,
-                Reason::NoAddress => drafted.ips == [false, false],
-                Reason::NoAddressOfFamily => drafted.ips != [true, true],
-                Reason::NoNode => drafted.node.is_none() && !draft.publish_not_ready,
-                Reason::NodeUnknown => drafted.node.is_some_and(|node| node > 3) && !draft.publish_not_ready,
-                Reason::NamedPortMissing => draft.uses_named_port && !drafted.named_port,
+                Reason::Ready => test_pod.ready && !test_pod.terminating,
+                Reason::Published => scenario.publish_not_ready && (!test_pod.ready || test_pod.terminating),
+                Reason::ConditionNotTrue => !test_pod.ready && !test_pod.terminating && !scenario.publish_not_ready,
+                Reason::Terminating => test_pod.terminating,
+                Reason::TerminalPhase => test_pod.finished,
+                Reason::NoAddress => test_pod.ips == [false, false],
+                Reason::NoAddressOfFamily => test_pod.ips != [true, true],
+                Reason::NoNode => test_pod.node.is_none() && !scenario.publish_not_ready,
+                Reason::NodeUnknown => test_pod.node.is_some_and(|node| node > 3) && !scenario.publish_not_ready,
+                Reason::NamedPortMissing => scenario.uses_named_port && !test_pod.named_port,
                 _ => false,
             };
-            prop_assert!(is_supported, "{:?} of {:?}", pod, drafted);
+            prop_assert!(is_supported, "{:?} of {:?}", pod, test_pod);
         }
     }
 }
 
-fn ipv4_draft(pods: Vec<PodDraft>) -> Draft {
-    Draft {
+fn ipv4_scenario(pods: Vec<TestPod>) -> Scenario {
+    Scenario {
         pods,
         families: vec!["IPv4"],
         publish_not_ready: false,
@@ -269,8 +271,8 @@ fn ipv4_draft(pods: Vec<PodDraft>) -> Draft {
     }
 }
 
-fn good_pod() -> PodDraft {
-    PodDraft {
+fn ready_pod() -> TestPod {
+    TestPod {
         selected: true,
         ready: true,
         terminating: false,
@@ -292,8 +294,8 @@ fn a_readiness_gate_is_distinguished_from_a_failing_condition() {
             "condition ContainersReady is False (Down: a is down)",
         ),
     ] {
-        let mut snapshot = ipv4_draft(Vec::new()).snapshot();
-        let mut pod = PodDraft { ready: false, ..good_pod() }.json(0);
+        let mut snapshot = ipv4_scenario(Vec::new()).snapshot();
+        let mut pod = TestPod { ready: false, ..ready_pod() }.json(0);
         pod["spec"]["readinessGates"] = json!([{"conditionType": gate}]);
         pod["status"]["conditions"] = json!([{"type": "Ready", "status": "False"},
             {"type": "ContainersReady", "status": condition, "reason": "Down", "message": "a is down"}]);
@@ -305,12 +307,12 @@ fn a_readiness_gate_is_distinguished_from_a_failing_condition() {
 
 #[test]
 fn pods_that_almost_match_are_found() {
-    let mut snapshot = ipv4_draft(Vec::new()).snapshot();
-    let mut one_label_off = good_pod().json(0);
+    let mut snapshot = ipv4_scenario(Vec::new()).snapshot();
+    let mut one_label_off = ready_pod().json(0);
     one_label_off["metadata"]["labels"] = json!({"app": "s", "tier": "y"});
-    let mut elsewhere = good_pod().json(1);
+    let mut elsewhere = ready_pod().json(1);
     elsewhere["metadata"]["namespace"] = "other".into();
-    let mut unrelated = good_pod().json(2);
+    let mut unrelated = ready_pod().json(2);
     unrelated["metadata"]["labels"] = json!({"app": "q"});
     for pod in [&one_label_off, &elsewhere, &unrelated] {
         add(&mut snapshot, Kind::Pod, pod);
@@ -333,10 +335,10 @@ fn pods_that_almost_match_are_found() {
 
 #[test]
 fn unreadable_nodes_are_reported_as_unknown() {
-    let draft = ipv4_draft(vec![good_pod()]);
+    let scenario = ipv4_scenario(vec![ready_pod()]);
     let mut snapshot = Snapshot::new(Subject::Service { namespace: "n".into(), name: "s".into() });
-    add(&mut snapshot, Kind::Service, &draft.service());
-    add(&mut snapshot, Kind::Pod, &draft.pods[0].json(0));
+    add(&mut snapshot, Kind::Service, &scenario.service());
+    add(&mut snapshot, Kind::Pod, &scenario.pods[0].json(0));
     snapshot.miss(Kind::Node, "nodes is forbidden");
     snapshot.settle();
     let explanation = service(&snapshot, "n", "s", &Question::default()).unwrap();
@@ -348,7 +350,7 @@ fn unreadable_nodes_are_reported_as_unknown() {
 
 #[test]
 fn similar_names_are_suggested_for_an_unknown_service() {
-    let mut snapshot = ipv4_draft(Vec::new()).snapshot();
+    let mut snapshot = ipv4_scenario(Vec::new()).snapshot();
     for (namespace, name) in [("n", "hello"), ("n", "hello-np"), ("n", "registry"), ("m", "helo")] {
         add(&mut snapshot, Kind::Service, &json!({"metadata": {"name": name, "namespace": namespace}}));
     }
@@ -391,7 +393,7 @@ fn the_documentation_and_the_schema_are_current() {
 /// A snapshot for explaining an address, a node port or a ServiceCIDR. Its Service `n/s` has 10.96.0.9 and the node port 30080.
 fn snapshot_with_allocations(subject: Subject) -> Snapshot {
     let mut snapshot = Snapshot::new(subject);
-    let mut object = ipv4_draft(Vec::new()).service();
+    let mut object = ipv4_scenario(Vec::new()).service();
     object["spec"]["type"] = "NodePort".into();
     object["spec"]["ports"][0]["nodePort"] = 30080.into();
     add(&mut snapshot, Kind::Service, &object);
@@ -409,7 +411,7 @@ fn snapshot_with_allocations(subject: Subject) -> Snapshot {
 #[test]
 fn addresses_and_node_ports_are_explained_with_their_holder() {
     use super::report::others::Holding;
-    for (ip, holding, words) in [
+    for (ip, holding, fragment) in [
         (
             "10.96.0.9",
             Holding::Held,
@@ -423,16 +425,16 @@ fn addresses_and_node_ports_are_explained_with_their_holder() {
         let ip: std::net::IpAddr = ip.parse().unwrap();
         let found = address(&snapshot_with_allocations(Subject::Address(ip)), ip);
         assert_eq!(found.holding, holding, "{found:?}");
-        assert!(found.message.contains(words), "{found:?}");
+        assert!(found.message.contains(fragment), "{found:?}");
     }
-    for (port, holding, words) in [
+    for (port, holding, fragment) in [
         (30080, Holding::Unrecorded, "a node port of Service n/s"),
         (30500, Holding::Free, "not used by any Service"),
         (8080, Holding::Unavailable, "not in any node port range"),
     ] {
         let found = node_port(&snapshot_with_allocations(Subject::NodePort(port)), port);
         assert_eq!(found.holding, holding, "{found:?}");
-        assert!(found.message.contains(words), "{found:?}");
+        assert!(found.message.contains(fragment), "{found:?}");
     }
     let found = cidr(
         &snapshot_with_allocations(Subject::Cidr("kubernetes".into())),
@@ -446,17 +448,17 @@ fn addresses_and_node_ports_are_explained_with_their_holder() {
 #[test]
 fn a_pod_explanation_lists_selecting_and_nearly_selecting_services() {
     let mut snapshot = Snapshot::new(Subject::Pod { namespace: "n".into(), name: "p00".into() });
-    let draft = ipv4_draft(vec![PodDraft { ready: false, ..good_pod() }]);
+    let scenario = ipv4_scenario(vec![TestPod { ready: false, ..ready_pod() }]);
     add(&mut snapshot, Kind::Node, &json!({"metadata": {"name": "node-0"}}));
-    add(&mut snapshot, Kind::Service, &draft.service());
-    let mut near = draft.service();
+    add(&mut snapshot, Kind::Service, &scenario.service());
+    let mut near = scenario.service();
     near["metadata"]["name"] = "near".into();
     near["spec"]["selector"] = json!({"app": "s", "tier": "y"});
     add(&mut snapshot, Kind::Service, &near);
-    add(&mut snapshot, Kind::Pod, &draft.pods[0].json(0));
+    add(&mut snapshot, Kind::Pod, &scenario.pods[0].json(0));
     let found = pod(&snapshot, "n", "p00", &Question::default()).unwrap();
     let services: Vec<(&str, Reason)> =
-        found.services.iter().map(|of| (of.service.as_str(), of.verdict.reason)).collect();
+        found.services.iter().map(|entry| (entry.service.as_str(), entry.verdict.reason)).collect();
     assert_eq!(services, [("s", Reason::ConditionNotTrue)]);
     assert_eq!((found.near_services.len(), found.near_services[0].service.as_str()), (1, "near"));
 }

@@ -13,16 +13,16 @@ fn selecting_by_labels_gives_the_same_explanation_as_by_name() {
             json!([{"manager": manager, "operation": "Update", "time": time}]);
         object
     };
-    let draft = ipv4_draft(vec![good_pod(), PodDraft { ready: false, ..good_pod() }]);
-    let (_, slices) = draft.with_written_slices();
+    let scenario = ipv4_scenario(vec![ready_pod(), TestPod { ready: false, ..ready_pod() }]);
+    let (_, slices) = scenario.with_written_slices();
     let mut objects = vec![
         (Kind::Node, json!({"metadata": {"name": "node-0"}})),
-        (Kind::Event, event("Service", "s", "Mended")),
+        (Kind::Event, event("Service", "s", "Repaired")),
         (Kind::Event, event("Service", "t", "Broken")),
         (Kind::Event, event("Pod", "p01", "Unhealthy")),
     ];
     for name in ["s", "t", "u"] {
-        let mut object = draft.service();
+        let mut object = scenario.service();
         object["metadata"]["name"] = name.into();
         object["metadata"]["labels"] = json!({"team": if name == "u" { "b" } else { "a" }});
         objects.push((Kind::Service, with_manager(&object, name, "2026-01-01T00:00:00Z")));
@@ -31,7 +31,7 @@ fn selecting_by_labels_gives_the_same_explanation_as_by_name() {
         .iter()
         .map(|slice| (Kind::EndpointSlice, with_manager(slice, "slicer", "2026-01-02T00:00:00Z")));
     objects.extend(slices);
-    let pods = draft.pods.iter().enumerate();
+    let pods = scenario.pods.iter().enumerate();
     objects.extend(
         pods.map(|(n, pod)| (Kind::Pod, with_manager(&pod.json(n), "kubelet", "2026-01-03T00:00:00Z"))),
     );
@@ -53,20 +53,20 @@ fn selecting_by_labels_gives_the_same_explanation_as_by_name() {
     let question = Question::default();
     let text = |explanation: Option<Value>| serde_json::to_string_pretty(&explanation.unwrap()).unwrap();
     for reversed in [false, true] {
-        let all = selected(Kind::Service, "team=a", reversed);
-        assert_eq!(all.selected(), ["s", "t"]);
+        let by_labels = selected(Kind::Service, "team=a", reversed);
+        assert_eq!(by_labels.selected(), ["s", "t"]);
         for name in ["s", "t"] {
-            let one = snapshot(Subject::Service { namespace: "n".into(), name: name.into() }, false);
+            let by_name = snapshot(Subject::Service { namespace: "n".into(), name: name.into() }, false);
             let explanation_from =
                 |from: &Snapshot| text(service(from, "n", name, &question).map(|e| json!(e)));
-            assert_eq!(explanation_from(&all), explanation_from(&one));
+            assert_eq!(explanation_from(&by_labels), explanation_from(&by_name));
         }
-        let all = selected(Kind::Pod, "app=s,tier in (x, y)", reversed);
-        assert_eq!(all.selected(), ["p00", "p01"]);
+        let by_labels = selected(Kind::Pod, "app=s,tier in (x, y)", reversed);
+        assert_eq!(by_labels.selected(), ["p00", "p01"]);
         for name in ["p00", "p01"] {
-            let one = snapshot(Subject::Pod { namespace: "n".into(), name: name.into() }, false);
+            let by_name = snapshot(Subject::Pod { namespace: "n".into(), name: name.into() }, false);
             let explanation_from = |from: &Snapshot| text(pod(from, "n", name, &question).map(|e| json!(e)));
-            assert_eq!(explanation_from(&all), explanation_from(&one));
+            assert_eq!(explanation_from(&by_labels), explanation_from(&by_name));
         }
         assert!(selected(Kind::Service, "team=c", reversed).selected().is_empty());
         assert!(selected(Kind::Pod, "app!=s", reversed).selected().is_empty());
@@ -80,7 +80,7 @@ fn event(kind: &str, name: &str, reason: &str) -> Value {
 
 #[test]
 fn the_history_of_an_address_or_port_includes_its_service() {
-    let mut holder = ipv4_draft(Vec::new()).service();
+    let mut holder = ipv4_scenario(Vec::new()).service();
     holder["spec"]["ports"][0]["nodePort"] = 30080.into();
     holder["metadata"]["managedFields"] =
         json!([{"manager": "kubectl", "operation": "Update", "time": "2026-01-01T00:00:00Z"}]);
@@ -89,19 +89,19 @@ fn the_history_of_an_address_or_port_includes_its_service() {
     other["spec"]["clusterIPs"] = json!(["10.96.0.10"]);
     other["spec"]["clusterIP"] = "10.96.0.10".into();
     other["spec"]["ports"][0]["nodePort"] = 30081.into();
-    let changed =
+    let changed_objects =
         |changes: Vec<report::Change>| changes.into_iter().map(|change| change.object).collect::<Vec<_>>();
     let ip: std::net::IpAddr = "10.96.0.9".parse().unwrap();
     let mut snapshot = Snapshot::new(Subject::Address(ip));
     for object in [&holder, &other] {
         add(&mut snapshot, Kind::Service, object);
     }
-    assert_eq!(changed(address(&snapshot, ip).changes), ["Service n/s"]);
+    assert_eq!(changed_objects(address(&snapshot, ip).changes), ["Service n/s"]);
     let mut snapshot = Snapshot::new(Subject::NodePort(30080));
     for object in [&holder, &other] {
         add(&mut snapshot, Kind::Service, object);
     }
-    assert_eq!(changed(node_port(&snapshot, 30080).changes), ["Service n/s"]);
+    assert_eq!(changed_objects(node_port(&snapshot, 30080).changes), ["Service n/s"]);
 }
 
 /// kubectl omits `managedFields` from a dump by default, but an API server always returns them.

@@ -1,4 +1,6 @@
 //! One definition of an object in a file: the names by which other objects find it, and the names that it refers to.
+//!
+//! A "name" here is any lookup key, such as an object name, a label or a requested port. See `Name`.
 
 use k8s_openapi::api::core::v1::Service;
 use serde::Deserialize as _;
@@ -34,9 +36,10 @@ pub(super) enum Role {
     Workload,
     /// A load balancer pool or an advertisement.
     Pool,
-    /// Any other kind that makes a reference or is the target of one.
+    /// Another kind of object that refers to objects or is referred to, such as an Ingress or a ConfigMap.
     Linked,
-    /// An object that may affect other objects although they do not refer to it, such as a Namespace or an operator's custom resource.
+    /// An object that may affect other objects without any reference between them. Examples are a Namespace and an operator's custom
+    /// resource.
     Global,
     Unrelated,
 }
@@ -50,7 +53,7 @@ impl Role {
             Some(_) => Self::Linked,
             None if workload::KINDS.contains(&kind) || workload::is_custom_workload(object) => Self::Workload,
             None if PoolObjects::reads(group, kind) => Self::Pool,
-            None if kind == "ConfigMap" || references::is_read(group, kind) => Self::Linked,
+            None if kind == "ConfigMap" || references::can_read(group, kind) => Self::Linked,
             None if kind == "Namespace" || kind.ends_with("NetworkPolicy") || !strict::is_built_in(group) => {
                 Self::Global
             }
@@ -90,7 +93,8 @@ pub(super) enum Name {
 pub(super) struct Links {
     pub names: Vec<Name>,
     pub references: Vec<Name>,
-    /// Names for which the rules need only a few of the matching objects, to suggest which object a wrong reference was meant for.
+    /// Optional references. If a real reference is wrong, the checks use the objects found here to suggest the intended target. A few such
+    /// objects are enough for that.
     pub hints: Vec<Name>,
     /// A workload's pod labels, or the labels that a Service or a NetworkPolicy selects. The empty label comes last.
     pub labels: Vec<String>,
@@ -110,10 +114,10 @@ impl Definition {
         strict::parse(&self.json).unwrap_or_default()
     }
 
-    /// The identity that this definition shares with the alternative definitions of the same object.
+    /// Returns an ID that is the same for this definition and for all alternative definitions of the object.
     ///
-    /// For example, the workloads `web-dev` in `dev/` and `web-prod` in `prod/` are alternatives, unless their pod labels name the
-    /// environment so that a selector can tell them apart.
+    /// For example, the workloads `web-dev` in `dev/` and `web-prod` in `prod/` are alternatives. They are not alternatives if
+    /// their pod labels name the environment, because a selector can then tell them apart.
     pub(super) fn identity(&self, file: &File) -> ObjectId {
         let mut id = self.id.clone();
         if self.role == Role::Workload
@@ -213,8 +217,8 @@ impl Definition {
             links.names.extend([Name::Pods(self.key_in_namespace(label)), Name::AnyPods(label.clone())]);
             links.hints.push(Name::Selectors(self.key_in_namespace(label)));
         }
-        let governing = object["spec"]["serviceName"].as_str();
-        links.references.extend(governing.map(|name| Name::Service(self.key_in_namespace(name))));
+        let service_name = object["spec"]["serviceName"].as_str();
+        links.references.extend(service_name.map(|name| Name::Service(self.key_in_namespace(name))));
         let profile = Profile::read(&template["spec"]);
         for container in profile.containers.iter().chain(&profile.init_containers) {
             links.references.extend(self.referenced_services(&container.settings));

@@ -1,4 +1,4 @@
-//! Where a file is in a repository, and the environment that its path names.
+//! The location of a file in a repository, and its environment, such as `dev` or `prod`. The environment is inferred from the file's path.
 
 use std::path::{Component, Path};
 
@@ -11,7 +11,7 @@ pub(super) struct File {
     pub path: Vec<String>,
     pub is_rendered: bool,
     pub environment: Option<String>,
-    /// The namespace that the repository suggests for the file's objects that have no namespace, and whether the suggestion is a guess.
+    /// The namespace to use if an object in this file specifies none. The boolean is true if this namespace is a guess.
     pub namespace: Option<(String, bool)>,
 }
 
@@ -25,8 +25,8 @@ impl File {
         self.environment.is_none() || other.environment.is_none() || self.environment == other.environment
     }
 
-    /// A sort key for how near `other` is to this file. It is greatest for the file itself, then for files in its folder, in its
-    /// subfolders, and in each enclosing folder in turn.
+    /// A sort key for how near `other` is to this file. A greater key means nearer. From nearest to farthest, the order is:
+    /// the file itself, files in the same folder, files in its subfolders, and files under each enclosing folder.
     pub(super) fn closeness(&self, other: &Self) -> (usize, bool, bool) {
         let shared = self
             .path
@@ -44,7 +44,7 @@ pub(super) fn components(path: &str) -> Vec<String> {
     parts.map(|part| part.as_os_str().to_string_lossy().into_owned()).collect()
 }
 
-/// Gives each file the first environment that its path names. The leading folders that all files have in common are ignored.
+/// Sets each file's environment to the first one named in its path. The leading folders that all files have in common are ignored.
 pub(super) fn assign_environments(files: &mut [File]) {
     let root = files.iter().map(|file| file.closeness(&files[0]).0).min().unwrap_or_default();
     for file in files {

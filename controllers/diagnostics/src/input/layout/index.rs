@@ -1,6 +1,8 @@
 //! The index of a repository's definitions. It resolves each reference to the definitions that are nearest in the folder tree.
 //!
-//! A definition is identified by its position in the input, and an object by the position of its first definition.
+//! Several files may define the same object. A definition is identified by its position in the input, and an object by the position of its
+//! first definition. A "name" is a lookup key, such as an object name or a label. A "hint" is an optional reference: it adds a few nearby
+//! objects, so that a finding about a wrong reference can suggest the intended target.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,11 +11,10 @@ use foldhash::{HashMap, HashSet};
 use super::definition::{Definition, Links, Name, Role};
 use super::file::File;
 
-/// The maximum number of definitions that one hint takes from the files before the referring file, and again from the files after it, in
-/// path order.
+/// A hint adds definitions from the files before and after the referring file, in path order. This is the limit for each side.
 const MAX_HINTS_PER_SIDE: usize = 16;
 
-/// For each object, the distinct definitions that references resolve to.
+/// Maps each referenced object to the distinct definitions that were chosen for it.
 pub(super) type Resolved = BTreeMap<usize, Vec<usize>>;
 
 pub(super) struct Index<'a> {
@@ -80,17 +81,19 @@ impl<'a> Index<'a> {
         has_labels && self.file(from).may_share_cluster_with(self.file(to))
     }
 
-    /// Finds the objects that have any definition which matches a reference, and returns the nearest definitions of those objects.
+    /// Returns the nearest definitions of each object that matches a reference. An object matches if any of its definitions does.
     fn targets(&self, from: usize, name: &Name) -> Vec<usize> {
         let matching = self.named(name).iter().filter(|to| self.matches(from, name, **to));
         let objects: BTreeSet<usize> = matching.map(|to| self.objects[*to]).collect();
         objects.into_iter().flat_map(|object| self.nearest(from, object)).collect()
     }
 
-    /// Returns the targets that belong with the definition `from`.
+    /// Keeps the `targets` that belong with the definition `from`, rather than with another definition of the same referring object.
     ///
-    /// A target is omitted if it is nearer to a different definition of the referring object. It is still kept if it is nearer to `from`
-    /// than all the targets that do belong with `from`.
+    /// A target is kept in two cases:
+    ///
+    /// 1. Seen from the target, the nearest definition of the referring object is `from` or an identical copy.
+    /// 2. The target is nearer to `from` than all targets kept in case 1.
     fn targets_belonging_with(&self, from: usize, name: &Name, targets: &[usize]) -> Vec<usize> {
         let is_copy = |other: usize| self.is_copy(from, other);
         let (mut kept, others): (Vec<usize>, Vec<usize>) =
@@ -99,7 +102,7 @@ impl<'a> Index<'a> {
         let best = kept.iter().map(closeness).max();
         kept.extend(others.into_iter().filter(|to| Some(closeness(to)) > best));
         if matches!(name, Name::Pods(_)) {
-            // Example manifests that reuse object names also reuse labels, so their selectors match only the nearest workloads.
+            // Example manifests that reuse object names usually reuse labels too. For such manifests, keep only the nearest workloads.
             let nearest = kept.iter().filter(|to| self.matches(from, name, **to)).map(closeness).max();
             let is_example = self.has_variants(from);
             kept.retain(|to| Some(closeness(to)) >= nearest || !(is_example || self.has_variants(*to)));
@@ -157,9 +160,9 @@ impl<'a> Index<'a> {
                 let kept = self.targets_belonging_with(from, name, &targets);
                 for to in targets.into_iter().filter(|to| !subject_objects.contains(&self.objects[*to])) {
                     // The entry is created even if it stays empty, because that keeps a hint from adding the object later.
-                    let known = resolved.entry(self.objects[to]).or_default();
-                    if kept.contains(&to) && !known.iter().any(|other| self.is_copy(*other, to)) {
-                        known.push(to);
+                    let found = resolved.entry(self.objects[to]).or_default();
+                    if kept.contains(&to) && !found.iter().any(|other| self.is_copy(*other, to)) {
+                        found.push(to);
                         match name {
                             // The workload that reads a ConfigMap connects to the addresses in it, so follow the ConfigMap's references
                             // too.
@@ -190,8 +193,8 @@ impl<'a> Index<'a> {
         resolved
     }
 
-    /// The related objects that the rules read together with a target: a Service's pods, and a workload's Services, ConfigMaps and
-    /// policies.
+    /// Returns hints that add the objects related to `target`: the pods and policies of a Service, or the Services, ConfigMaps and policies
+    /// of a workload.
     fn related_names(&self, target: usize) -> impl Iterator<Item = (usize, Name)> {
         let names = self.links[target].references.iter().chain(&self.links[target].hints);
         names

@@ -1,9 +1,9 @@
-//! Decides for each object of a repository which other objects it is checked with, and in which namespace.
+//! Decides which objects of a repository are checked together, and in which namespace.
 //!
-//! A repository may define an object several times, but the rules read a snapshot that has each object only once. So the repository is
+//! A repository may define an object several times, but the checks read a snapshot that has each object only once. So the repository is
 //! split into several snapshots. Each snapshot gets some objects to check, and the definitions that their references resolve to.
 //!
-//! A rule that follows a new kind of reference must add that reference to `definition.rs`. A cluster dump is not indexed, because it comes
+//! If a check follows a new kind of reference, add that reference to `definition.rs`. A cluster dump is not indexed, because it comes
 //! from a single cluster and is too large to keep in memory twice.
 
 mod definition;
@@ -30,7 +30,7 @@ use crate::explain::profile::{items, text};
 use crate::explain::related::{ObjectId, View};
 use crate::words::listed;
 
-/// An input with more stored objects than this is a dump of one cluster, which needs no index.
+/// If more than this many objects have a UID, the input is treated as a dump of one cluster. A dump needs no index.
 const MAX_STORED: usize = 1000;
 
 /// The files of an input, and the objects that they define.
@@ -39,7 +39,7 @@ pub struct Layout {
     files: Vec<File>,
     positions: HashMap<String, usize>,
     definitions: Vec<Definition>,
-    stored: usize,
+    stored_count: usize,
 }
 
 /// The contents of one snapshot: objects to check, and the definitions that they refer to.
@@ -53,7 +53,7 @@ pub struct Set {
     findings: Vec<(ObjectId, Finding)>,
     /// For each file, the namespace to use for objects that have no namespace, and whether that namespace is a guess.
     pub(super) namespaces: HashMap<String, (String, bool)>,
-    /// The folders of the input that Argo CD or Flux applies.
+    /// The input folders that are applied by Argo CD or Flux.
     pub(super) local_folders: Arc<namespaces::Folders>,
 }
 
@@ -70,7 +70,8 @@ impl Set {
         &self.files
     }
 
-    /// Whether the set is the whole input with no adjustments, so that an [`Input`] reads the same objects without [`Input::arrange`].
+    /// Whether the set is the whole input with no adjustments. If so, an [`Input`] reads the same objects even if [`Input::arrange`] is not
+    /// called.
     #[must_use]
     pub fn is_plain(&self) -> bool {
         self.members.is_none() && self.namespaces.is_empty() && self.local_folders.is_empty()
@@ -99,7 +100,9 @@ impl Input {
 /// The definitions for one [`Set`].
 #[derive(Default)]
 struct Selection {
+    /// The definitions to check.
     subjects: Vec<usize>,
+    /// The definitions that the subjects refer to.
     targets: Vec<usize>,
     view: View,
 }
@@ -115,7 +118,7 @@ impl Layout {
         let value: Value = serde_json::from_slice(object.json).unwrap_or_default();
         let id = identify(object.kind, &value, "");
         let is_stored = !text(&value["metadata"]["uid"]).is_empty();
-        self.stored += usize::from(is_stored);
+        self.stored_count += usize::from(is_stored);
         self.definitions.push(Definition {
             omits_namespace: id.key.0.is_empty() && !references::is_cluster_scoped(object.kind),
             id,
@@ -131,7 +134,7 @@ impl Layout {
     /// Whether the input is a dump of a cluster. If so, the caller need not add the remaining objects.
     #[must_use]
     pub fn is_dump(&self) -> bool {
-        self.stored > MAX_STORED
+        self.stored_count > MAX_STORED
     }
 
     /// Resolves the references, and returns the sets of objects to check together.
@@ -153,7 +156,8 @@ impl Layout {
         let set = |Selection { subjects, targets, mut view }| {
             let file = |position: &usize| &self.files[self.definitions[*position].file];
             let mut all = [&subjects[..], &targets].concat();
-            // Every copy of a Service is sorted at the position of the first definition, so the same Service loses a conflict in every set.
+            // If two Services conflict, the later Service is rejected. Sorting by each object's first definition gives the same order in
+            // every set, so the same Service is rejected in all of them.
             all.sort_by_key(|position| (objects[*position], *position));
             all.dedup();
             view.context = targets.iter().map(|position| file(position).name.clone()).collect();
@@ -188,7 +192,7 @@ impl Layout {
 
     /// Maps each definition to its object. An object is identified by the position of the first of its alternative definitions.
     fn objects(&self) -> Vec<usize> {
-        let (mut first, mut exposed) = (HashMap::default(), HashMap::default());
+        let (mut first, mut first_by_node_port) = (HashMap::default(), HashMap::default());
         let object = |position: usize| {
             let definition = &self.definitions[position];
             if matches!(definition.role, Role::Global | Role::Unrelated) {
@@ -207,9 +211,9 @@ impl Layout {
                     let variant = ports.find_map(|port| {
                         let key =
                             (&definition.id.key.0, definition.is_stored, spec["selector"].clone(), port);
-                        let (other, its_type) =
-                            exposed.entry(key).or_insert((position, spec["type"].clone()));
-                        (*its_type != spec["type"]).then_some(*other)
+                        let (other, other_type) =
+                            first_by_node_port.entry(key).or_insert((position, spec["type"].clone()));
+                        (*other_type != spec["type"]).then_some(*other)
                     });
                     variant.unwrap_or(position)
                 })
@@ -217,7 +221,7 @@ impl Layout {
         (0..self.definitions.len()).map(object).collect()
     }
 
-    /// Whether every reference has the same targets from every file, so that the index would change nothing.
+    /// Whether a reference resolves to the same definitions no matter which file it is in. If so, the index is not needed.
     fn is_one_cluster(&self, objects: &[usize]) -> bool {
         let environments: HashSet<_> =
             self.files.iter().filter_map(|file| file.environment.as_ref()).collect();
@@ -230,8 +234,8 @@ impl Layout {
 
     fn select(&self, objects: &[usize]) -> Vec<Selection> {
         let index = Index::new(&self.files, &self.definitions, objects);
-        // The files of a folder are equally near to all other files, so they are checked together. The exception is a file that defines the
-        // same object as another file of its folder.
+        // Files in the same folder have the same distance to any other file, so they are checked together. The exception is a file that
+        // defines the same object as another file of its folder.
         let has_duplicate_in_folder = |position: &usize| {
             let mut others = index.visible(*position, objects[*position]).map(|other| index.file(other));
             others.any(|other| {
@@ -242,11 +246,11 @@ impl Layout {
             .filter(has_duplicate_in_folder)
             .map(|position| &index.file(position).name)
             .collect();
-        let mut places: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+        let mut file_groups: BTreeMap<_, Vec<usize>> = BTreeMap::new();
         let mut global_objects = BTreeMap::new();
         for (position, definition) in self.definitions.iter().enumerate() {
             let file = &self.files[definition.file];
-            places
+            file_groups
                 .entry((file.folder(), &file.environment, files_with_duplicates.get(&file.name)))
                 .or_default()
                 .push(position);
@@ -255,10 +259,9 @@ impl Layout {
             }
         }
         let mut selections = Vec::new();
-        // A place is a group of files that are checked together. The places of an environment can share one snapshot if none of the objects
-        // involved has alternative definitions.
+        // The file groups of an environment can share one snapshot if each of the objects involved has a single definition.
         let mut shared: BTreeMap<_, Selection> = BTreeMap::new();
-        for ((_, environment, _), subjects) in places {
+        for ((_, environment, _), subjects) in file_groups {
             let resolved = index.resolve(&subjects);
             let mut involved = subjects.iter().map(|position| &objects[*position]).chain(resolved.keys());
             if involved.all(|object| index.visible(subjects[0], *object).count() == 1) {
@@ -293,10 +296,10 @@ impl Layout {
     ) -> Selection {
         let mut selection = Selection { subjects: subjects.to_vec(), ..Selection::default() };
         selection.view.is_repeat = alternative > 0;
-        for tied in resolved.values().filter(|tied| !tied.is_empty()) {
-            let target = tied[alternative % tied.len()];
+        for nearest in resolved.values().filter(|nearest| !nearest.is_empty()) {
+            let target = nearest[alternative % nearest.len()];
             selection.targets.push(target);
-            selection.view.tied.extend((tied.len() > 1).then(|| self.definitions[target].id.clone()));
+            selection.view.ambiguous.extend((nearest.len() > 1).then(|| self.definitions[target].id.clone()));
         }
         selection
     }
@@ -320,7 +323,7 @@ impl Layout {
         findings
     }
 
-    /// The single finding for a Service that several files define, with the position of the definition to report it on.
+    /// Returns one finding for a Service that is defined in several files, with the position of the definition that gets the finding.
     fn duplicate_service_finding(&self, mut copies: Vec<usize>) -> Option<(usize, Finding)> {
         copies.dedup_by_key(|position| self.definitions[*position].file);
         let last = *copies.last().filter(|_| copies.len() > 1)?;
@@ -336,14 +339,14 @@ impl Layout {
                 .entry((file(position).folder(), &file(position).environment))
                 .or_insert(position);
             if selector(first) != selector(position) {
-                let places = format!("in {} and in {}", name(first), name(position));
-                let message = format!("The Service is defined {places}, with different selectors.");
+                let locations = format!("in {} and in {}", name(first), name(position));
+                let message = format!("The Service is defined {locations}, with different selectors.");
                 return Some((position, Code::DuplicateService.warning(message)));
             }
         }
         let all = listed(copies.into_iter().map(name));
         let message =
             format!("The Service is defined in several files, and each definition is checked: {all}.");
-        Some((last, Code::DuplicateService.note(message).with_fix(Fix::Alternatives)))
+        Some((last, Code::DuplicateService.note(message).with_fix(Fix::KeepIfAlternatives)))
     }
 }

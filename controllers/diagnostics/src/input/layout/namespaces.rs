@@ -1,7 +1,7 @@
 //! Chooses a namespace for manifests that have no namespace.
 //!
-//! It is the namespace to which Argo CD or Flux applies them. Otherwise, if the other manifests in their folder all name the same
-//! namespace, that namespace is used.
+//! If Argo CD or Flux applies the manifests, its destination namespace is used. Otherwise, if the other manifests in the folder all name
+//! the same namespace, that namespace is used.
 
 use foldhash::{HashMap, HashSet};
 use serde_json::Value;
@@ -13,7 +13,7 @@ use crate::explain::finding::Finding;
 use crate::explain::pools::has_placeholder;
 use crate::explain::profile::items;
 
-/// Paths from the repository's root, as their components.
+/// Folder paths relative to the repository's root. Each path is split into its components.
 pub(crate) type Folders = HashSet<Vec<String>>;
 
 /// The sources of an Argo CD Application.
@@ -34,16 +34,22 @@ pub(crate) fn applies_only(spec: &Value, folders: &Folders) -> bool {
     sources(spec).next().is_some() && sources(spec).all(is_local)
 }
 
-fn is_application(definition: &Definition) -> bool {
+/// Whether a definition is a manifest of a Service or a workload.
+fn is_service_or_workload_manifest(definition: &Definition) -> bool {
     !definition.is_stored && matches!(definition.role, Role::Service | Role::Workload)
 }
 
-/// Gives every definition a namespace, and returns the folders of the input that Argo CD or Flux applies.
-pub(super) fn assign(files: &mut [File], all: &mut [Definition], default: &str, is_chosen: bool) -> Folders {
+/// Gives every definition a namespace, and returns the input folders that are applied by Argo CD or Flux.
+pub(super) fn assign(
+    files: &mut [File],
+    definitions: &mut [Definition],
+    default: &str,
+    is_chosen: bool,
+) -> Folders {
     let mut destinations = HashMap::default();
     let mut namespaces_by_folder: HashMap<Vec<String>, HashSet<&str>> = HashMap::default();
-    for definition in all.iter().filter(|definition| !definition.is_stored) {
-        if is_application(definition) && !definition.omits_namespace {
+    for definition in definitions.iter().filter(|definition| !definition.is_stored) {
+        if is_service_or_workload_manifest(definition) && !definition.omits_namespace {
             namespaces_by_folder
                 .entry(files[definition.file].folder().to_vec())
                 .or_default()
@@ -60,29 +66,29 @@ pub(super) fn assign(files: &mut [File], all: &mut [Definition], default: &str, 
             }
         }
     }
-    let files_without_namespace: HashSet<usize> = all
+    let files_without_namespace: HashSet<usize> = definitions
         .iter()
         .filter(|definition| definition.omits_namespace && !definition.is_stored)
         .map(|definition| definition.file)
         .collect();
     let mut applied = Folders::default();
     for (position, file) in files.iter_mut().enumerate() {
-        // A path in an Application starts at the repository's root, which may be anywhere in the file's path.
+        // An Application's path is relative to the repository's root. That root is unknown, so every folder in the file's path is tried.
         let mut parts = (1..file.path.len()).rev().flat_map(|end| (0..end).map(move |start| start..end));
         let destination = parts.find_map(|part| destinations.get_key_value(&file.path[part]));
         applied.extend(destination.map(|(folder, _)| folder.clone()));
-        let mut only = namespaces_by_folder
+        let mut sole_namespace = namespaces_by_folder
             .get(file.folder())
             .filter(|in_folder| in_folder.len() == 1)
             .into_iter()
             .flatten();
-        let guess = only.find(|name| !matches!(**name, "default" | "kube-system"));
+        let guess = sole_namespace.find(|name| !matches!(**name, "default" | "kube-system"));
         if !is_chosen && files_without_namespace.contains(&position) {
             let certain = destination.map(|(_, namespace)| (namespace.clone(), false));
             file.namespace = certain.or_else(|| Some(((*guess?).to_owned(), true)));
         }
     }
-    for definition in all.iter_mut().filter(|definition| definition.omits_namespace) {
+    for definition in definitions.iter_mut().filter(|definition| definition.omits_namespace) {
         files[definition.file]
             .namespace
             .as_ref()
@@ -93,13 +99,13 @@ pub(super) fn assign(files: &mut [File], all: &mut [Definition], default: &str, 
 }
 
 /// A note for the first Service or workload of each file whose namespace is a guess.
-pub(super) fn notes(files: &[File], all: &[Definition]) -> impl Iterator<Item = (usize, Finding)> {
+pub(super) fn notes(files: &[File], definitions: &[Definition]) -> impl Iterator<Item = (usize, Finding)> {
     let mut noted = HashSet::default();
-    all.iter().enumerate().filter_map(move |(position, definition)| {
+    definitions.iter().enumerate().filter_map(move |(position, definition)| {
         let (namespace, _) = files[definition.file].namespace.as_ref().filter(|(_, is_guess)| *is_guess)?;
         let note = Code::NamespaceOmitted.note(format!(
-            "It has no namespace, but the manifests alongside it are in {namespace}. It was checked in that namespace."
+            "It has no namespace, but the other manifests in its folder are in {namespace}. It was checked in that namespace."
         ));
-        (definition.omits_namespace && is_application(definition) && noted.insert(definition.file)).then_some((position, note))
+        (definition.omits_namespace && is_service_or_workload_manifest(definition) && noted.insert(definition.file)).then_some((position, note))
     })
 }

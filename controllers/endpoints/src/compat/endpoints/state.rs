@@ -21,7 +21,7 @@ use crate::report::note::Note;
 use crate::report::trigger::{Event, Trigger};
 use crate::requests::endpoints as requests;
 use crate::text::Text;
-use crate::trigger_times::{TriggerTimes, sooner};
+use crate::trigger_times::{TriggerTimes, earlier_of};
 
 const WHO: Controller = Controller::Endpoints;
 
@@ -211,14 +211,14 @@ impl State {
         }
         let Some(space) = index.namespace(namespace) else { return Step::Idle };
         let pods = || space.pods.pods_of(name).map(|p| &**p);
-        let fresh = if state.dirty.is_all() || !state.trigger.is_known() {
+        let fresh = if state.dirty.is_all() || !state.trigger.was_planned() {
             state.trigger.observe_all(service, pods())
         } else {
             let changed = state.dirty.pods().map(|pod| (pod, space.pods.pod_of(name, pod).map(|p| &**p)));
             state.trigger.observe(service, changed)
         };
         if let Some(fresh) = fresh {
-            state.pending = Some(sooner(state.pending, fresh));
+            state.pending = Some(earlier_of(state.pending, fresh));
         }
         let trigger = state.dirty.clear();
         let desired = plan::desired(service, pods(), |node| index.nodes.contains_key(node));

@@ -31,7 +31,7 @@ use crate::report::metrics::Planned;
 use crate::report::note::Note;
 use crate::report::trigger::{Event, Trigger};
 use crate::text::Text;
-use crate::trigger_times::{TriggerTimes, sooner};
+use crate::trigger_times::{TriggerTimes, earlier_of};
 
 const WHO: Controller = Controller::Slices;
 
@@ -354,13 +354,13 @@ impl ServiceState {
             self.trigger.observe_all(service, pods.pods_of(name).map(|p| &**p))
         };
         if let Some(fresh) = fresh {
-            self.pending = Some(sooner(self.pending, fresh));
+            self.pending = Some(earlier_of(self.pending, fresh));
         }
     }
 
     /// Whether a look at the changed pods will do.
     fn is_incremental(&self) -> bool {
-        !self.dirty.is_all() && self.trigger.is_known()
+        !self.dirty.is_all() && self.trigger.was_planned()
     }
 
     /// The plan: from the changed pods alone if that will do, otherwise from all pods.

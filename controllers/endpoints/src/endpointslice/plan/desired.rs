@@ -1,7 +1,7 @@
 //! Turns the pods of a Service into the endpoints that it should have.
 //!
-//! A selected pod is an endpoint if it has an address and a Node, and its phase is neither Succeeded nor Failed. The diagnostics need
-//! the same decision, so [`verdict::in_slices`] makes it. That function also sets the three conditions:
+//! A selected pod is an endpoint if it has an address and a Node, and its phase is neither Succeeded nor Failed. This rule is in
+//! [`verdict::in_slices`], because the diagnostics need it too. That function also sets the three conditions:
 //!
 //! * `serving` is the pod's Ready condition.
 //! * `terminating` is true once the pod has a deletion timestamp.
@@ -95,7 +95,7 @@ impl DesiredEndpoints {
     }
 
     /// The ports that an existing slice should have. The slice keeps its current ports, unless all of its remaining pods now have other
-    /// ports. Returns `None` if no port group has the slice's ports or any of its pods.
+    /// ports. Returns `None` if the slice is unneeded: none of its pods is still an endpoint, and no port group has its ports.
     pub(super) fn ports_for(&self, ports: &Ports, endpoints: &[Endpoint]) -> Option<&Ports> {
         let group_of = |pod: &Text| self.groups.iter().find(|group| group.index_by_pod.contains_key(pod));
         let groups_of_pods = || endpoints.iter().filter_map(Endpoint::pod).filter_map(group_of);
@@ -109,7 +109,7 @@ impl DesiredEndpoints {
 }
 
 impl PortGroup {
-    /// Takes the desired endpoint of a pod. It is returned only once, so a duplicate in another slice is removed.
+    /// Takes the desired endpoint of a pod. A second call returns `None`, so if two slices have the pod, the second slice loses it.
     pub(super) fn take(&mut self, pod: &Text) -> Option<Endpoint> {
         self.endpoints[*self.index_by_pod.get(pod)?].take()
     }

@@ -4,6 +4,13 @@
 //! each zone gets that share of the ready endpoints, from other zones if necessary. If there are too few endpoints to give each zone its
 //! minimum, all hints are withheld, and proxies use every endpoint. As in upstream, the shares are approximate, to save writes.
 //!
+//! The hints are assigned in four steps:
+//!
+//! 1. Calculate how many endpoints each zone should get.
+//! 2. Keep the valid hints of unchanged slices.
+//! 3. Hint every other ready endpoint for its own zone.
+//! 4. Move hints from zones with a surplus to zones with a deficit.
+//!
 //! The hints of `spec.trafficDistribution` depend only on an endpoint's own Node, so the module `desired` sets them.
 
 use std::collections::BTreeMap;
@@ -38,7 +45,7 @@ pub struct Withheld {
     pub detail: String,
 }
 
-/// Every cause for which hints are withheld.
+/// The possible causes of withheld hints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum WithheldCause {
     /// A ready node lacks its zone or its CPU.
@@ -106,7 +113,8 @@ fn ready_endpoints(drafts: &[Draft]) -> impl Iterator<Item = &Endpoint> {
     remaining.flat_map(|draft| draft.endpoints.iter()).filter(|endpoint| endpoint.is_ready())
 }
 
-/// How many of the ready `endpoints` a zone with this share of the CPU needs to stay within the overload threshold.
+/// Returns the smallest number of endpoints that keeps a zone within the overload threshold. `share` is the zone's share of the CPU, and
+/// `endpoints` is the number of ready endpoints in all zones.
 #[allow(clippy::cast_precision_loss, clippy::cast_possible_truncation, clippy::cast_sign_loss)] // counts of endpoints
 pub fn minimum(share: f64, endpoints: usize) -> usize {
     (share * endpoints as f64 * MINIMUM_FRACTION).ceil() as usize
@@ -143,7 +151,7 @@ fn allocations(topology: &Topology, ready: usize) -> Result<Allocations, Withhel
     Ok(shares.iter().map(|(zone, share)| (Arc::clone(zone), allocation(*share))).collect())
 }
 
-/// Describes each zone's required and actual endpoints, and the next total that would be enough.
+/// Describes how many endpoints each zone needs and has, and how far the Service would have to scale up to get hints.
 #[allow(clippy::cast_precision_loss)]
 fn zone_report(drafts: &[Draft], topology: &Topology, ready: usize) -> String {
     let Topology::Shares(shares) = topology else { return String::new() };
@@ -216,8 +224,11 @@ fn for_zone(zone: &Text) -> Arc<Hints> {
     Arc::new(Hints { zones: [Arc::clone(zone)].into_iter().collect(), ..Hints::default() })
 }
 
-/// Returns `hinted` with the slice's hints added, or `None` if the slice's hints must be assigned again. The hints are kept if the slice
-/// needs no other write, every ready endpoint is hinted only for known zones, and no zone exceeds its maximum.
+/// Returns `hinted` with the slice's hints added, or `None` if the slice's hints must be assigned again. The hints are kept if:
+///
+/// * the slice needs no other write,
+/// * every ready endpoint is hinted only for zones in `allocations`, and
+/// * no zone exceeds its maximum.
 fn counts_if_hints_are_kept(
     draft: &Draft,
     hinted: &CountByZone,

@@ -1,4 +1,6 @@
 //! Plans the slices that are left over when a Service loses its selector or becomes an ExternalName.
+//!
+//! The "mirror" is the set of slices that the mirroring controller generates from the Endpoints object of a Service without a selector.
 
 use std::sync::Arc;
 
@@ -12,7 +14,7 @@ use crate::requests::slices::SliceWrite;
 /// Removes the pods that are not in the `mirror` of the Service's Endpoints object, and deletes the slices that become empty.
 ///
 /// The mirrored pods stay in their old slices, as they do with upstream's controller. If they were removed, readers would see them move
-/// from one slice to another. Slices that the Service does not own were created by a user, and are not changed.
+/// from one slice to another. If the Service does not own a slice, a user created that slice, and it is left unchanged.
 #[must_use]
 pub fn without_selector(service: &Service, slices: &[Arc<Slice>], mirror: &[Arc<Slice>]) -> SlicePlan {
     if slices.is_empty() {

@@ -36,8 +36,8 @@ pub struct SlicePlan {
     pub writes: Vec<SliceWrite>,
     /// The number of endpoints that are added to a slice.
     pub added: usize,
-    /// The number of endpoints that are removed from a slice. As in upstream, the endpoints of a slice that is deleted as unowned or
-    /// unneeded do not count.
+    /// The number of endpoints that are removed from a slice. If a whole slice is deleted because it is unneeded or the Service does not
+    /// own it, its endpoints are not counted, as in upstream.
     pub removed: usize,
     /// The number of endpoints that are updated in place. A change of hints alone does not count.
     pub changed: usize,
@@ -53,8 +53,8 @@ pub struct SlicePlan {
 
 /// Plans the slices of a Service that has a selector.
 ///
-/// Returns `None` if an incremental plan would create or delete a slice. The caller then needs a full plan, because it depends on all pods
-/// whether an empty placeholder slice is needed and whether a slice can be reused.
+/// Returns `None` if an incremental plan would create or delete a slice. The caller then needs a full plan, because only a plan of all pods
+/// can decide whether an empty placeholder slice is needed and whether a slice can be reused.
 #[must_use]
 pub fn plan(inputs: &Inputs<'_>, scope: &Scope<'_>) -> Option<SlicePlan> {
     let mut plan = SlicePlan::default();
@@ -81,10 +81,10 @@ pub fn plan(inputs: &Inputs<'_>, scope: &Scope<'_>) -> Option<SlicePlan> {
     Some(plan)
 }
 
-/// Whether there is an empty slice other than a placeholder that is the only slice of its IP family.
+/// Whether any slice is empty. A placeholder, which has no ports and is the only slice of its IP family, does not count.
 ///
-/// Such a slice is kept for pods that have its ports but are not endpoints, for example because their Node is missing. Only a full plan can
-/// detect that the last of those pods is gone.
+/// A selected pod may be left out of the slices, for example because its Node is missing. An empty slice with that pod's ports is then
+/// kept. Only a full plan can detect that the last such pod is gone.
 pub(crate) fn has_extra_empty_slice(slices: &[Arc<Slice>]) -> bool {
     let is_sole_placeholder = |slice: &Slice| {
         slice.ports.is_empty() && slices.iter().filter(|other| other.family == slice.family).count() == 1

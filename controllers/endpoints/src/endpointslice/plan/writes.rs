@@ -34,7 +34,7 @@ pub(super) fn from_drafts(inputs: &Inputs<'_>, family: AddressType, drafts: Vec<
             writes.push(SliceWrite::Delete(old));
         }
     }
-    // A create would replace the slices that the garbage collector is deleting.
+    // No slice is created for a Service that is being deleted, because it would replace a slice that the garbage collector is deleting.
     if !service.deleting {
         writes.extend(to_create.into_iter().map(SliceWrite::Create));
     }
@@ -71,7 +71,8 @@ fn new_slice(inputs: &Inputs<'_>, family: AddressType, draft: Draft) -> Slice {
     }
 }
 
-/// Stores `new` in the object `old`. The annotations, owners and finalizers that other clients added are kept.
+/// Returns the update that overwrites `old` with the content of `new`. It keeps any annotations, owners and finalizers that other clients
+/// have added.
 fn reuse(inputs: &Inputs<'_>, old: Arc<Slice>, new: Slice) -> SliceWrite {
     let other_owners = old.owners.iter().filter(|owner| owner.uid != inputs.service.uid);
     let new = Slice {

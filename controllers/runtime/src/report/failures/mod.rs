@@ -1,7 +1,12 @@
 //! Decides which failures are logged. This module does no I/O.
 //!
-//! Failures with the same cause are one incident. Its start and its end are logged, and so is a reminder while it lasts. The
-//! metrics count every failure.
+//! Failures with the same cause form one incident. The start and the end of an incident are logged, and so is a periodic reminder while it
+//! lasts. The metrics count every failure.
+//!
+//! A subject is an operation that can fail, such as a watch or the reconcile of one object. One incident can affect many subjects.
+//!
+//! Causes are classified by these methods: `is_silence` (the server did not respond), `is_answer` (the server responded) and `is_usual`
+//! (a routine failure).
 
 use std::time::Duration;
 
@@ -18,8 +23,8 @@ use crate::text::Text;
 const REMINDER_INTERVAL: Duration = Duration::from_mins(5);
 /// The Event for a lasting incident is emitted again after this time. An API server keeps an Event for an hour.
 const EVENT_INTERVAL: Duration = Duration::from_mins(30);
-/// A failure within this time after the end of an incident continues that incident. This avoids a log line for every failure if a server is
-/// intermittently busy, or if one of several servers does not respond.
+/// For this long after an incident ends, a new failure with the same cause reopens it. This avoids a log line for every failure if a server
+/// is intermittently busy, or if one of several servers does not respond.
 const RECURRENCE_WINDOW: Duration = Duration::from_mins(1);
 /// An incident that recurs within `RECURRENCE_WINDOW` is logged again if the recurrence lasts this long.
 const MIN_RECURRENCE: Duration = Duration::from_secs(10);
@@ -29,7 +34,7 @@ const MIN_RECURRENCE: Duration = Duration::from_secs(10);
 pub enum Subject {
     /// The watch of a kind.
     Watch(ObjectKind),
-    /// One of the ledger's own watches.
+    /// A watch of the ledger, which tracks the allocated cluster IPs and node ports.
     LedgerWatch(ObjectKind),
     /// The election, by the name of its lease.
     Lease(Text),
@@ -39,7 +44,7 @@ pub enum Subject {
     Events,
 }
 
-/// A [`Subject`], extended to the controllers and kinds that have no variant in the public enums of earlier releases.
+/// The internal form of a [`Subject`]. Unlike `Subject`, whose public API is fixed, it can name any controller and any resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Origin {
     /// The watch of a resource, and the controllers that read it.
@@ -63,11 +68,11 @@ impl From<&Subject> for Origin {
 
 /// How to log one failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Line {
+pub(crate) enum LogAction {
     /// An incident begins.
-    Begins,
-    /// The incident is already known, so the failure is logged only at the debug level.
-    Quiet,
+    Start,
+    /// The incident has already been logged or is not worth logging yet, so the failure is logged only at the debug level.
+    DebugOnly,
     /// The incident continues, and a reminder is due.
     Reminder(Span),
 }
@@ -99,12 +104,12 @@ pub(crate) struct EndedIncident {
 /// What to log after the failures of one attempt.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct FailureReport {
-    /// The incidents that these failures end. For example, a server that rejects a request is reachable.
+    /// The incidents that have ended as a result of these failures. For example, a rejection ends an outage, because it shows that the
+    /// server is reachable.
     pub ended: Vec<EndedIncident>,
     /// How to log each failure, in the order of the failures.
-    pub lines: Vec<Line>,
-    /// Whether the subject needs an Event, because the incident has only now affected the subject, or because the subject's last Event is
-    /// old.
+    pub log_actions: Vec<LogAction>,
+    /// Whether the subject needs an Event. An Event is due when an incident first affects the subject, and again every `EVENT_INTERVAL`.
     pub needs_event: bool,
 }
 
@@ -124,7 +129,7 @@ struct Incident {
     is_start_logged: bool,
     /// When the incident ended, or `None` while it lasts.
     ended_at: Option<Instant>,
-    /// The affected subjects, and the time of each one's last Event.
+    /// Maps each affected subject to the time of its last Event.
     affected: HashMap<Origin, Instant>,
     max_affected: usize,
     /// Whether a request of an affected subject has succeeded.
@@ -176,28 +181,29 @@ impl Incident {
         !has_recent_event
     }
 
-    fn next_line(&mut self, cause: &Cause, now: Instant) -> Line {
-        let begins = match self.logged {
-            None => self.failed_rounds >= cause.worth_telling(),
+    fn next_log_action(&mut self, cause: &Cause, now: Instant) -> LogAction {
+        let min_failures_to_log = cause.worth_telling();
+        let should_log_start = match self.logged {
+            None => self.failed_rounds >= min_failures_to_log,
             Some(_) => !self.is_start_logged && now.duration_since(self.since) >= MIN_RECURRENCE,
         };
-        if begins {
+        if should_log_start {
             (self.logged, self.is_start_logged) = (Some(now), true);
-            return Line::Begins;
+            return LogAction::Start;
         }
         if self.logged.is_none_or(|logged| now.duration_since(logged) < REMINDER_INTERVAL) {
-            return Line::Quiet;
+            return LogAction::DebugOnly;
         }
         self.logged = Some(now);
-        Line::Reminder(Span {
+        LogAction::Reminder(Span {
             lasted: now.duration_since(self.first),
             tries: self.total,
             affected: self.affected.len(),
         })
     }
 
-    /// Ends the incident. If the end has to be logged, returns the incident's extent and whether a request succeeded. The end of a routine
-    /// failure is not logged if the failure was brief.
+    /// Ends the incident. If the end has to be logged, returns the incident's extent and whether a request succeeded. The end of a brief
+    /// incident with a routine cause is not logged.
     fn end(&mut self, cause: &Cause, now: Instant) -> Option<(Span, bool)> {
         self.ended_at = Some(now);
         self.affected.clear();
@@ -220,7 +226,7 @@ pub(crate) struct Failures {
     /// the same message.
     rejections: HashMap<Cause, Instant>,
     #[cfg(test)]
-    visited: usize,
+    scanned_incidents: usize,
 }
 
 impl Failures {
@@ -231,7 +237,8 @@ impl Failures {
             if causes.iter().any(Cause::is_answer) {
                 report.ended = self.record_response(now);
             }
-            // A response with another cause ends the subject's earlier incidents. A request that got no response does not end them.
+            // If the server now returns a different error, the subject's earlier incidents are over. A request without a response says
+            // nothing about those incidents, so they stay open.
             let is_superseded = |cause: &Cause, incident: &mut Incident| {
                 !causes.contains(cause) && incident.remove_subject(subject)
             };
@@ -252,22 +259,27 @@ impl Failures {
             incident.tries += 1;
             incident.total += 1;
             if causes[..i].contains(cause) {
-                report.lines.push(Line::Quiet);
+                report.log_actions.push(LogAction::DebugOnly);
                 continue;
             }
             incident.failed_rounds += 1;
             report.needs_event |= incident.claim_event(subject, now);
             let is_recent = |logged: &Instant| now.duration_since(*logged) < REMINDER_INTERVAL;
             let is_repeat = self.rejections.get(cause).is_some_and(is_recent);
-            let is_premature = is_starting && matches!(cause, Cause::Denied(_));
-            let line = if is_repeat || is_premature { Line::Quiet } else { incident.next_line(cause, now) };
-            if line != Line::Quiet && matches!(cause, Cause::Rejected(_)) {
+            // An API server that has just restarted denies every request for a moment.
+            let is_denied_at_startup = is_starting && matches!(cause, Cause::Denied(_));
+            let action = if is_repeat || is_denied_at_startup {
+                LogAction::DebugOnly
+            } else {
+                incident.next_log_action(cause, now)
+            };
+            if action != LogAction::DebugOnly && matches!(cause, Cause::Rejected(_)) {
                 if self.rejections.len() == self.rejections.capacity() {
                     self.rejections.retain(|_, logged| is_recent(logged));
                 }
                 self.rejections.insert(cause.clone(), now);
             }
-            report.lines.push(line);
+            report.log_actions.push(action);
         }
         report
     }
@@ -294,7 +306,7 @@ impl Failures {
     /// Records that a subject has no more requests to send.
     #[must_use = "the end of an incident has to be logged"]
     pub(crate) fn record_idle(&mut self, subject: &Origin, now: Instant) -> Vec<EndedIncident> {
-        // An outage continues, even if this subject no longer notices it.
+        // An outage does not end when its last subject stops sending requests. Only a response ends it.
         self.end(Some(subject), now, |cause, incident| {
             incident.remove_subject(subject) && !cause.is_silence()
         })
@@ -313,7 +325,7 @@ impl Failures {
         let per_subject = subject.and_then(|subject| self.per_subject.get_mut(subject));
         #[cfg(test)]
         {
-            self.visited +=
+            self.scanned_incidents +=
                 self.shared.len() + per_subject.as_ref().map_or(0, |per_subject| per_subject.len());
         }
         let mut is_retained = |cause: &Cause, incident: &mut Incident| {

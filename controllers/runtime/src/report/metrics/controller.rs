@@ -6,12 +6,12 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-use super::labels::{HintingLabels, OperationLabel, ResultLabel, Word};
+use super::labels::{HintingLabels, OperationLabel, ResultLabel, StaticValue};
 use super::{Planned, SyncResult};
 use crate::api::Verb;
 use crate::controller::{Controller, ControllerId};
 
-/// A histogram of endpoints per sync, with the buckets 2, 4, 8 and so on.
+/// A histogram of endpoints per reconcile (a "sync" in metric names), with the buckets 2, 4, 8 and so on.
 fn count_histogram() -> Histogram {
     Histogram::new(exponential_buckets(2.0, 2.0, 15))
 }
@@ -35,7 +35,7 @@ pub(super) struct ControllerMetrics {
     specific: Option<SpecificMetrics>,
 }
 
-/// The metrics of both controllers that write slices.
+/// The metrics that both the EndpointSlice controller and the mirroring controller have.
 #[derive(Clone, Debug)]
 struct EndpointChanges {
     added: Histogram,
@@ -68,8 +68,8 @@ impl ControllerMetrics {
             changed.clone(),
         );
         let endpoint_changes = Some(EndpointChanges::register(registry));
-        let rest = Self::register(registry, "sync_duration_seconds");
-        Self { endpoint_changes, specific: Some(SpecificMetrics::Slices(changed)), ..rest }
+        let common = Self::register(registry, "sync_duration_seconds");
+        Self { endpoint_changes, specific: Some(SpecificMetrics::Slices(changed)), ..common }
     }
 
     fn mirrors(registry: &mut Registry) -> Self {
@@ -81,11 +81,11 @@ impl ControllerMetrics {
             skipped.clone(),
         );
         let endpoint_changes = Some(EndpointChanges::register(registry));
-        let rest = Self::register(registry, "endpoints_sync_duration");
-        Self { endpoint_changes, specific: Some(SpecificMetrics::Mirroring { updated, skipped }), ..rest }
+        let common = Self::register(registry, "endpoints_sync_duration");
+        Self { endpoint_changes, specific: Some(SpecificMetrics::Mirroring { updated, skipped }), ..common }
     }
 
-    fn register(registry: &mut Registry, duration: &str) -> Self {
+    fn register(registry: &mut Registry, duration_name: &str) -> Self {
         let new = Self {
             changes: Family::default(),
             syncs: Family::default(),
@@ -96,7 +96,7 @@ impl ControllerMetrics {
         registry.register("changes", "Writes that succeeded", new.changes.clone());
         registry.register("syncs", "Reconciles, by result", new.syncs.clone());
         registry.register(
-            duration,
+            duration_name,
             "Duration of a reconcile, including its writes, in seconds",
             new.duration.clone(),
         );
@@ -106,24 +106,24 @@ impl ControllerMetrics {
     /// Creates the counters at zero, so that the first failure or write shows up as an increase in Prometheus.
     pub(super) fn export_zeros(&self) {
         for result in [SyncResult::Success, SyncResult::Error, SyncResult::Stale] {
-            drop(self.syncs.get_or_create(&ResultLabel { result: Word(result.name()) }));
+            drop(self.syncs.get_or_create(&ResultLabel { result: StaticValue(result.name()) }));
         }
         for verb in [Verb::Create, Verb::Update, Verb::Merge, Verb::Delete] {
-            drop(self.changes.get_or_create(&OperationLabel { operation: Word(verb.name()) }));
+            drop(self.changes.get_or_create(&OperationLabel { operation: StaticValue(verb.name()) }));
         }
     }
 
-    pub(super) fn synced(&self, result: SyncResult, seconds: f64) {
-        self.syncs.get_or_create(&ResultLabel { result: Word(result.name()) }).inc();
+    pub(super) fn record_sync(&self, result: SyncResult, seconds: f64) {
+        self.syncs.get_or_create(&ResultLabel { result: StaticValue(result.name()) }).inc();
         self.duration.observe(seconds);
     }
 
-    pub(super) fn wrote(&self, verb: Verb) {
-        self.changes.get_or_create(&OperationLabel { operation: Word(verb.name()) }).inc();
+    pub(super) fn count_write(&self, verb: Verb) {
+        self.changes.get_or_create(&OperationLabel { operation: StaticValue(verb.name()) }).inc();
     }
 
-    #[allow(clippy::cast_precision_loss)] // counts of endpoints
-    pub(super) fn planned(&self, planned: &Planned, writes: usize) {
+    #[allow(clippy::cast_precision_loss)] // endpoint counts are far below 2^52
+    pub(super) fn record_plan(&self, planned: &Planned, writes: usize) {
         if let Some(endpoint_changes) = &self.endpoint_changes {
             endpoint_changes.added.observe(planned.added as f64);
             endpoint_changes.removed.observe(planned.removed as f64);

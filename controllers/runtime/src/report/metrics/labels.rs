@@ -1,4 +1,4 @@
-//! The labels of the series, and their values.
+//! The label sets of the controllers' Prometheus metrics.
 
 use std::fmt;
 
@@ -9,9 +9,9 @@ use crate::controller::{Controller, ControllerId};
 
 /// A label value from a fixed list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Word(pub(super) &'static str);
+pub(super) struct StaticValue(pub(super) &'static str);
 
-impl EncodeLabelValue for Word {
+impl EncodeLabelValue for StaticValue {
     fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
         EncodeLabelValue::encode(&self.0, encoder)
     }
@@ -19,39 +19,39 @@ impl EncodeLabelValue for Word {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct OperationLabel {
-    pub(super) operation: Word,
+    pub(super) operation: StaticValue,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct ReasonLabel {
-    pub(super) reason: Word,
+    pub(super) reason: StaticValue,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct ResultLabel {
-    pub(super) result: Word,
+    pub(super) result: StaticValue,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct TrafficLabel {
-    pub(super) traffic_distribution: Word,
+    pub(super) traffic_distribution: StaticValue,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct WatchLabel {
-    pub(super) kind: Word,
+    pub(super) kind: StaticValue,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct QueueLabel {
-    name: Word,
+    name: StaticValue,
 }
 
 impl QueueLabel {
     /// Labels a controller's queue with the name that upstream uses for the same queue.
     pub(super) fn of(controller: impl Into<ControllerId>) -> Self {
         Self {
-            name: Word(match controller.into() {
+            name: StaticValue(match controller.into() {
                 ControllerId::Original(Controller::Slices) => "endpoint_slice",
                 ControllerId::Original(Controller::Endpoints) => "endpoint",
                 ControllerId::Original(Controller::Mirrors) => "endpoint_slice_mirroring",
@@ -70,8 +70,8 @@ pub(super) struct LeaseLabel {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct HintingLabels {
-    topology: Word,
-    traffic_distribution: Word,
+    topology: StaticValue,
+    traffic_distribution: StaticValue,
 }
 
 impl HintingLabels {
@@ -81,6 +81,6 @@ impl HintingLabels {
             Hinting::Field(traffic) => ("Disabled", traffic.name()),
             Hinting::Off => ("Disabled", ""),
         };
-        Self { topology: Word(topology), traffic_distribution: Word(traffic) }
+        Self { topology: StaticValue(topology), traffic_distribution: StaticValue(traffic) }
     }
 }

@@ -1,4 +1,4 @@
-//! The controllers' metrics, under upstream's names where upstream has the same metric.
+//! The controllers' metrics. A metric that also exists upstream has upstream's name.
 //!
 //! Counters are updated as things happen. Sizes are read from the caches at each scrape.
 
@@ -33,7 +33,7 @@ pub use service_client::metrics::{CONTENT_TYPE, RequestMetrics, exposition};
 pub(crate) use watches::LastLogged;
 pub use watches::WatchMetrics;
 
-/// The caches and queues that a scrape reads.
+/// Gives the metrics access to the caches and queues, which are read at each scrape.
 pub trait Measured: Send + Sync {
     /// The current sizes of the caches.
     fn sizes(&self) -> Sizes;
@@ -50,7 +50,7 @@ pub enum SyncResult {
     Success,
     /// A request failed, and the reconcile is retried.
     Error,
-    /// It was postponed.
+    /// It was postponed, for example because a cache was stale.
     Stale,
 }
 
@@ -64,7 +64,7 @@ impl SyncResult {
     }
 }
 
-/// The numbers of endpoints that a plan changes.
+/// Counts the endpoint changes in a plan, which is the set of writes that a reconcile has decided to send.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Planned {
     /// Endpoints that are added to a slice.
@@ -143,7 +143,7 @@ impl Metrics {
 
     /// Exports whether this process holds a Lease.
     pub fn elect(&self, lease: &str, leadership: Leadership) {
-        self.0.source.elect(lease, leadership);
+        self.0.source.attach_lease(lease, leadership);
     }
 
     /// The metrics of requests to the API server.
@@ -162,7 +162,7 @@ impl Metrics {
         &self.0.controllers[&controller.into()]
     }
 
-    /// Exports the depth of a work queue and the number of keys added to it, for as long as `read` returns these numbers.
+    /// Exports the depth of a work queue and the number of keys added to it. The export stops when `read` returns `None`.
     pub(crate) fn attach_queue(&self, controller: ControllerId, read: ReadQueue) {
         self.of(controller).export_zeros();
         self.0.queues.add(controller);
@@ -181,14 +181,14 @@ impl Metrics {
 
     /// Counts a reconcile that failed and will be retried.
     pub fn retried(&self, controller: Controller) {
-        self.0.queues.retried(controller.into());
+        self.0.queues.count_retry(controller.into());
     }
 
     /// Counts a reconcile in which a request failed. `is_rejected` is whether the API server rejected that request.
     pub(crate) fn reconcile_failed(&self, controller: ControllerId, is_rejected: bool) {
-        self.0.queues.retried(controller);
+        self.0.queues.count_retry(controller);
         if is_rejected {
-            self.0.queues.rejected(controller);
+            self.0.queues.count_rejection(controller);
         }
     }
 
@@ -198,23 +198,24 @@ impl Metrics {
     }
 
     pub(crate) fn reconcile_ended(&self, controller: ControllerId, result: SyncResult, seconds: f64) {
-        self.of(controller).synced(result, seconds);
+        self.of(controller).record_sync(result, seconds);
     }
 
     /// Records the endpoint changes of a plan, and the number of writes that it took.
     pub fn planned(&self, controller: Controller, planned: &Planned, writes: usize) {
-        self.of(controller).planned(planned, writes);
+        self.of(controller).record_plan(planned, writes);
     }
 
     /// Records how many slice writes were needed for this number of endpoint changes.
-    #[allow(clippy::cast_precision_loss)] // counts of endpoints
+    #[allow(clippy::cast_precision_loss)] // endpoint counts are far below 2^52
     pub fn wrote_for(&self, changes: usize, writes: usize) {
         if changes > 0 {
             self.0.writes_per_change.observe(writes as f64 / changes as f64);
         }
     }
 
-    /// Records how long endpoint changes took to be stored: since the first event, and since the change of a pod if a pod changed.
+    /// Records how long endpoint changes took to be stored. `since_event` counts from the first watch event. `since_change` counts from the
+    /// pod's own timestamp of the change, if a pod changed.
     pub fn in_slices(&self, since_event: Duration, since_change: Option<Duration>) {
         self.0.latency.observe(since_event, since_change);
     }
@@ -225,11 +226,11 @@ impl Metrics {
     }
 
     pub(crate) fn write_stored(&self, controller: ControllerId, verb: Verb) {
-        self.of(controller).wrote(verb);
+        self.of(controller).count_write(verb);
     }
 
-    /// Counts a reconcile that restored objects that another client keeps changing.
+    /// Counts a reconcile that had to repair objects again, because another client keeps changing them.
     pub fn repaired_again(&self, controller: ControllerId) {
-        self.0.queues.repaired_again(controller);
+        self.0.queues.count_repeated_repair(controller);
     }
 }

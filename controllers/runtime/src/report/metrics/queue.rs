@@ -110,15 +110,15 @@ impl QueueMetrics {
         self.running.lock().entry(controller).or_default();
     }
 
-    pub(super) fn repaired_again(&self, controller: ControllerId) {
+    pub(super) fn count_repeated_repair(&self, controller: ControllerId) {
         self.repairs.get_or_create(&QueueLabel::of(controller)).inc();
     }
 
-    pub(super) fn retried(&self, controller: ControllerId) {
+    pub(super) fn count_retry(&self, controller: ControllerId) {
         self.retries.get_or_create(&QueueLabel::of(controller)).inc();
     }
 
-    pub(super) fn rejected(&self, controller: ControllerId) {
+    pub(super) fn count_rejection(&self, controller: ControllerId) {
         self.rejections.get_or_create(&QueueLabel::of(controller)).inc();
     }
 
@@ -129,10 +129,10 @@ impl QueueMetrics {
         }
         let running = Arc::clone(self.running.lock().entry(controller).or_default());
         let number = {
-            let mut all = running.lock();
-            all.next += 1;
-            let number = all.next;
-            all.begun.insert(number, Instant::now());
+            let mut state = running.lock();
+            state.next += 1;
+            let number = state.next;
+            state.begun.insert(number, Instant::now());
             number
         };
         Working { running, number, work_duration: self.work_duration.clone(), label }
@@ -147,7 +147,7 @@ impl Collector for QueueMetrics {
             let times: Vec<f64> =
                 running.lock().begun.values().map(|begun| begun.elapsed().as_secs_f64()).collect();
             let label = QueueLabel::of(controller);
-            unfinished.get_or_create(&label).set(times.iter().fold(0.0, |all, time| all + time));
+            unfinished.get_or_create(&label).set(times.iter().fold(0.0, |sum, time| sum + time));
             longest.get_or_create(&label).set(times.into_iter().fold(0.0, f64::max));
         }
         let help = "Total age of running reconciles in seconds";

@@ -12,7 +12,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 
 use super::Measured;
-use super::labels::{LeaseLabel, QueueLabel, ReasonLabel, TrafficLabel, Word};
+use super::labels::{LeaseLabel, QueueLabel, ReasonLabel, StaticValue, TrafficLabel};
 use crate::cache::Traffic;
 use crate::controller::{Controller, ControllerId};
 use crate::index::oddities::Oddities;
@@ -23,7 +23,7 @@ use crate::verdict::LeftOut;
 /// Returns the depth of a work queue and how many keys were added to it, or `None` if the queue has been dropped.
 pub(crate) type ReadQueue = Box<dyn Fn() -> Option<(usize, u64)> + Send>;
 
-/// The caches, queues and Lease that each scrape reads.
+/// Reads the caches, the queues and the state of the leader election at each scrape.
 #[derive(Clone, Default)]
 pub(super) struct Source {
     measured: Arc<OnceLock<Weak<dyn Measured>>>,
@@ -46,7 +46,7 @@ impl Source {
         self.queues.lock().insert(controller, read);
     }
 
-    pub(super) fn elect(&self, lease: &str, leadership: Leadership) {
+    pub(super) fn attach_lease(&self, lease: &str, leadership: Leadership) {
         let _ = self.lease.set((lease.to_owned(), leadership));
     }
 }
@@ -79,7 +79,7 @@ impl Collector for Source {
     }
 }
 
-#[allow(clippy::cast_possible_wrap)] // sizes of caches
+#[allow(clippy::cast_possible_wrap)] // cache sizes are far below `i64::MAX`
 fn encode_gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: usize) -> fmt::Result {
     let gauge = ConstGauge::new(value as i64);
     gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)
@@ -96,7 +96,7 @@ fn encode_slices(encoder: &mut DescriptorEncoder<'_>, prefix: &str, slices: Slic
     Ok(())
 }
 
-#[allow(clippy::cast_possible_wrap)] // sizes of caches
+#[allow(clippy::cast_possible_wrap)] // cache sizes are far below `i64::MAX`
 fn encode_caches(encoder: &mut DescriptorEncoder<'_>, sizes: &Sizes) -> fmt::Result {
     for (name, help, value) in [
         ("service_controller_cache_pods", "Pods in the cache", sizes.pods),
@@ -108,7 +108,7 @@ fn encode_caches(encoder: &mut DescriptorEncoder<'_>, sizes: &Sizes) -> fmt::Res
     }
     let by_traffic: Family<TrafficLabel, Gauge> = Family::default();
     for (traffic, services) in Traffic::ALL.into_iter().zip(sizes.by_traffic) {
-        let label = TrafficLabel { traffic_distribution: Word(traffic.name()) };
+        let label = TrafficLabel { traffic_distribution: StaticValue(traffic.name()) };
         by_traffic.get_or_create(&label).set(services as i64);
     }
     by_traffic.encode(encoder.encode_descriptor(
@@ -119,11 +119,11 @@ fn encode_caches(encoder: &mut DescriptorEncoder<'_>, sizes: &Sizes) -> fmt::Res
     )?)
 }
 
-#[allow(clippy::cast_possible_wrap)] // sizes of caches
+#[allow(clippy::cast_possible_wrap)] // cache sizes are far below `i64::MAX`
 fn encode_oddities(encoder: &mut DescriptorEncoder<'_>, found: &Oddities) -> fmt::Result {
     let by_reason: Family<ReasonLabel, Gauge> = Family::default();
     for (reason, pods) in LeftOut::OF_SLICES.into_iter().zip(found.left_out) {
-        by_reason.get_or_create(&ReasonLabel { reason: Word(reason.name()) }).set(pods as i64);
+        by_reason.get_or_create(&ReasonLabel { reason: StaticValue(reason.name()) }).set(pods as i64);
     }
     by_reason.encode(encoder.encode_descriptor(
         "service_controller_pods_left_out",
@@ -139,7 +139,7 @@ fn encode_oddities(encoder: &mut DescriptorEncoder<'_>, found: &Oddities) -> fmt
     )
 }
 
-#[allow(clippy::cast_possible_wrap)] // sizes of queues
+#[allow(clippy::cast_possible_wrap)] // queue depths are far below `i64::MAX`
 fn encode_queues(
     encoder: &mut DescriptorEncoder<'_>,
     depths: BTreeMap<ControllerId, (usize, u64)>,

@@ -1,4 +1,4 @@
-//! The state of the watches, by kind: lists, errors, restores and lag.
+//! The metrics of the watches, by kind. They count lists, errors, restores of the API server from a backup, and lagging caches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,20 +10,20 @@ use prometheus_client::registry::Registry;
 use service_client::watch::health::WatchHealth;
 use tokio::time::Instant;
 
-use super::labels::{WatchLabel, Word};
+use super::labels::{StaticValue, WatchLabel};
 use crate::objects::ObjectKind;
 
-/// Each watch notices a restore of the API server separately. Detections within this time count as the same restore.
+/// If the API server is restored from a backup, each watch detects that separately. Detections within this time count as the same restore.
 const SAME_RESTORE: Duration = Duration::from_mins(1);
 /// How often a warning is logged while a cache keeps lagging behind the API server.
 const LAG_REMINDER: Duration = Duration::from_mins(5);
 
-/// When a line was last logged.
+/// Rate-limits a log message by remembering when it was last logged.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LastLogged(Arc<Mutex<Option<Instant>>>);
 
 impl LastLogged {
-    /// Whether the line is due. If so, it counts as logged now.
+    /// Whether the message is due, because it was not logged within the last `interval`. A due message is recorded as logged now.
     pub(crate) fn is_due(&self, interval: Duration) -> bool {
         let mut last = self.0.lock();
         let is_due = last.is_none_or(|last| last.elapsed() >= interval);
@@ -82,7 +82,7 @@ impl WatchMetrics {
     /// Creates the series of a watch at zero, so that the first occurrence of a fault shows up as an increase in Prometheus.
     pub(crate) fn add(&self, resource: &'static str) {
         for family in [&self.lists, &self.errors, &self.unreadable, &self.restores, &self.lags] {
-            drop(family.get_or_create(&WatchLabel { kind: Word(resource) }));
+            drop(family.get_or_create(&WatchLabel { kind: StaticValue(resource) }));
         }
     }
 
@@ -92,7 +92,7 @@ impl WatchMetrics {
     }
 
     pub(crate) fn count_list(&self, resource: &'static str) {
-        self.lists.get_or_create(&WatchLabel { kind: Word(resource) }).inc();
+        self.lists.get_or_create(&WatchLabel { kind: StaticValue(resource) }).inc();
     }
 
     /// Counts a failure of the watch of this kind.
@@ -101,12 +101,12 @@ impl WatchMetrics {
     }
 
     pub(crate) fn count_error(&self, resource: &'static str) {
-        self.errors.get_or_create(&WatchLabel { kind: Word(resource) }).inc();
+        self.errors.get_or_create(&WatchLabel { kind: StaticValue(resource) }).inc();
     }
 
-    /// Records that a list showed that the API server was restored from a backup. Logs one line for all kinds.
+    /// Records that the API server was restored from a backup, as detected by a list of `kind`. A restore is logged once for all kinds.
     pub fn restored(&self, kind: ObjectKind) {
-        self.restores.get_or_create(&WatchLabel { kind: Word(kind.resource()) }).inc();
+        self.restores.get_or_create(&WatchLabel { kind: StaticValue(kind.resource()) }).inc();
         if self.restore_logged.is_due(SAME_RESTORE) {
             tracing::warn!(
                 watch = kind.resource(),
@@ -115,11 +115,10 @@ impl WatchMetrics {
         }
     }
 
-    /// Counts a reconcile that was postponed because the cache of a kind awaits a relist. If `lasts` is true, the lag has persisted and is
-    /// also logged.
-    pub fn lagged(&self, kind: ObjectKind, lasts: bool) {
-        self.lags.get_or_create(&WatchLabel { kind: Word(kind.resource()) }).inc();
-        if lasts && self.lag_logged.is_due(LAG_REMINDER) {
+    /// Counts a reconcile that was postponed because the cache of a kind awaits a relist. A persistent lag is also logged.
+    pub fn lagged(&self, kind: ObjectKind, is_persistent: bool) {
+        self.lags.get_or_create(&WatchLabel { kind: StaticValue(kind.resource()) }).inc();
+        if is_persistent && self.lag_logged.is_due(LAG_REMINDER) {
             tracing::warn!(
                 watch = kind.resource(),
                 "changes are waiting for a relist; the affected Services keep their endpoints until it is complete"
@@ -133,6 +132,6 @@ impl WatchMetrics {
     }
 
     pub(crate) fn count_undecodable(&self, resource: &'static str) {
-        self.unreadable.get_or_create(&WatchLabel { kind: Word(resource) }).inc();
+        self.unreadable.get_or_create(&WatchLabel { kind: StaticValue(resource) }).inc();
     }
 }

@@ -17,25 +17,26 @@ pub struct ConfigMap;
 
 impl Strategy for ConfigMap {
     fn validate_create(&self, obj: &Value) -> FieldErrors {
-        let mut faults = meta::faults(obj, Naming::SUBDOMAIN);
-        faults.extend(data_faults(obj));
-        faults
+        let mut field_errors = meta::create_errors(obj, Naming::SUBDOMAIN);
+        field_errors.extend(data_errors(obj));
+        field_errors
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _sub: Subresource) -> FieldErrors {
-        let mut faults = meta::update_faults(new, old);
+        let mut field_errors = meta::update_errors(new, old);
         if is_immutable(old) {
             if !is_immutable(new) {
-                faults.push(errors::forbidden("immutable", "field is immutable when `immutable` is set"));
+                field_errors
+                    .push(errors::forbidden("immutable", "field is immutable when `immutable` is set"));
             }
             for field in ["data", "binaryData"] {
                 if entries(new, field) != entries(old, field) {
-                    faults.push(errors::forbidden(field, "field is immutable when `immutable` is set"));
+                    field_errors.push(errors::forbidden(field, "field is immutable when `immutable` is set"));
                 }
             }
         }
-        faults.extend(data_faults(new));
-        faults
+        field_errors.extend(data_errors(new));
+        field_errors
     }
 }
 
@@ -47,28 +48,29 @@ fn entries<'a>(obj: &'a Value, field: &str) -> Option<&'a Map<String, Value>> {
     obj.get(field).and_then(Value::as_object).filter(|entries| !entries.is_empty())
 }
 
-fn data_faults(obj: &Value) -> FieldErrors {
-    let mut faults = FieldErrors::new();
+fn data_errors(obj: &Value) -> FieldErrors {
+    let mut field_errors = FieldErrors::new();
     let binary = entries(obj, "binaryData");
     let mut size = 0;
     for field in ["data", "binaryData"] {
         let path = Path::root(field);
         for (key, value) in entries(obj, field).into_iter().flatten() {
             let path = path.key(key);
-            faults
-                .extend(config_map_key(key).into_iter().map(|why| errors::invalid(&path, key.as_str(), why)));
+            field_errors.extend(
+                config_map_key(key).into_iter().map(|detail| errors::invalid(&path, key.as_str(), detail)),
+            );
             if field == "data" && binary.is_some_and(|binary| binary.contains_key(key)) {
-                let why = "duplicate of key present in binaryData";
-                faults.push(errors::invalid(&path, key.as_str(), why));
+                let detail = "duplicate of key present in binaryData";
+                field_errors.push(errors::invalid(&path, key.as_str(), detail));
             }
             let length = value.as_str().map_or(0, str::len);
             size += if field == "data" { length } else { length / 4 * 3 };
         }
     }
     if size > MAX_SIZE {
-        faults.push(errors::too_long("", MAX_SIZE));
+        field_errors.push(errors::too_long("", MAX_SIZE));
     }
-    faults
+    field_errors
 }
 
 #[cfg(test)]
@@ -79,12 +81,12 @@ mod tests {
     use super::*;
 
     #[rstest]
-    #[case::good(json!({"data": {"a.b-c_1": "x"}}), 0)]
-    #[case::key(json!({"data": {"a/b": "x"}}), 1)]
-    #[case::twice(json!({"data": {"a": "x"}, "binaryData": {"a": "eA=="}}), 1)]
-    #[case::large(json!({"data": {"a": "x".repeat(MAX_SIZE + 1)}}), 1)]
-    fn data_validation_checks_keys_and_size(#[case] object: Value, #[case] faults: usize) {
-        assert_eq!(data_faults(&object).len(), faults);
+    #[case::valid(json!({"data": {"a.b-c_1": "x"}}), 0)]
+    #[case::invalid_key(json!({"data": {"a/b": "x"}}), 1)]
+    #[case::duplicate_key(json!({"data": {"a": "x"}, "binaryData": {"a": "eA=="}}), 1)]
+    #[case::too_large(json!({"data": {"a": "x".repeat(MAX_SIZE + 1)}}), 1)]
+    fn data_validation_checks_keys_and_size(#[case] object: Value, #[case] error_count: usize) {
+        assert_eq!(data_errors(&object).len(), error_count);
     }
 
     #[test]
@@ -97,7 +99,7 @@ mod tests {
         let fields: Vec<String> = ConfigMap
             .validate_update(&other, &old, Subresource::None)
             .into_iter()
-            .map(|fault| fault.field)
+            .map(|error| error.field)
             .collect();
         assert_eq!(fields, ["immutable", "data"]);
     }

@@ -15,7 +15,7 @@ use crate::registry::strategy::{Context, Findings, Strategy, Subresource};
 pub(crate) const GROUP: &str = "apiextensions.k8s.io";
 pub(crate) const RESOURCE: &str = "customresourcedefinitions";
 const SCHEMA_IS_IGNORED: &str = "the lab does not apply the schema of a CRD, so its objects get no defaults, \
-    validation, pruning, list keys or conversion; test those on a real cluster";
+    validation, pruning, list keys or conversion; test these features on a real cluster";
 const GENERIC: Generic = Generic { namespaced: false, has_status: true };
 
 /// The rules of CustomResourceDefinition. A definition gets the `Established` condition as soon as it is stored.
@@ -35,9 +35,9 @@ impl Strategy for Crd {
     }
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
-        let mut faults = GENERIC.validate_create(obj);
-        check_spec(obj, &mut faults);
-        faults
+        let mut field_errors = GENERIC.validate_create(obj);
+        check_spec(obj, &mut field_errors);
+        field_errors
     }
 
     fn warnings(&self, new: &Value, _old: Option<&Value>, sub: Subresource) -> Vec<String> {
@@ -51,7 +51,7 @@ impl Strategy for Crd {
         let name = text(obj, "/metadata/name");
         let admitted =
             ctx.registry.custom.admit(name, text(obj, "/spec/group"), text(obj, "/spec/names/kind"));
-        admitted.map_err(|why| status::forbidden(GROUP, RESOURCE, name, &why).into())
+        admitted.map_err(|detail| status::forbidden(GROUP, RESOURCE, name, &detail).into())
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, sub: Subresource) {
@@ -60,14 +60,14 @@ impl Strategy for Crd {
     }
 
     fn validate_update(&self, new: &Value, old: &Value, sub: Subresource) -> FieldErrors {
-        let mut faults = GENERIC.validate_update(new, old, sub);
-        check_spec(new, &mut faults);
+        let mut field_errors = GENERIC.validate_update(new, old, sub);
+        check_spec(new, &mut field_errors);
         for (field, pointer) in [("spec.scope", "/spec/scope"), ("spec.names.kind", "/spec/names/kind")] {
             if text(new, pointer) != text(old, pointer) {
-                faults.push(errors::invalid(field, text(new, pointer), "field is immutable"));
+                field_errors.push(errors::invalid(field, text(new, pointer), "field is immutable"));
             }
         }
-        faults
+        field_errors
     }
 
     /// Deletes the custom resources too. Their finalizers are ignored, since no operator runs in the lab.
@@ -99,27 +99,32 @@ fn set_established_status(crd: &mut Value) {
 }
 
 /// Checks the fields that routing and discovery use.
-fn check_spec(crd: &Value, faults: &mut FieldErrors) {
+fn check_spec(crd: &Value, field_errors: &mut FieldErrors) {
     let [name, group, plural, kind, scope] =
         ["/metadata/name", "/spec/group", "/spec/names/plural", "/spec/names/kind", "/spec/scope"]
             .map(|field| text(crd, field));
     if name != format!("{plural}.{group}") {
-        faults.push(errors::invalid("metadata.name", name, r#"must be spec.names.plural+"."+spec.group"#));
+        field_errors.push(errors::invalid(
+            "metadata.name",
+            name,
+            r#"must be spec.names.plural+"."+spec.group"#,
+        ));
     }
     if !group.contains('.') {
-        faults.push(errors::invalid("spec.group", group, "should be a domain with at least one dot"));
+        field_errors.push(errors::invalid("spec.group", group, "should be a domain with at least one dot"));
     }
     if !matches!(scope, "Cluster" | "Namespaced") {
-        faults.push(errors::not_supported("spec.scope", scope, &["Cluster", "Namespaced"]));
+        field_errors.push(errors::not_supported("spec.scope", scope, &["Cluster", "Namespaced"]));
     }
     if storage_versions(crd).len() != 1 {
-        faults.push(errors::required(
+        field_errors.push(errors::required(
             "spec.versions",
             "must have exactly one version marked as storage version",
         ));
     }
     let mut check_dns_label = |field: &str, value: &str| {
-        faults.extend(names::dns_label(value).into_iter().map(|why| errors::invalid(field, value, why)));
+        field_errors
+            .extend(names::dns_label(value).into_iter().map(|detail| errors::invalid(field, value, detail)));
     };
     check_dns_label("spec.names.plural", plural);
     check_dns_label("spec.names.kind", &kind.to_ascii_lowercase());
@@ -146,7 +151,8 @@ impl Strategy for CustomResource {
 
     fn check_update(&self, new: &mut Value, old: &Value, sub: Subresource) -> Findings {
         let mut findings = self.generic.check_update(new, old, sub);
-        // An earlier release may have stored an invalid pool, whose status and metadata must stay writable.
+        // An earlier release may have stored an invalid LoadBalancerPool. Validate only changes of the spec, so that the status and
+        // metadata of such a pool stay writable.
         if self.definition == loadbalancerpool::DEFINITION
             && sub == Subresource::None
             && new["spec"] != old["spec"]

@@ -1,4 +1,5 @@
-//! Validates Services with `--allocation=reconcile`, where a controller allocates their values after they are stored.
+//! Validates Services when the server runs with `--allocation=reconcile`. In that mode, a controller allocates a Service's cluster IPs and
+//! node ports (its values) after the Service is stored.
 //!
 //! The usual validation expects a Service to have all of its cluster IPs and node ports. A Service is pending while it still lacks
 //! some of them. These functions adapt the validation to pending Services, so that a request gets the same response whether or not
@@ -21,7 +22,7 @@ pub(super) fn validate_update(new: &Service, old: &Service) -> FieldErrors {
     ignore_missing_values(service::validate_update(new, &as_if_allocated(old, new)))
 }
 
-/// Drops the errors that only say that a value has not been allocated, which is not the user's mistake.
+/// Drops the `Required` errors of fields that the controller fills in later.
 pub(super) fn ignore_missing_values(errors: FieldErrors) -> FieldErrors {
     let is_missing_value = |error: &FieldError| {
         error.kind == ErrorKind::Required && ALLOCATED_FIELDS.contains(&error.field.as_str())
@@ -42,11 +43,11 @@ pub(super) fn as_if_allocated(old: &Service, new: &Service) -> Service {
     }
     if needs_cluster_ip(old) && stored_cluster_ips(old).is_empty() {
         if is_headless(new) {
-            // A pending Service is not headless. With any placeholder other than `None`, validation sees a change of the cluster IP.
+            // A pending Service may not become headless. Give it a placeholder cluster IP, so that validation rejects the change to `None`.
             old.cluster_ips = Some(vec![String::new()]);
         } else if families(new).len() == 1 {
-            // If a downgrade to single-stack leaves no address, validation mistakes it for a removal of the primary family. Make the
-            // old Service single-stack to avoid that error.
+            // A pending Service has no address, so validation would mistake its downgrade to single-stack for a removal of the
+            // primary family. Make the old Service single-stack to avoid that error.
             old.ip_families.iter_mut().for_each(|families| families.truncate(1));
         }
     }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use service_api::errors::{self, BadValue, FieldErrors, Path};
 
-use super::fields::{bump_generation, default_fields, default_texts, keep, set_generation, text};
+use super::fields::{bump_generation, copy_field, default_fields, default_texts, set_generation, text};
 use super::workload;
 use crate::registry::strategy::{Strategy, Subresource};
 
@@ -53,55 +53,57 @@ impl Strategy for Deployment {
     }
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
-        let mut faults = workload::create_faults(obj);
-        faults.extend(strategy_faults(obj));
-        faults
+        let mut field_errors = workload::create_errors(obj);
+        field_errors.extend(strategy_errors(obj));
+        field_errors
     }
 
     fn warnings(&self, new: &Value, _old: Option<&Value>, sub: Subresource) -> Vec<String> {
+        // The simulator ignores this field, so any value other than the default gets a warning.
         let ignored = [("progressDeadlineSeconds", json!(600))];
         [workload::warnings(new, sub), workload::ignored_fields(new, sub, &ignored)].concat()
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, sub: Subresource) {
         if sub == Subresource::Status {
-            keep(new, old, "spec");
-            super::fields::keep_metadata(new, old, "labels");
-            super::fields::keep_metadata(new, old, "generation");
+            copy_field(new, old, "spec");
+            super::fields::copy_metadata_field(new, old, "labels");
+            super::fields::copy_metadata_field(new, old, "generation");
             return;
         }
-        keep(new, old, "status");
+        copy_field(new, old, "status");
         let annotations = |obj: &Value| obj.pointer("/metadata/annotations").cloned();
         let changed = new.get("spec") != old.get("spec") || annotations(new) != annotations(old);
         bump_generation(new, old, changed);
     }
 
     fn validate_update(&self, new: &Value, old: &Value, sub: Subresource) -> FieldErrors {
-        let mut faults = workload::update_faults(new, old, sub, &NUMERIC_STATUS_FIELDS, &REPLICA_COUNTS);
+        let mut field_errors =
+            workload::update_errors(new, old, sub, &NUMERIC_STATUS_FIELDS, &REPLICA_COUNTS);
         if sub != Subresource::Status && new.get("spec") != old.get("spec") {
-            faults.extend(strategy_faults(new));
+            field_errors.extend(strategy_errors(new));
         }
-        faults
+        field_errors
     }
 }
 
 /// Validates the strategy, the revision history limit and the progress deadline.
-fn strategy_faults(obj: &Value) -> FieldErrors {
+fn strategy_errors(obj: &Value) -> FieldErrors {
     let path = Path::root("spec").child("strategy");
-    let mut faults = FieldErrors::new();
+    let mut field_errors = FieldErrors::new();
     let strategy = obj.pointer("/spec/strategy").unwrap_or(&Value::Null);
     let rolling = strategy.get("rollingUpdate").filter(|rolling| !rolling.is_null());
     match (text(strategy, "/type"), rolling) {
         ("Recreate", Some(_)) => {
-            let why = "may not be specified when strategy `type` is 'Recreate'";
-            faults.push(errors::forbidden(path.child("rollingUpdate"), why));
+            let detail = "may not be specified when strategy `type` is 'Recreate'";
+            field_errors.push(errors::forbidden(path.child("rollingUpdate"), detail));
         }
         ("Recreate", None) => {}
         ("RollingUpdate", rolling) => {
-            rolling_faults(rolling.unwrap_or(&Value::Null), &path.child("rollingUpdate"), &mut faults);
+            rolling_errors(rolling.unwrap_or(&Value::Null), &path.child("rollingUpdate"), &mut field_errors);
         }
         _ => {
-            faults.push(errors::not_supported(
+            field_errors.push(errors::not_supported(
                 path,
                 BadValue::json(strategy),
                 &["Recreate", "RollingUpdate"],
@@ -111,44 +113,48 @@ fn strategy_faults(obj: &Value) -> FieldErrors {
     let number = |field: &str| obj.pointer(&format!("/spec/{field}")).and_then(Value::as_i64);
     for field in ["revisionHistoryLimit", "progressDeadlineSeconds"] {
         if let Some(negative) = number(field).filter(|number| *number < 0) {
-            let why = "must be greater than or equal to 0";
-            faults.push(errors::invalid(Path::root("spec").child(field), negative, why));
+            let detail = "must be greater than or equal to 0";
+            field_errors.push(errors::invalid(Path::root("spec").child(field), negative, detail));
         }
     }
     let min_ready_seconds = number("minReadySeconds").unwrap_or_default();
     if let Some(deadline) =
         number("progressDeadlineSeconds").filter(|deadline| *deadline <= min_ready_seconds)
     {
-        let why = "must be greater than minReadySeconds";
-        faults.push(errors::invalid("spec.progressDeadlineSeconds", deadline, why));
+        let detail = "must be greater than minReadySeconds";
+        field_errors.push(errors::invalid("spec.progressDeadlineSeconds", deadline, detail));
     }
-    faults
+    field_errors
 }
 
-fn rolling_faults(rolling: &Value, path: &Path, faults: &mut FieldErrors) {
+fn rolling_errors(rolling: &Value, path: &Path, field_errors: &mut FieldErrors) {
     for field in ["maxUnavailable", "maxSurge"] {
         let path = path.child(field);
         match rolling.get(field) {
             Some(Value::String(text)) if percent(text).is_none() => {
-                let why = "a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  or \
+                let detail = "a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  or \
                            '93%', regex used for validation is '[0-9]+%')";
-                faults.push(errors::invalid(path, BadValue::named(text), why));
+                field_errors.push(errors::invalid(path, BadValue::named(text), detail));
             }
             Some(value) => {
                 if let Some(negative) = value.as_i64().filter(|number| *number < 0) {
-                    faults.push(errors::invalid(path, negative, "must be greater than or equal to 0"));
+                    field_errors.push(errors::invalid(path, negative, "must be greater than or equal to 0"));
                 }
             }
             None => {}
         }
     }
-    let shown = BadValue::json(&rolling["maxUnavailable"]);
+    let bad_value = BadValue::json(&rolling["maxUnavailable"]);
     if is_zero(&rolling["maxUnavailable"]) && is_zero(&rolling["maxSurge"]) {
-        let why = "may not be 0 when `maxSurge` is 0";
-        faults.push(errors::invalid(path.child("maxUnavailable"), shown.clone(), why));
+        let detail = "may not be 0 when `maxSurge` is 0";
+        field_errors.push(errors::invalid(path.child("maxUnavailable"), bad_value.clone(), detail));
     }
     if rolling["maxUnavailable"].as_str().and_then(percent).is_some_and(|percent| percent > 100) {
-        faults.push(errors::invalid(path.child("maxUnavailable"), shown, "must not be greater than 100%"));
+        field_errors.push(errors::invalid(
+            path.child("maxUnavailable"),
+            bad_value,
+            "must not be greater than 100%",
+        ));
     }
 }
 
@@ -186,8 +192,8 @@ mod tests {
     #[case(json!({"type": "X"}),
         &["spec.strategy: Unsupported value: {\"type\":\"X\"}: supported values: \"Recreate\", \"RollingUpdate\""])]
     fn invalid_strategies_are_rejected(#[case] strategy: Value, #[case] expected: &[&str]) {
-        let faults = strategy_faults(&json!({"spec": {"strategy": strategy}}));
-        let found: Vec<String> = faults.iter().map(ToString::to_string).collect();
+        let field_errors = strategy_errors(&json!({"spec": {"strategy": strategy}}));
+        let found: Vec<String> = field_errors.iter().map(ToString::to_string).collect();
         assert_eq!(found, expected);
     }
 
@@ -234,9 +240,10 @@ mod tests {
         let mut new = old.clone();
         new["spec"]["selector"] = json!({"matchLabels": {"a": "2"}});
         assert_eq!(Deployment.validate_create(&old), []);
-        let faults = |sub| Deployment.validate_update(&new, &old, sub);
-        let fields: Vec<String> = faults(Subresource::None).into_iter().map(|fault| fault.field).collect();
+        let field_errors = |sub| Deployment.validate_update(&new, &old, sub);
+        let fields: Vec<String> =
+            field_errors(Subresource::None).into_iter().map(|error| error.field).collect();
         assert_eq!(fields, ["spec.template.metadata.labels", "spec.selector"]);
-        assert_eq!(faults(Subresource::Status), []);
+        assert_eq!(field_errors(Subresource::Status), []);
     }
 }

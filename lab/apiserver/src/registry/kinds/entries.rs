@@ -25,7 +25,7 @@ use crate::schema::{self, StoredKind};
 
 /// Returns all kinds. The index of an entry is its `ResourceId`.
 pub fn entries() -> Vec<ResourceInfo> {
-    let mut entries = stored();
+    let mut entries = stored_kinds();
     entries.extend(reviews());
     entries.extend(GENERIC_KINDS.iter().map(|(kind, singular)| generic(kind, singular)));
     entries
@@ -98,7 +98,7 @@ fn reviews() -> [ResourceInfo; 6] {
     ]
 }
 
-fn stored() -> Vec<ResourceInfo> {
+fn stored_kinds() -> Vec<ResourceInfo> {
     let core = Group { group: "", version: "v1" };
     let apps = Group { group: "apps", version: "v1" };
     let networking = Group { group: "networking.k8s.io", version: "v1" };
@@ -235,6 +235,7 @@ impl ResourceInfo {
         Self { subresources, ..self }
     }
 
+    /// Serves the objects of another resource, given by its group and plural name, in a different representation.
     fn view_of(self, view_of: (&'static str, &'static str, &'static Representation)) -> Self {
         Self { view_of: Some(view_of), ..self }
     }

@@ -30,21 +30,22 @@ pub struct Event;
 
 impl Strategy for Event {
     fn validate_create(&self, obj: &Value) -> FieldErrors {
-        let mut faults = meta::faults(obj, Naming::SUBDOMAIN);
-        faults.extend(event_rules::faults(obj, "reportingComponent"));
-        faults
+        let mut field_errors = meta::create_errors(obj, Naming::SUBDOMAIN);
+        field_errors.extend(event_rules::validate(obj, "reportingComponent"));
+        field_errors
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _sub: Subresource) -> FieldErrors {
-        let mut faults = meta::common_update_faults(new, old);
-        faults.extend(event_rules::faults(new, "reportingComponent"));
-        faults
+        let mut field_errors = meta::common_update_errors(new, old);
+        field_errors.extend(event_rules::validate(new, "reportingComponent"));
+        field_errors
     }
 
+    /// Applies the stricter rules of events.k8s.io/v1. `live` is the stored Event, if any.
     fn view_faults(&self, obj: &Value, live: Option<&Value>) -> FieldErrors {
         match live {
-            None => event_rules::create_faults(obj),
-            Some(live) => event_rules::update_faults(obj, live),
+            None => event_rules::create_errors(obj),
+            Some(live) => event_rules::update_errors(obj, live),
         }
     }
 

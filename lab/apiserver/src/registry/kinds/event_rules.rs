@@ -1,4 +1,4 @@
-//! Validates Events. core/v1 checks few fields, and events.k8s.io/v1 checks all fields. These functions are pure.
+//! Validates Events. The core/v1 API checks few fields, and the events.k8s.io/v1 API checks all fields. These functions are pure.
 //!
 //! Events are passed in their stored core/v1 form, and errors use the core/v1 field names, as in kube-apiserver. The rules follow the
 //! responses of Kubernetes 1.36.2 and the API reference of `events.k8s.io/v1`.
@@ -17,12 +17,16 @@ const MAX_FIELD_BYTES: usize = 128;
 const MAX_MESSAGE_BYTES: usize = 1024;
 
 /// Validates an Event of either API. `component` is that API's name for the field with the reporting controller.
-pub(super) fn faults(event: &Value, component: &str) -> FieldErrors {
-    let mut faults = FieldErrors::new();
+pub(super) fn validate(event: &Value, component: &str) -> FieldErrors {
+    let mut field_errors = FieldErrors::new();
     let (event_namespace, involved) =
         (text(event, "/metadata/namespace"), text(event, "/involvedObject/namespace"));
     let mut report_wrong_namespace = || {
-        faults.push(errors::invalid("involvedObject.namespace", involved, "does not match event.namespace"));
+        field_errors.push(errors::invalid(
+            "involvedObject.namespace",
+            involved,
+            "does not match event.namespace",
+        ));
     };
     if is_unset(event.get("eventTime")) {
         // Events about cluster-scoped objects belong in the `default` namespace.
@@ -30,58 +34,62 @@ pub(super) fn faults(event: &Value, component: &str) -> FieldErrors {
         if event_namespace != expected_namespace {
             report_wrong_namespace();
         }
-        return faults;
+        return field_errors;
     }
     if involved.is_empty() && !matches!(event_namespace, "default" | "kube-system") {
         report_wrong_namespace();
     }
-    let required = |faults: &mut FieldErrors, field: &str, value: &str| {
+    let required = |field_errors: &mut FieldErrors, field: &str, value: &str| {
         if value.is_empty() {
-            faults.push(errors::required(field, ""));
+            field_errors.push(errors::required(field, ""));
         }
     };
-    let check_length = |faults: &mut FieldErrors, field: &str, value: &str, max_length: usize| {
+    let check_length = |field_errors: &mut FieldErrors, field: &str, value: &str, max_length: usize| {
         if value.len() > max_length {
-            faults.push(errors::invalid(field, "", format!("can have at most {max_length} characters")));
+            field_errors.push(errors::invalid(
+                field,
+                "",
+                format!("can have at most {max_length} characters"),
+            ));
         }
     };
     let reporter = text(event, "/reportingComponent");
-    required(&mut faults, component, reporter);
-    for fault in names::qualified_name(reporter) {
-        faults.push(errors::invalid(component, reporter, fault));
+    required(&mut field_errors, component, reporter);
+    for error in names::qualified_name(reporter) {
+        field_errors.push(errors::invalid(component, reporter, error));
     }
     for field in ["reportingInstance", "action", "reason"] {
         let value = text(event, &format!("/{field}"));
-        required(&mut faults, field, value);
-        check_length(&mut faults, field, value, MAX_FIELD_BYTES);
+        required(&mut field_errors, field, value);
+        check_length(&mut field_errors, field, value, MAX_FIELD_BYTES);
     }
-    check_length(&mut faults, "message", text(event, "/message"), MAX_MESSAGE_BYTES);
-    faults
+    check_length(&mut field_errors, "message", text(event, "/message"), MAX_MESSAGE_BYTES);
+    field_errors
 }
 
 /// Validates a new events.k8s.io/v1 Event, except for its metadata.
-pub(super) fn create_faults(event: &Value) -> FieldErrors {
-    let mut faults = faults(event, "reportingController");
-    faults.extend(series_faults(event));
+pub(super) fn create_errors(event: &Value) -> FieldErrors {
+    let mut field_errors = validate(event, "reportingController");
+    field_errors.extend(series_errors(event));
     if is_unset(event.get("eventTime")) {
-        faults.push(errors::required("eventTime", ""));
+        field_errors.push(errors::required("eventTime", ""));
     }
     let kind = text(event, "/type");
     if !matches!(kind, "Normal" | "Warning") {
-        faults.push(errors::invalid("type", "", format!("has invalid value: {kind}")));
+        field_errors.push(errors::invalid("type", "", format!("has invalid value: {kind}")));
     }
-    // Only the older API may set these fields.
+    // These fields may be set only through the core/v1 API.
     for field in ["firstTimestamp", "lastTimestamp", "count", "source"] {
         if !is_empty(event.get(field)) {
-            faults.push(errors::invalid(field, "", "needs to be unset"));
+            field_errors.push(errors::invalid(field, "", "needs to be unset"));
         }
     }
-    faults
+    field_errors
 }
 
 /// Validates an update of an events.k8s.io/v1 Event, except for its metadata. Only `series` may change.
-pub(super) fn update_faults(new: &Value, old: &Value) -> FieldErrors {
-    // Upstream checks `reason` twice.
+pub(super) fn update_errors(new: &Value, old: &Value) -> FieldErrors {
+    // `reason` is listed twice, because upstream checks it twice.
     const IMMUTABLE_FIELDS: [&str; 14] = [
         "involvedObject",
         "reason",
@@ -98,9 +106,9 @@ pub(super) fn update_faults(new: &Value, old: &Value) -> FieldErrors {
         "reportingComponent",
         "reportingInstance",
     ];
-    let mut faults = faults(new, "reportingController");
+    let mut field_errors = validate(new, "reportingController");
     if new.get("series") != old.get("series") {
-        faults.extend(series_faults(new));
+        field_errors.extend(series_errors(new));
     }
     for field in IMMUTABLE_FIELDS {
         let (new, old) = (new.get(field), old.get(field));
@@ -108,26 +116,26 @@ pub(super) fn update_faults(new: &Value, old: &Value) -> FieldErrors {
             continue;
         }
         let reported_field = if field == "reportingComponent" { "reportingController" } else { field };
-        faults.push(errors::invalid(
+        field_errors.push(errors::invalid(
             reported_field,
             bad_value(field, new.unwrap_or(&Value::Null)),
             IMMUTABLE,
         ));
     }
-    faults
+    field_errors
 }
 
 /// A series must have a count of at least 2 and a last observed time.
-fn series_faults(event: &Value) -> FieldErrors {
-    let mut faults = FieldErrors::new();
-    let Some(series) = event.get("series").filter(|series| !series.is_null()) else { return faults };
+fn series_errors(event: &Value) -> FieldErrors {
+    let mut field_errors = FieldErrors::new();
+    let Some(series) = event.get("series").filter(|series| !series.is_null()) else { return field_errors };
     if series["count"].as_i64().unwrap_or_default() < 2 {
-        faults.push(errors::invalid("series.count", "", "should be at least 2"));
+        field_errors.push(errors::invalid("series.count", "", "should be at least 2"));
     }
     if is_unset(series.get("lastObservedTime")) {
-        faults.push(errors::required("series.lastObservedTime", ""));
+        field_errors.push(errors::required("series.lastObservedTime", ""));
     }
-    faults
+    field_errors
 }
 
 /// Whether the value is Go's zero value, which a Go client sends for a field that it does not set.
@@ -198,14 +206,14 @@ mod tests {
         })
     }
 
-    fn with(field: &str, value: &Value) -> Value {
+    fn event_with(field: &str, value: &Value) -> Value {
         let mut event = event();
         event[field] = value.clone();
         event
     }
 
-    fn messages(faults: &FieldErrors) -> Vec<String> {
-        faults.iter().map(ToString::to_string).collect()
+    fn messages(field_errors: &FieldErrors) -> Vec<String> {
+        field_errors.iter().map(ToString::to_string).collect()
     }
 
     #[rstest]
@@ -225,7 +233,7 @@ mod tests {
     )]
     #[case("involvedObject", json!({"kind": "Node", "name": "n"}), &[])]
     fn create_validates_each_field(#[case] field: &str, #[case] value: Value, #[case] expected: &[&str]) {
-        assert_eq!(messages(&create_faults(&with(field, &value))), expected);
+        assert_eq!(messages(&create_errors(&event_with(field, &value))), expected);
     }
 
     #[rstest]
@@ -245,13 +253,13 @@ mod tests {
         #[case] value: Value,
         #[case] expected: &str,
     ) {
-        assert_eq!(messages(&update_faults(&with(field, &value), &event())), [expected]);
+        assert_eq!(messages(&update_errors(&event_with(field, &value), &event())), [expected]);
     }
 
     #[test]
     fn update_may_add_a_series() {
-        let again = json!({"count": 2, "lastObservedTime": "2026-01-01T00:00:00.000000Z"});
-        assert_eq!(messages(&update_faults(&with("series", &again), &event())), [""; 0]);
+        let series = json!({"count": 2, "lastObservedTime": "2026-01-01T00:00:00.000000Z"});
+        assert_eq!(messages(&update_errors(&event_with("series", &series), &event())), [""; 0]);
     }
 
     #[rstest]
@@ -266,6 +274,6 @@ mod tests {
     ) {
         let event =
             json!({"metadata": {"namespace": event_namespace}, "involvedObject": {"namespace": involved}});
-        assert_eq!(faults(&event, "reportingComponent").is_empty(), is_valid);
+        assert_eq!(validate(&event, "reportingComponent").is_empty(), is_valid);
     }
 }

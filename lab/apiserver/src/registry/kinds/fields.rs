@@ -28,7 +28,8 @@ pub(crate) fn is_unset(value: Option<&Value>) -> bool {
     }
 }
 
-/// Returns the object at a path of field names, and creates any missing objects. Returns `None` if the path has a value of another type.
+/// Returns the object at a path of field names, and creates any missing objects. Returns `None` if a value on the path is neither
+/// an object nor null.
 pub(crate) fn object_at<'a>(object: &'a mut Value, path: &[&str]) -> Option<&'a mut Map<String, Value>> {
     let mut current = object;
     for field in path {
@@ -64,7 +65,7 @@ pub(crate) fn default_texts<const N: usize>(object: &mut Value, fields: [(&str, 
 }
 
 /// Copies a top-level field from `old`, or removes it if `old` does not have it.
-pub(crate) fn keep(new: &mut Value, old: &Value, field: &str) {
+pub(crate) fn copy_field(new: &mut Value, old: &Value, field: &str) {
     let Some(map) = new.as_object_mut() else { return };
     match old.get(field) {
         Some(value) => map.insert(field.to_owned(), value.clone()),
@@ -73,7 +74,7 @@ pub(crate) fn keep(new: &mut Value, old: &Value, field: &str) {
 }
 
 /// Copies a field of `metadata` from `old`, or removes it if `old` does not have it.
-pub(crate) fn keep_metadata(new: &mut Value, old: &Value, field: &str) {
+pub(crate) fn copy_metadata_field(new: &mut Value, old: &Value, field: &str) {
     let Some(map) = object_at(new, &["metadata"]) else { return };
     match old.get("metadata").and_then(|metadata| metadata.get(field)) {
         Some(value) => map.insert(field.to_owned(), value.clone()),
@@ -109,10 +110,10 @@ mod tests {
     }
 
     #[test]
-    fn keep_removes_a_field_that_was_absent() {
+    fn copy_field_removes_a_field_that_was_absent() {
         let mut new = json!({"status": {"x": 1}, "spec": {}});
-        keep(&mut new, &json!({"spec": {"y": 1}}), "status");
-        keep(&mut new, &json!({"spec": {"y": 1}}), "spec");
+        copy_field(&mut new, &json!({"spec": {"y": 1}}), "status");
+        copy_field(&mut new, &json!({"spec": {"y": 1}}), "spec");
         assert_eq!(new, json!({"spec": {"y": 1}}));
     }
 

@@ -5,7 +5,7 @@ use service_api::errors::FieldErrors;
 use service_api::meta::Naming;
 use service_api::names;
 
-use super::fields::{bump_generation, keep, keep_metadata, set_generation, text};
+use super::fields::{bump_generation, copy_field, copy_metadata_field, set_generation, text};
 use super::meta;
 use crate::registry::strategy::{Strategy, Subresource};
 
@@ -23,21 +23,21 @@ impl Strategy for Generic {
     fn prepare_create(&self, obj: &mut Value) {
         set_generation(obj, 1);
         if self.has_status {
-            keep(obj, &json!({}), "status");
+            copy_field(obj, &json!({}), "status");
         }
         if group_kind(obj) == ("", "PersistentVolumeClaim") {
-            // `helm install --wait` waits until the claim is bound.
+            // Mark the claim as bound at once, because `helm install --wait` waits for that phase.
             obj["status"] = json!({"phase": "Bound"});
         }
     }
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
         let rule = if group_kind(obj).0 == RBAC { names::path_segment } else { names::dns_subdomain };
-        meta::faults(obj, Naming { rule, namespaced: self.namespaced, ..Naming::SUBDOMAIN })
+        meta::create_errors(obj, Naming { rule, namespaced: self.namespaced, ..Naming::SUBDOMAIN })
     }
 
     fn warnings(&self, new: &Value, _old: Option<&Value>, _sub: Subresource) -> Vec<String> {
-        let (what, omission) = match group_kind(new) {
+        let (kinds, omission) = match group_kind(new) {
             (RBAC, _) => ("RBAC objects", "enforce them"),
             ("admissionregistration.k8s.io", _) => ("admission webhooks and policies", "enforce them"),
             ("networking.k8s.io", "NetworkPolicy") => ("NetworkPolicies", "enforce them"),
@@ -50,7 +50,7 @@ impl Strategy for Generic {
             ("", "LimitRange" | "ResourceQuota") => ("LimitRanges and ResourceQuotas", "enforce them"),
             _ => return Vec::new(),
         };
-        vec![format!("the lab stores {what} but does not {omission}")]
+        vec![format!("the lab stores {kinds} but does not {omission}")]
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, sub: Subresource) {
@@ -65,18 +65,18 @@ impl Strategy for Generic {
             .collect();
         if sub == Subresource::Status {
             for field in changed {
-                keep(new, old, &field);
+                copy_field(new, old, &field);
             }
-            return keep_metadata(new, old, "generation");
+            return copy_metadata_field(new, old, "generation");
         }
         if self.has_status {
-            keep(new, old, "status");
+            copy_field(new, old, "status");
         }
         bump_generation(new, old, !changed.is_empty());
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _sub: Subresource) -> FieldErrors {
-        meta::common_update_faults(new, old)
+        meta::common_update_errors(new, old)
     }
 }
 

@@ -1,7 +1,7 @@
-//! IPAddress objects, which record that an address is allocated and to which object.
+//! IPAddress objects. Each records an allocated address and the object that the address belongs to.
 //!
-//! Creating an IPAddress allocates the address, and deleting the IPAddress releases the address. The ledger is derived from these
-//! objects. See KEP-1880 and the API reference of IPAddress.
+//! Creating an IPAddress allocates the address, and deleting the IPAddress releases the address. The ledger (the allocator's index of
+//! allocated addresses and ports) is derived from these objects. See KEP-1880 and the API reference of IPAddress.
 
 use std::net::IpAddr;
 
@@ -50,7 +50,8 @@ impl Strategy for IPAddress {
         })
     }
 
-    /// Recreates the IPAddress of an existing Service in the same transaction, so no other client can allocate the address in between.
+    /// Recreates a deleted IPAddress if a Service still uses the address. This happens in the transaction that deletes the IPAddress, so
+    /// no other client can allocate the address in between.
     fn restore(&self, old: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
         match text(old, "/metadata/name").parse() {
             Ok(address) => transfer_address(address, None, tx, ctx),
@@ -59,7 +60,7 @@ impl Strategy for IPAddress {
     }
 }
 
-/// Creates the IPAddress for an address that a Service other than `released_by` still uses.
+/// Recreates the IPAddress of `address` if a Service other than `released_by` still uses the address.
 pub(crate) fn transfer_address(
     address: IpAddr,
     released_by: Option<&ServiceKey>,
@@ -107,7 +108,7 @@ pub(crate) fn object(address: IpAddr, family: Family, namespace: &str, name: &st
     })
 }
 
-/// Whether this Service is the parent of the IPAddress.
+/// Whether the parent of the IPAddress is the Service `namespace/name`.
 pub(crate) fn belongs_to(address: &Value, namespace: &str, name: &str) -> bool {
     has_service_parent(address)
         && text(address, "/spec/parentRef/namespace") == namespace

@@ -13,15 +13,15 @@ pub struct Lease;
 
 impl Strategy for Lease {
     fn validate_create(&self, obj: &Value) -> FieldErrors {
-        let mut faults = meta::faults(obj, Naming::SUBDOMAIN);
-        faults.extend(spec_faults(obj));
-        faults
+        let mut field_errors = meta::create_errors(obj, Naming::SUBDOMAIN);
+        field_errors.extend(spec_errors(obj));
+        field_errors
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _sub: Subresource) -> FieldErrors {
-        let mut faults = meta::update_faults(new, old);
-        faults.extend(spec_faults(new));
-        faults
+        let mut field_errors = meta::update_errors(new, old);
+        field_errors.extend(spec_errors(new));
+        field_errors
     }
 
     fn create_on_update(&self) -> bool {
@@ -33,16 +33,20 @@ impl Strategy for Lease {
     }
 }
 
-fn spec_faults(obj: &Value) -> FieldErrors {
+fn spec_errors(obj: &Value) -> FieldErrors {
     let number = |pointer: &str| obj.pointer(pointer).and_then(Value::as_i64);
-    let mut faults = FieldErrors::new();
+    let mut field_errors = FieldErrors::new();
     if let Some(seconds) = number("/spec/leaseDurationSeconds").filter(|seconds| *seconds <= 0) {
-        faults.push(errors::invalid("spec.leaseDurationSeconds", seconds, "must be greater than 0"));
+        field_errors.push(errors::invalid("spec.leaseDurationSeconds", seconds, "must be greater than 0"));
     }
     if let Some(count) = number("/spec/leaseTransitions").filter(|count| *count < 0) {
-        faults.push(errors::invalid("spec.leaseTransitions", count, "must be greater than or equal to 0"));
+        field_errors.push(errors::invalid(
+            "spec.leaseTransitions",
+            count,
+            "must be greater than or equal to 0",
+        ));
     }
-    faults
+    field_errors
 }
 
 #[cfg(test)]
@@ -57,8 +61,8 @@ mod tests {
     #[case::released(json!({"holderIdentity": "", "leaseDurationSeconds": 1}), &[])]
     #[case(json!({"leaseDurationSeconds": 0, "leaseTransitions": -1}), &["spec.leaseDurationSeconds", "spec.leaseTransitions"])]
     fn validation_checks_the_duration_and_transitions(#[case] spec: Value, #[case] fields: &[&str]) {
-        let faults: Vec<String> =
-            spec_faults(&json!({"spec": spec})).into_iter().map(|fault| fault.field).collect();
-        assert_eq!(faults, fields);
+        let field_errors: Vec<String> =
+            spec_errors(&json!({"spec": spec})).into_iter().map(|error| error.field).collect();
+        assert_eq!(field_errors, fields);
     }
 }

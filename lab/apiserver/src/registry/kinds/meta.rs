@@ -8,27 +8,27 @@ use service_api::meta::{
 };
 
 /// Validates the metadata of a new object.
-pub(super) fn faults(object: &Value, naming: Naming) -> FieldErrors {
+pub(super) fn create_errors(object: &Value, naming: Naming) -> FieldErrors {
     match parse_metadata(object) {
         Ok(metadata) => validate_object_meta(&metadata, naming),
-        Err(faults) => faults,
+        Err(field_errors) => field_errors,
     }
 }
 
 /// Validates the metadata of an update.
-pub(super) fn update_faults(new: &Value, old: &Value) -> FieldErrors {
+pub(super) fn update_errors(new: &Value, old: &Value) -> FieldErrors {
     match (parse_metadata(new), parse_metadata(old)) {
         (Ok(new), Ok(old)) => validate_object_meta_update(&new, &old),
-        (Err(faults), _) | (_, Err(faults)) => faults,
+        (Err(field_errors), _) | (_, Err(field_errors)) => field_errors,
     }
 }
 
-/// Validates the metadata of an update with only the checks that all kinds share, so each error is reported once. It is for kinds
-/// that have no metadata validation of their own.
-pub(super) fn common_update_faults(new: &Value, old: &Value) -> FieldErrors {
+/// Validates the metadata of an update with only the checks that all kinds share. Use it for kinds that have no metadata validation of
+/// their own. Unlike [`update_errors`], it reports each error only once.
+pub(super) fn common_update_errors(new: &Value, old: &Value) -> FieldErrors {
     match (parse_metadata(new), parse_metadata(old)) {
         (Ok(new), Ok(old)) => validate_object_meta_update_common(&new, &old),
-        (Err(faults), _) | (_, Err(faults)) => faults,
+        (Err(field_errors), _) | (_, Err(field_errors)) => field_errors,
     }
 }
 

@@ -5,7 +5,7 @@ use service_api::errors::{self, BadValue, FieldError, FieldErrors, Path};
 use service_api::meta::{Naming, validate_finalizer_name};
 use service_api::status;
 
-use super::fields::{default_fields, keep, list, object_at, text};
+use super::fields::{copy_field, default_fields, list, object_at, text};
 use super::meta;
 use crate::registry::error::ApiError;
 use crate::registry::strategy::{Strategy, Subresource};
@@ -45,31 +45,33 @@ impl Strategy for Namespace {
     }
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
-        let mut faults = meta::faults(obj, Naming::CLUSTER_LABEL);
+        let mut field_errors = meta::create_errors(obj, Naming::CLUSTER_LABEL);
         // On a create, upstream's error has the path of the whole list. On an update of `finalize`, it has the path of the item.
-        faults.extend(finalizer_faults(obj, |path, _| path));
-        faults
+        field_errors.extend(finalizer_errors(obj, |path, _| path));
+        field_errors
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, sub: Subresource) {
         match sub {
-            Subresource::Status => keep(new, old, "spec"),
-            Subresource::Finalize => keep(new, old, "status"),
+            Subresource::Status => copy_field(new, old, "spec"),
+            Subresource::Finalize => copy_field(new, old, "status"),
             _ => {
-                keep(new, old, "status");
-                keep(new, old, "spec");
+                copy_field(new, old, "status");
+                copy_field(new, old, "spec");
             }
         }
     }
 
     fn validate_update(&self, new: &Value, old: &Value, sub: Subresource) -> FieldErrors {
-        let mut faults = meta::update_faults(new, old);
+        let mut field_errors = meta::update_errors(new, old);
         match sub {
-            Subresource::Status => faults.extend(phase_fault(new)),
-            Subresource::Finalize => faults.extend(finalizer_faults(new, |path, at| path.index(at))),
+            Subresource::Status => field_errors.extend(phase_error(new)),
+            Subresource::Finalize => {
+                field_errors.extend(finalizer_errors(new, |path, index| path.index(index)));
+            }
             _ => {}
         }
-        faults
+        field_errors
     }
 
     fn warnings(&self, new: &Value, _old: Option<&Value>, sub: Subresource) -> Vec<String> {
@@ -107,22 +109,23 @@ impl Strategy for Namespace {
     }
 }
 
-fn finalizer_faults(obj: &Value, error_path: impl Fn(Path, usize) -> Path) -> FieldErrors {
+fn finalizer_errors(obj: &Value, error_path: impl Fn(Path, usize) -> Path) -> FieldErrors {
     let names = list(obj, "/spec/finalizers").iter().filter_map(Value::as_str).enumerate();
-    let faults = names
-        .flat_map(|(at, name)| validate_finalizer_name(name, &error_path(Path::root("spec.finalizers"), at)));
-    faults.collect()
+    let field_errors = names.flat_map(|(index, name)| {
+        validate_finalizer_name(name, &error_path(Path::root("spec.finalizers"), index))
+    });
+    field_errors.collect()
 }
 
 /// A namespace is Active until it is deleted, and Terminating from then on.
-fn phase_fault(obj: &Value) -> Option<FieldError> {
+fn phase_error(obj: &Value) -> Option<FieldError> {
     let phase = text(obj, "/status/phase");
     let (allowed, state) = match obj.pointer("/metadata/deletionTimestamp") {
         None | Some(Value::Null) => ("Active", "is empty"),
         Some(_) => ("Terminating", "is not empty"),
     };
-    let why = format!("may only be '{allowed}' if `deletionTimestamp` {state}");
-    (phase != allowed).then(|| errors::invalid("status.Phase", BadValue::named(phase), why))
+    let detail = format!("may only be '{allowed}' if `deletionTimestamp` {state}");
+    (phase != allowed).then(|| errors::invalid("status.Phase", BadValue::named(phase), detail))
 }
 
 fn label_with_name(obj: &mut Value) {
@@ -159,16 +162,20 @@ mod tests {
     /// The expected messages are responses of Kubernetes 1.36.2.
     #[test]
     fn finalizers_have_qualified_names() {
-        let with = |name: &str| json!({"metadata": {"name": "shop", "resourceVersion": "1"}, "spec": {"finalizers": [name]}});
-        let messages = |faults: FieldErrors| faults.iter().map(ToString::to_string).collect::<Vec<_>>();
-        let why =
+        let with_finalizer = |name: &str| json!({"metadata": {"name": "shop", "resourceVersion": "1"}, "spec": {"finalizers": [name]}});
+        let messages =
+            |field_errors: FieldErrors| field_errors.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let detail =
             "Invalid value: \"foo\": name is neither a standard finalizer name nor is it fully qualified";
-        assert_eq!(messages(Namespace.validate_create(&with("foo"))), [format!("spec.finalizers: {why}")]);
-        let (old, new) = (with("kubernetes"), with("foo"));
+        assert_eq!(
+            messages(Namespace.validate_create(&with_finalizer("foo"))),
+            [format!("spec.finalizers: {detail}")]
+        );
+        let (old, new) = (with_finalizer("kubernetes"), with_finalizer("foo"));
         let update = |sub| messages(Namespace.validate_update(&new, &old, sub));
-        assert_eq!(update(Subresource::Finalize), [format!("spec.finalizers[0]: {why}")]);
+        assert_eq!(update(Subresource::Finalize), [format!("spec.finalizers[0]: {detail}")]);
         assert!(update(Subresource::None).is_empty());
-        assert!(Namespace.validate_create(&with("example.com/hold")).is_empty());
+        assert!(Namespace.validate_create(&with_finalizer("example.com/hold")).is_empty());
     }
 
     #[rstest]
@@ -189,7 +196,7 @@ mod tests {
         if deleted {
             object["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
         }
-        let messages = phase_fault(&object).map(|fault| fault.to_string());
+        let messages = phase_error(&object).map(|error| error.to_string());
         assert_eq!(messages, expected.map(|text| format!("status.Phase: Invalid value: {text}")));
     }
 

@@ -8,9 +8,9 @@ use service_api::errors::{self, BadValue, FieldErrors, Path};
 use service_api::meta::Naming;
 use service_api::names;
 
-use super::fields::{default_fields, keep, list, text};
+use super::fields::{copy_field, default_fields, list, text};
 use super::meta;
-use super::pod_validate::effect_faults;
+use super::pod_validate::effect_errors;
 use crate::registry::strategy::{Strategy, Subresource};
 
 /// The rules of Node. Unlike most kinds, a Node may be created with a status.
@@ -32,69 +32,69 @@ impl Strategy for Node {
     }
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
-        let mut faults = meta::faults(obj, Naming::CLUSTER_SUBDOMAIN);
-        faults.extend(taint_faults(obj));
-        faults.extend(pod_cidr_faults(obj));
-        faults
+        let mut field_errors = meta::create_errors(obj, Naming::CLUSTER_SUBDOMAIN);
+        field_errors.extend(taint_errors(obj));
+        field_errors.extend(pod_cidr_errors(obj));
+        field_errors
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, sub: Subresource) {
-        keep(new, old, if sub == Subresource::Status { "spec" } else { "status" });
+        copy_field(new, old, if sub == Subresource::Status { "spec" } else { "status" });
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _sub: Subresource) -> FieldErrors {
-        let mut faults = self.validate_create(new);
-        faults.extend(meta::update_faults(new, old));
-        faults.extend(address_faults(new));
+        let mut field_errors = self.validate_create(new);
+        field_errors.extend(meta::update_errors(new, old));
+        field_errors.extend(address_errors(new));
         let (ranges, before) = (list(new, "/spec/podCIDRs"), list(old, "/spec/podCIDRs"));
-        let why = "node updates may not change podCIDR except from \"\" to valid";
+        let detail = "node updates may not change podCIDR except from \"\" to valid";
         if !before.is_empty() && ranges.len() != before.len() {
-            faults.push(errors::forbidden("spec.podCIDRs", why));
+            field_errors.push(errors::forbidden("spec.podCIDRs", detail));
         } else if !before.is_empty() {
             let changed = ranges.iter().zip(before).filter(|(now, before)| now != before);
-            faults.extend(changed.map(|_| errors::forbidden("spec.podCIDRs", why)));
+            field_errors.extend(changed.map(|_| errors::forbidden("spec.podCIDRs", detail)));
         }
         let provider = |node: &Value| text(node, "/spec/providerID").to_owned();
         if !provider(old).is_empty() && provider(new) != provider(old) {
-            let why = "node updates may not change providerID except from \"\" to valid";
-            faults.push(errors::forbidden("spec.providerID", why));
+            let detail = "node updates may not change providerID except from \"\" to valid";
+            field_errors.push(errors::forbidden("spec.providerID", detail));
         }
-        faults.extend(taint_faults(new));
-        faults
+        field_errors.extend(taint_errors(new));
+        field_errors
     }
 }
 
 /// Validates the taints. Upstream's errors use the path `metadata.taints`, although the taints are in the spec.
-fn taint_faults(node: &Value) -> FieldErrors {
+fn taint_errors(node: &Value) -> FieldErrors {
     let path = Path::root("metadata").child("taints");
-    let mut faults = FieldErrors::new();
+    let mut field_errors = FieldErrors::new();
     let mut seen = HashSet::new();
-    for (at, taint) in list(node, "/spec/taints").iter().enumerate() {
-        let path = path.index(at);
+    for (index, taint) in list(node, "/spec/taints").iter().enumerate() {
+        let path = path.index(index);
         let (key, value, effect) = (text(taint, "/key"), text(taint, "/value"), text(taint, "/effect"));
         let reasons = names::qualified_name(key).into_iter();
-        faults.extend(reasons.map(|why| errors::invalid(path.child("key"), key, why)));
+        field_errors.extend(reasons.map(|detail| errors::invalid(path.child("key"), key, detail)));
         let reasons = names::label_value(value);
         if !reasons.is_empty() {
-            faults.push(errors::invalid(path.child("value"), value, reasons.join(";")));
+            field_errors.push(errors::invalid(path.child("value"), value, reasons.join(";")));
         }
         if effect.is_empty() {
-            faults.push(errors::required(path.child("effect"), ""));
+            field_errors.push(errors::required(path.child("effect"), ""));
         }
-        effect_faults(effect, &path.child("effect"), &mut faults);
+        effect_errors(effect, &path.child("effect"), &mut field_errors);
         if !seen.insert((effect, key)) {
-            let shown = PrintedTaint {
+            let bad_value = PrintedTaint {
                 key,
                 value,
                 effect,
                 time_added: taint.get("timeAdded").cloned().unwrap_or_default(),
             };
-            let mut fault = errors::duplicate(path, BadValue::json(&shown));
-            "taints must be unique by key and effect pair".clone_into(&mut fault.detail);
-            faults.push(fault);
+            let mut error = errors::duplicate(path, BadValue::json(&bad_value));
+            "taints must be unique by key and effect pair".clone_into(&mut error.detail);
+            field_errors.push(error);
         }
     }
-    faults
+    field_errors
 }
 
 /// How upstream prints a taint.
@@ -108,35 +108,35 @@ struct PrintedTaint<'a> {
 }
 
 /// Validates the pod CIDRs. A node has at most one pod CIDR for each IP family.
-fn pod_cidr_faults(node: &Value) -> FieldErrors {
+fn pod_cidr_errors(node: &Value) -> FieldErrors {
     let path = Path::root("spec").child("podCIDRs");
     let ranges: Vec<&str> = list(node, "/spec/podCIDRs").iter().filter_map(Value::as_str).collect();
     let each = ranges.iter().enumerate();
-    let mut faults: FieldErrors =
-        each.flat_map(|(at, range)| validate_cidr(&path.index(at), range, false)).collect();
+    let mut field_errors: FieldErrors =
+        each.flat_map(|(index, range)| validate_cidr(&path.index(index), range, false)).collect();
     let families: Vec<Option<Family>> =
         ranges.iter().map(|range| Cidr::parse_lenient(range).map(|cidr| Family::of(cidr.ip))).collect();
     if ranges.len() > 2 || matches!(families[..], [Some(a), Some(b)] if a == b) {
-        let why = "may specify no more than one CIDR for each IP family";
-        faults.push(errors::invalid(path, BadValue::json(&ranges), why));
+        let detail = "may specify no more than one CIDR for each IP family";
+        field_errors.push(errors::invalid(path, BadValue::json(&ranges), detail));
     }
-    faults
+    field_errors
 }
 
-fn address_faults(node: &Value) -> FieldErrors {
+fn address_errors(node: &Value) -> FieldErrors {
     let mut seen: HashSet<(&str, &str)> = HashSet::new();
     let all = list(node, "/status/addresses").iter().enumerate();
     let duplicates =
         all.filter(|(_, address)| !seen.insert((text(address, "/type"), text(address, "/address"))));
-    let fault = |(at, address): (usize, &Value)| {
-        let shown = format!(
+    let error = |(index, address): (usize, &Value)| {
+        let bad_value = format!(
             "{{\"Type\":{},\"Address\":{}}}",
             Value::from(text(address, "/type")),
             Value::from(text(address, "/address"))
         );
-        errors::duplicate(Path::root("status").child("addresses").index(at), BadValue::Json(shown))
+        errors::duplicate(Path::root("status").child("addresses").index(index), BadValue::Json(bad_value))
     };
-    duplicates.map(fault).collect()
+    duplicates.map(error).collect()
 }
 
 /// Keeps `podCIDR` and the first entry of `podCIDRs` equal.
@@ -156,8 +156,8 @@ mod tests {
 
     use super::*;
 
-    fn messages(faults: &FieldErrors) -> Vec<String> {
-        faults.iter().map(ToString::to_string).collect()
+    fn messages(field_errors: &FieldErrors) -> Vec<String> {
+        field_errors.iter().map(ToString::to_string).collect()
     }
 
     #[rstest]
@@ -170,7 +170,7 @@ mod tests {
         &["metadata.taints[1]: Duplicate value: {\"Key\":\"a\",\"Value\":\"v\",\"Effect\":\"NoSchedule\",\"TimeAdded\":null}: \
            taints must be unique by key and effect pair"])]
     fn invalid_taints_are_rejected(#[case] listed: Value, #[case] expected: &[&str]) {
-        let found = messages(&taint_faults(&json!({"spec": {"taints": listed}})));
+        let found = messages(&taint_errors(&json!({"spec": {"taints": listed}})));
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (found, expected) in found.iter().zip(expected) {
             assert!(found.starts_with(expected), "{found}");
@@ -182,7 +182,7 @@ mod tests {
     #[case(json!(["10.244.0.0/24", "10.245.0.0/24"]), 1)]
     #[case(json!(["bad"]), 1)]
     fn invalid_pod_cidrs_are_rejected(#[case] ranges: Value, #[case] count: usize) {
-        assert_eq!(pod_cidr_faults(&json!({"spec": {"podCIDRs": ranges}})).len(), count);
+        assert_eq!(pod_cidr_errors(&json!({"spec": {"podCIDRs": ranges}})).len(), count);
     }
 
     #[test]
@@ -193,7 +193,7 @@ mod tests {
         };
         let old = node(json!(["10.244.0.0/24"]), "a");
         let fields = |new: &Value| -> Vec<String> {
-            Node.validate_update(new, &old, Subresource::None).into_iter().map(|fault| fault.field).collect()
+            Node.validate_update(new, &old, Subresource::None).into_iter().map(|error| error.field).collect()
         };
         assert_eq!(fields(&old), Vec::<String>::new());
         assert_eq!(fields(&node(json!(["10.245.0.0/24"]), "b")), ["spec.podCIDRs", "spec.providerID"]);

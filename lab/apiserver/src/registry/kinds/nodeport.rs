@@ -1,7 +1,8 @@
-//! NodePort objects, which record that a node port is allocated and to which object.
+//! NodePort objects. Each records an allocated node port and the object that the port belongs to.
 //!
-//! Creating a NodePort object allocates the port, and deleting the object releases the port. The ledger is derived from these
-//! objects. A Service's NodePort objects are written in the same transaction as the Service.
+//! Creating a NodePort object allocates the port, and deleting the object releases the port. The ledger (the allocator's index of
+//! allocated addresses and ports) is derived from these objects. A Service's NodePort objects are written in the same transaction as the
+//! Service.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! NodePortRange objects, which define the available node ports and how they are allocated.
 //!
-//! The ledger adds a range when it is stored, and removes it when it is deleted.
+//! The allocator starts to use a range when its object is stored, and stops when the object is deleted.
 
 use serde_json::Value;
 use service_api::crds::nodeportrange;

@@ -1,5 +1,5 @@
-//! Helpers that validate the project's CRDs. Decoding checks these kinds less strictly than it checks the built-in kinds, so an
-//! unknown enum value is first detected here.
+//! Helpers that validate objects of the project's own kinds, such as NodePortRange. The request decoder is less strict with these kinds
+//! than with the built-in kinds, so an unknown enum value is first detected here.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -12,7 +12,7 @@ pub(super) fn validate_as<T: DeserializeOwned>(
     object: &Value,
     rules: impl FnOnce(&T) -> FieldErrors,
 ) -> FieldErrors {
-    read(object).map_or_else(|faults| faults, |typed| rules(&typed))
+    read(object).map_or_else(|field_errors| field_errors, |typed| rules(&typed))
 }
 
 /// Deserializes both versions of an updated object into their Rust type and validates the update.
@@ -23,7 +23,7 @@ pub(super) fn validate_update_as<T: DeserializeOwned>(
 ) -> FieldErrors {
     match (read(new), typed::read(old)) {
         (Ok(new), Ok(old)) => rules(&new, &old),
-        (Err(faults), _) | (_, Err(faults)) => faults,
+        (Err(field_errors), _) | (_, Err(field_errors)) => field_errors,
     }
 }
 

@@ -9,7 +9,7 @@ use service_api::errors::{self, BadValue, FieldError, FieldErrors, Path};
 use service_api::meta::Naming;
 
 use super::fields::{
-    bump_generation, default_fields, keep, keep_metadata, list, object_at, set_generation, text,
+    bump_generation, copy_field, copy_metadata_field, default_fields, list, object_at, set_generation, text,
 };
 use super::meta;
 use super::pod_parts;
@@ -61,28 +61,28 @@ impl Strategy for Pod {
     }
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
-        let mut faults = meta::faults(obj, Naming::SUBDOMAIN);
-        faults.extend(deletion_cost_faults(obj));
-        faults.extend(spec_faults(obj));
-        faults
+        let mut field_errors = meta::create_errors(obj, Naming::SUBDOMAIN);
+        field_errors.extend(deletion_cost_errors(obj));
+        field_errors.extend(spec_errors(obj));
+        field_errors
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, sub: Subresource) {
         match sub {
             Subresource::Status => {
-                keep(new, old, "spec");
-                keep_metadata(new, old, "ownerReferences");
-                keep_metadata(new, old, "generation");
+                copy_field(new, old, "spec");
+                copy_metadata_field(new, old, "ownerReferences");
+                copy_metadata_field(new, old, "generation");
                 if let Some(status) = object_at(new, &["status"]) {
                     status.insert("qosClass".to_owned(), json!(qos_class(old)));
                 }
             }
             Subresource::Binding => bump_generation(new, old, false),
             _ => {
-                keep(new, old, "status");
+                copy_field(new, old, "status");
                 match sub {
-                    Subresource::EphemeralContainers => pod_parts::take_ephemeral(new, old),
-                    Subresource::Resize => pod_parts::take_resources(new, old),
+                    Subresource::EphemeralContainers => pod_parts::keep_only_ephemeral_changes(new, old),
+                    Subresource::Resize => pod_parts::keep_only_resource_changes(new, old),
                     _ => reapply_admission_defaults(new, old),
                 }
                 let changed = new.get("spec") != old.get("spec");
@@ -92,20 +92,20 @@ impl Strategy for Pod {
     }
 
     fn validate_update(&self, new: &Value, old: &Value, sub: Subresource) -> FieldErrors {
-        let mut faults = meta::update_faults(new, old);
+        let mut field_errors = meta::update_errors(new, old);
         if text(new, DELETION_COST_POINTER) != text(old, DELETION_COST_POINTER) {
-            faults.extend(deletion_cost_faults(new));
+            field_errors.extend(deletion_cost_errors(new));
         }
         match sub {
             Subresource::Status if new.get("status") != old.get("status") => {
-                faults.extend(pod_status::faults(new));
+                field_errors.extend(pod_status::validate(new));
             }
             Subresource::Status | Subresource::Binding => {}
-            Subresource::EphemeralContainers => faults.extend(pod_parts::ephemeral_faults(new, old)),
-            Subresource::Resize => faults.extend(pod_parts::resize_faults(new, old)),
-            _ => faults.extend(spec_update_faults(new, old)),
+            Subresource::EphemeralContainers => field_errors.extend(pod_parts::ephemeral_errors(new, old)),
+            Subresource::Resize => field_errors.extend(pod_parts::resize_errors(new, old)),
+            _ => field_errors.extend(spec_update_errors(new, old)),
         }
-        faults
+        field_errors
     }
 
     fn warnings(&self, new: &Value, _old: Option<&Value>, sub: Subresource) -> Vec<String> {
@@ -113,7 +113,7 @@ impl Strategy for Pod {
             return Vec::new();
         }
         let mut warnings = spec_warnings(&new["spec"], &Path::root("spec"));
-        warnings.extend(pod_annotations::invalid(new));
+        warnings.extend(pod_annotations::invalid_annotation_warnings(new));
         warnings
     }
 
@@ -121,9 +121,9 @@ impl Strategy for Pod {
         let wanted =
             requested.or_else(|| obj.pointer("/spec/terminationGracePeriodSeconds").and_then(Value::as_i64));
         let unscheduled = text(obj, "/spec/nodeName").is_empty();
-        let ended = matches!(text(obj, "/status/phase"), "Failed" | "Succeeded");
+        let has_terminated = matches!(text(obj, "/status/phase"), "Failed" | "Succeeded");
         match wanted.unwrap_or_default() {
-            _ if unscheduled || ended => Some(0),
+            _ if unscheduled || has_terminated => Some(0),
             negative if negative < 0 => Some(1),
             seconds => Some(seconds),
         }
@@ -149,7 +149,8 @@ fn apply_admission_defaults(pod: &mut Value) {
     add_default_tolerations(spec);
 }
 
-/// Applies the admission defaults to an update too, because a client that replaces a pod from its manifest omits the defaulted fields.
+/// Applies the admission defaults to an update too. When a client replaces a pod with its original manifest, the defaulted fields are
+/// missing from the request.
 fn reapply_admission_defaults(new: &mut Value, old: &Value) {
     let Some(spec) = new.get_mut("spec").filter(|spec| spec.is_object()) else { return };
     let fields = ["serviceAccountName", "serviceAccount", "priority", "preemptionPolicy"];
@@ -194,48 +195,50 @@ fn sync_addresses(pod: &mut Value, single: &str, plural: &str) {
     }
 }
 
-fn spec_faults(pod: &Value) -> FieldErrors {
+fn spec_errors(pod: &Value) -> FieldErrors {
     let path = Path::root("spec");
-    let mut faults = pod_validate::spec_faults(pod.get("spec").unwrap_or(&Value::Null), &path, SpecOf::Pod);
+    let mut field_errors =
+        pod_validate::spec_errors(pod.get("spec").unwrap_or(&Value::Null), &path, SpecOf::Pod);
     if !list(pod, "/spec/ephemeralContainers").is_empty() {
-        faults.push(errors::forbidden(path.child("ephemeralContainers"), "cannot be set on create"));
+        field_errors.push(errors::forbidden(path.child("ephemeralContainers"), "cannot be set on create"));
     }
     if !text(pod, "/spec/nodeName").is_empty() && !list(pod, "/spec/schedulingGates").is_empty() {
-        let why = "cannot be set until all schedulingGates have been cleared";
-        faults.push(errors::forbidden(path.child("nodeName"), why));
+        let detail = "cannot be set until all schedulingGates have been cleared";
+        field_errors.push(errors::forbidden(path.child("nodeName"), detail));
     }
-    faults
+    field_errors
 }
 
 const IMMUTABLE: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
     tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
-fn spec_update_faults(new: &Value, old: &Value) -> FieldErrors {
+fn spec_update_errors(new: &Value, old: &Value) -> FieldErrors {
     let (spec, before) = (new.get("spec").unwrap_or(&Value::Null), old.get("spec").unwrap_or(&Value::Null));
     if spec == before {
         // An unchanged spec is accepted even if it is not valid under the current rules.
         return FieldErrors::new();
     }
     let path = Path::root("spec");
-    let mut faults = pod_validate::spec_faults(spec, &path, SpecOf::Pod);
+    let mut field_errors = pod_validate::spec_errors(spec, &path, SpecOf::Pod);
     for containers in ["containers", "initContainers"] {
         let pointer = format!("/{containers}");
         if list(spec, &pointer).len() != list(before, &pointer).len() {
-            let why = "pod updates may not add or remove containers";
-            faults.push(errors::forbidden(path.child(containers), why));
-            return faults;
+            let detail = "pod updates may not add or remove containers";
+            field_errors.push(errors::forbidden(path.child(containers), detail));
+            return field_errors;
         }
     }
-    if let Some(fault) = deadline_fault(spec, before) {
-        faults.push(fault);
-        return faults;
+    if let Some(error) = deadline_error(spec, before) {
+        field_errors.push(error);
+        return field_errors;
     }
-    for (at, gate) in list(spec, "/schedulingGates").iter().enumerate() {
+    for (index, gate) in list(spec, "/schedulingGates").iter().enumerate() {
         let name = text(gate, "/name");
-        if !list(before, "/schedulingGates").iter().any(|known| text(known, "/name") == name) {
-            let why = format!("only deletion is allowed, but found new scheduling gate '{name}'");
-            faults.push(errors::forbidden(path.child("schedulingGates").index(at).child("name"), why));
+        if !list(before, "/schedulingGates").iter().any(|old_gate| text(old_gate, "/name") == name) {
+            let detail = format!("only deletion is allowed, but found new scheduling gate '{name}'");
+            field_errors
+                .push(errors::forbidden(path.child("schedulingGates").index(index).child("name"), detail));
         }
     }
     let without_seconds = |toleration: &Value| {
@@ -250,32 +253,33 @@ fn spec_update_faults(new: &Value, old: &Value) -> FieldErrors {
         .iter()
         .all(|toleration| new_tolerations.contains(&without_seconds(toleration)))
     {
-        let why = "existing toleration can not be modified except its tolerationSeconds";
-        faults.push(errors::forbidden("spec.tolerations", why));
+        let detail = "existing toleration can not be modified except its tolerationSeconds";
+        field_errors.push(errors::forbidden("spec.tolerations", detail));
     }
+    // Reset the mutable fields to their old values. Any difference that remains is forbidden.
     let mut comparable = new.get("spec").cloned().unwrap_or_default();
     let before = before.clone();
     for field in ["activeDeadlineSeconds", "tolerations", "schedulingGates"] {
-        keep(&mut comparable, &before, field);
+        copy_field(&mut comparable, &before, field);
     }
     if before.get("terminationGracePeriodSeconds").and_then(Value::as_i64).is_some_and(|seconds| seconds < 0)
     {
-        keep(&mut comparable, &before, "terminationGracePeriodSeconds");
+        copy_field(&mut comparable, &before, "terminationGracePeriodSeconds");
     }
     for containers in ["/containers", "/initContainers"] {
         let images: Vec<Value> = list(&before, containers).to_vec();
         for (container, before) in super::fields::each_mut(&mut comparable, containers).zip(&images) {
-            keep(container, before, "image");
+            copy_field(container, before, "image");
         }
     }
     if comparable != before {
-        faults.push(errors::forbidden("spec", IMMUTABLE));
+        field_errors.push(errors::forbidden("spec", IMMUTABLE));
     }
-    faults
+    field_errors
 }
 
 /// `activeDeadlineSeconds` may only be set or reduced.
-fn deadline_fault(spec: &Value, before: &Value) -> Option<FieldError> {
+fn deadline_error(spec: &Value, before: &Value) -> Option<FieldError> {
     let deadline = |spec: &Value| spec.get("activeDeadlineSeconds").and_then(Value::as_i64);
     let path = Path::root("spec").child("activeDeadlineSeconds");
     match (deadline(spec), deadline(before)) {
@@ -283,8 +287,8 @@ fn deadline_fault(spec: &Value, before: &Value) -> Option<FieldError> {
             Some(errors::invalid(path, new_deadline, "must be less than or equal to previous value"))
         }
         (None, Some(_)) => {
-            let why = "must not update from a positive integer to nil value";
-            Some(errors::invalid(path, BadValue::Null, why))
+            let detail = "must not update from a positive integer to nil value";
+            Some(errors::invalid(path, BadValue::Null, detail))
         }
         _ => None,
     }
@@ -294,7 +298,7 @@ fn deadline_fault(spec: &Value, before: &Value) -> Option<FieldError> {
 const DELETION_COST_POINTER: &str = "/metadata/annotations/controller.kubernetes.io~1pod-deletion-cost";
 
 /// Validates that the deletion cost is a 32-bit integer in canonical form.
-fn deletion_cost_faults(pod: &Value) -> FieldErrors {
+fn deletion_cost_errors(pod: &Value) -> FieldErrors {
     let cost = text(pod, DELETION_COST_POINTER);
     let canonical = cost.parse::<i32>().is_ok_and(|number| number.to_string() == cost);
     if cost.is_empty() || canonical {
@@ -319,8 +323,8 @@ mod tests {
     }
 
     #[rstest]
-    #[case::both_from_one(json!({"podIP": "10.0.0.1"}), json!({"podIP": "10.0.0.1", "podIPs": [{"ip": "10.0.0.1"}]}))]
-    #[case::one_from_list(json!({"podIPs": [{"ip": "10.0.0.1"}, {"ip": "fd00::1"}]}),
+    #[case::list_from_single(json!({"podIP": "10.0.0.1"}), json!({"podIP": "10.0.0.1", "podIPs": [{"ip": "10.0.0.1"}]}))]
+    #[case::single_from_list(json!({"podIPs": [{"ip": "10.0.0.1"}, {"ip": "fd00::1"}]}),
         json!({"podIP": "10.0.0.1", "podIPs": [{"ip": "10.0.0.1"}, {"ip": "fd00::1"}]}))]
     #[case::single_wins(json!({"podIP": "10.0.0.2", "podIPs": [{"ip": "10.0.0.1"}]}),
         json!({"podIP": "10.0.0.2", "podIPs": [{"ip": "10.0.0.2"}]}))]
@@ -334,7 +338,7 @@ mod tests {
     #[case::default(json!({"phase": "Running"}), None, 30)]
     #[case::requested(json!({"phase": "Running"}), Some(5), 5)]
     #[case::negative(json!({"phase": "Running"}), Some(-1), 1)]
-    #[case::ended(json!({"phase": "Succeeded"}), Some(5), 0)]
+    #[case::terminated(json!({"phase": "Succeeded"}), Some(5), 0)]
     fn the_grace_period_depends_on_the_request_and_the_phase(
         #[case] status: Value,
         #[case] requested: Option<i64>,
@@ -374,14 +378,14 @@ mod tests {
         let mut new = manifest;
         Pod.prepare_update(&mut new, &old, Subresource::None);
         assert_eq!(new["spec"], old["spec"]);
-        assert_eq!(spec_update_faults(&new, &old), []);
+        assert_eq!(spec_update_errors(&new, &old), []);
     }
 
     #[rstest]
     #[case::container(json!({"containers": []}), "spec.containers")]
     #[case::init(json!({"initContainers": [{"name": "i", "image": "i:1"}]}), "spec.initContainers")]
-    #[case::longer(json!({"activeDeadlineSeconds": 50}), "spec.activeDeadlineSeconds")]
-    #[case::without(json!({"activeDeadlineSeconds": null}), "spec.activeDeadlineSeconds")]
+    #[case::longer_deadline(json!({"activeDeadlineSeconds": 50}), "spec.activeDeadlineSeconds")]
+    #[case::deadline_removed(json!({"activeDeadlineSeconds": null}), "spec.activeDeadlineSeconds")]
     #[case::gate(json!({"schedulingGates": [{"name": "old"}, {"name": "new"}]}), "spec.schedulingGates[1].name")]
     fn forbidden_spec_updates_are_rejected(#[case] change: Value, #[case] field: &str) {
         let mut old = pod(&json!({}));
@@ -393,8 +397,8 @@ mod tests {
         for (name, value) in change.as_object().unwrap() {
             new["spec"][name] = value.clone();
         }
-        let faults = spec_update_faults(&new, &old);
-        assert_eq!(faults.iter().last().unwrap().field, field);
+        let field_errors = spec_update_errors(&new, &old);
+        assert_eq!(field_errors.iter().last().unwrap().field, field);
     }
 
     #[rstest]
@@ -407,7 +411,7 @@ mod tests {
     fn the_deletion_cost_must_be_a_canonical_integer(#[case] cost: &str, #[case] is_valid: bool) {
         let annotations = json!({"controller.kubernetes.io/pod-deletion-cost": cost});
         assert_eq!(
-            deletion_cost_faults(&json!({"metadata": {"annotations": annotations}})).is_empty(),
+            deletion_cost_errors(&json!({"metadata": {"annotations": annotations}})).is_empty(),
             is_valid
         );
     }
@@ -427,10 +431,10 @@ mod tests {
         Pod.prepare_create(&mut old);
         let mut new = old.clone();
         new["spec"]["tolerations"][0]["tolerationSeconds"] = json!(5);
-        assert_eq!(spec_update_faults(&new, &old), []);
+        assert_eq!(spec_update_errors(&new, &old), []);
         new["spec"]["tolerations"][0]["effect"] = json!("NoSchedule");
         new["spec"]["tolerations"][0]["tolerationSeconds"] = Value::Null;
-        assert_eq!(spec_update_faults(&new, &old)[0].field, "spec.tolerations");
+        assert_eq!(spec_update_errors(&new, &old)[0].field, "spec.tolerations");
     }
 
     #[test]
@@ -440,8 +444,8 @@ mod tests {
         let mut new = old.clone();
         new["spec"]["containers"][0]["image"] = json!("i:2");
         new["spec"]["activeDeadlineSeconds"] = json!(5);
-        assert_eq!(spec_update_faults(&new, &old), []);
+        assert_eq!(spec_update_errors(&new, &old), []);
         new["spec"]["nodeName"] = json!("n2");
-        assert_eq!(spec_update_faults(&new, &old).len(), 1);
+        assert_eq!(spec_update_errors(&new, &old).len(), 1);
     }
 }

@@ -82,17 +82,18 @@ impl Strategy for PodOwner {
     }
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
-        let mut faults = workload::create_faults(&self.as_replica_set(obj));
+        let mut field_errors = workload::create_errors(&self.as_replica_set(obj));
         if *self == Self::Job && text(obj, "/spec/template/spec/restartPolicy") == "Always" {
-            faults.push(errors::required(
+            field_errors.push(errors::required(
                 "spec.template.spec.restartPolicy",
                 r#"valid values: "OnFailure", "Never""#,
             ));
         }
-        faults
+        field_errors
     }
 
     fn warnings(&self, new: &Value, _old: Option<&Value>, sub: Subresource) -> Vec<String> {
+        // The fields that the simulator ignores, each with the value that needs no warning.
         let ignored = match self {
             Self::StatefulSet => vec![
                 ("minReadySeconds", json!(0)),
@@ -118,12 +119,12 @@ impl Strategy for PodOwner {
     }
 
     fn validate_update(&self, new: &Value, old: &Value, sub: Subresource) -> FieldErrors {
-        let mut faults =
-            workload::update_faults(&self.as_replica_set(new), &self.as_replica_set(old), sub, &[], &[]);
+        let mut field_errors =
+            workload::update_errors(&self.as_replica_set(new), &self.as_replica_set(old), sub, &[], &[]);
         let service = text(new, "/spec/serviceName");
         if service != text(old, "/spec/serviceName") {
-            faults.push(errors::invalid("spec.serviceName", service, "field is immutable"));
+            field_errors.push(errors::invalid("spec.serviceName", service, "field is immutable"));
         }
-        faults
+        field_errors
     }
 }

@@ -12,13 +12,13 @@ use super::fields::{each_mut, list, text};
 use super::pod_spec::qos_class;
 
 /// Keeps the ephemeral containers of `new`, and takes the rest of the spec from `old`.
-pub(super) fn take_ephemeral(new: &mut Value, old: &Value) {
+pub(super) fn keep_only_ephemeral_changes(new: &mut Value, old: &Value) {
     let sent = std::mem::replace(&mut new["spec"], old["spec"].clone());
-    super::fields::keep(&mut new["spec"], &sent, "ephemeralContainers");
+    super::fields::copy_field(&mut new["spec"], &sent, "ephemeralContainers");
 }
 
 /// Keeps the container resources and resize policies of `new`, and takes the rest of the spec from `old`.
-pub(super) fn take_resources(new: &mut Value, old: &Value) {
+pub(super) fn keep_only_resource_changes(new: &mut Value, old: &Value) {
     let sent = std::mem::replace(&mut new["spec"], old["spec"].clone());
     for containers in ["/containers", "/initContainers"] {
         let sent = list(&sent, containers);
@@ -26,56 +26,59 @@ pub(super) fn take_resources(new: &mut Value, old: &Value) {
             let name = text(container, "/name").to_owned();
             let Some(requested) = sent.iter().find(|sent| text(sent, "/name") == name) else { continue };
             for field in ["resources", "resizePolicy"] {
-                super::fields::keep(container, requested, field);
+                super::fields::copy_field(container, requested, field);
             }
         }
     }
 }
 
 /// Validates the ephemeral containers, which can be added but not changed or removed.
-pub(super) fn ephemeral_faults(new: &Value, old: &Value) -> FieldErrors {
+pub(super) fn ephemeral_errors(new: &Value, old: &Value) -> FieldErrors {
     let path = Path::root("spec").child("ephemeralContainers");
-    let mut faults = FieldErrors::new();
+    let mut field_errors = FieldErrors::new();
     let others = list(new, "/spec/containers").iter().chain(list(new, "/spec/initContainers"));
     let mut seen: HashSet<&str> = others.map(|container| text(container, "/name")).collect();
     let (after, before) = (list(new, "/spec/ephemeralContainers"), list(old, "/spec/ephemeralContainers"));
-    for (at, container) in after.iter().enumerate() {
-        let path = path.index(at);
+    for (index, container) in after.iter().enumerate() {
+        let path = path.index(index);
         let name = text(container, "/name");
         if name.is_empty() {
-            faults.push(errors::required(path.child("name"), ""));
+            field_errors.push(errors::required(path.child("name"), ""));
         } else {
             let field = path.child("name");
-            faults.extend(names::dns_label(name).into_iter().map(|why| errors::invalid(&field, name, why)));
+            field_errors.extend(
+                names::dns_label(name).into_iter().map(|detail| errors::invalid(&field, name, detail)),
+            );
             if !seen.insert(name) {
-                faults.push(errors::duplicate(field, name));
+                field_errors.push(errors::duplicate(field, name));
             }
         }
         if text(container, "/image").is_empty() {
-            faults.push(errors::required(path.child("image"), ""));
+            field_errors.push(errors::required(path.child("image"), ""));
         }
         for field in ["ports", "livenessProbe", "readinessProbe", "startupProbe", "lifecycle"] {
             if container.get(field).is_some_and(|value| !value.is_null()) {
-                faults.push(errors::forbidden(path.child(field), "cannot be set for an Ephemeral Container"));
+                field_errors
+                    .push(errors::forbidden(path.child(field), "cannot be set for an Ephemeral Container"));
             }
         }
     }
     for existing in before {
         let name = text(existing, "/name");
-        let why = match after.iter().find(|container| text(container, "/name") == name) {
+        let detail = match after.iter().find(|container| text(container, "/name") == name) {
             None => format!("existing ephemeral containers {name:?} may not be removed"),
             Some(container) if container != existing => {
                 format!("existing ephemeral containers {name:?} may not be changed")
             }
             Some(_) => continue,
         };
-        faults.push(errors::forbidden(&path, why));
+        field_errors.push(errors::forbidden(&path, detail));
     }
-    faults
+    field_errors
 }
 
 /// Validates that a resize does not change the pod's quality of service class.
-pub(super) fn resize_faults(new: &Value, old: &Value) -> FieldErrors {
+pub(super) fn resize_errors(new: &Value, old: &Value) -> FieldErrors {
     let class = qos_class(new);
     if class == qos_class(old) {
         return FieldErrors::new();
@@ -97,10 +100,10 @@ mod tests {
 
     #[rstest]
     #[case::added(json!([{"name": "known", "image": "i:1"}, {"name": "e", "image": "i:1"}]), &[])]
-    #[case::gone(json!([]), &["spec.ephemeralContainers: Forbidden: existing ephemeral containers \"known\" may not be removed"])]
+    #[case::removed(json!([]), &["spec.ephemeralContainers: Forbidden: existing ephemeral containers \"known\" may not be removed"])]
     #[case::changed(json!([{"name": "known", "image": "i:2"}]),
         &["spec.ephemeralContainers: Forbidden: existing ephemeral containers \"known\" may not be changed"])]
-    #[case::faulty(json!([{"name": "known", "image": "i:1"}, {"name": "c"}, {"image": "i", "ports": []}]),
+    #[case::invalid(json!([{"name": "known", "image": "i:1"}, {"name": "c"}, {"image": "i", "ports": []}]),
         &["spec.ephemeralContainers[1].name: Duplicate value: \"c\"", "spec.ephemeralContainers[1].image: Required value",
           "spec.ephemeralContainers[2].name: Required value",
           "spec.ephemeralContainers[2].ports: Forbidden: cannot be set for an Ephemeral Container"])]
@@ -110,9 +113,9 @@ mod tests {
     ) {
         let old = pod();
         let mut new = json!({"spec": {"nodeName": "other", "ephemeralContainers": containers}});
-        take_ephemeral(&mut new, &old);
+        keep_only_ephemeral_changes(&mut new, &old);
         assert_eq!(new["spec"]["nodeName"], "n");
-        let found: Vec<String> = ephemeral_faults(&new, &old).iter().map(ToString::to_string).collect();
+        let found: Vec<String> = ephemeral_errors(&new, &old).iter().map(ToString::to_string).collect();
         assert_eq!(found, expected);
     }
 
@@ -122,11 +125,11 @@ mod tests {
         let mut new = old.clone();
         new["spec"]["containers"][0] =
             json!({"name": "c", "image": "i:2", "resources": {"requests": {"cpu": "2"}}});
-        take_resources(&mut new, &old);
+        keep_only_resource_changes(&mut new, &old);
         assert_eq!(new["spec"]["containers"][0]["image"], "i:1");
         assert_eq!(new["spec"]["containers"][0]["resources"], json!({"requests": {"cpu": "2"}}));
-        assert_eq!(resize_faults(&new, &old), []);
+        assert_eq!(resize_errors(&new, &old), []);
         new["spec"]["containers"][0]["resources"] = json!({});
-        assert_eq!(resize_faults(&new, &old).len(), 1);
+        assert_eq!(resize_errors(&new, &old).len(), 1);
     }
 }

@@ -74,7 +74,7 @@ fn default_container(container: &mut Value, host_network: bool) {
     }
 }
 
-/// Whether the image has a digest or a tag other than `latest`.
+/// Whether the image has a digest, or has a tag other than `latest`.
 fn has_pinned_version(image: &str) -> bool {
     let name = image.rsplit('/').next().unwrap_or_default();
     match (name.contains('@'), name.split_once(':')) {

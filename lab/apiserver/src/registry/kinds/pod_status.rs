@@ -1,4 +1,4 @@
-//! Validates the fields of a pod's status that are copied into endpoints, or that kubectl and the controllers depend on.
+//! Validates part of a pod's status: the fields that are copied into endpoints, and the fields that kubectl and the controllers need.
 //!
 //! Container statuses and resource claims are not validated, as `docs/lab-api.md` documents. The rules follow the API reference of Pod v1.
 
@@ -10,52 +10,56 @@ use service_api::names;
 use super::fields::{list, text};
 
 /// Validates the status of `pod`.
-pub(super) fn faults(pod: &Value) -> FieldErrors {
+pub(super) fn validate(pod: &Value) -> FieldErrors {
     let path = Path::root("status");
-    let mut faults = FieldErrors::new();
+    let mut field_errors = FieldErrors::new();
     let node = text(pod, "/status/nominatedNodeName");
     if !node.is_empty() {
         let path = path.child("nominatedNodeName");
-        faults.extend(names::dns_subdomain(node).into_iter().map(|why| errors::invalid(&path, node, why)));
+        field_errors.extend(
+            names::dns_subdomain(node).into_iter().map(|detail| errors::invalid(&path, node, detail)),
+        );
     }
-    for (at, condition) in list(pod, "/status/conditions").iter().enumerate() {
-        let path = path.child("conditions").index(at);
+    for (index, condition) in list(pod, "/status/conditions").iter().enumerate() {
+        let path = path.child("conditions").index(index);
         let kind = text(condition, "/type");
         // Upstream's error uses the Go name of this field.
         let name = path.child("Type");
-        faults.extend(names::qualified_name(kind).into_iter().map(|why| errors::invalid(&name, kind, why)));
-        generation_faults(condition.get("observedGeneration"), &path, &mut faults);
+        field_errors.extend(
+            names::qualified_name(kind).into_iter().map(|detail| errors::invalid(&name, kind, detail)),
+        );
+        generation_errors(condition.get("observedGeneration"), &path, &mut field_errors);
     }
-    generation_faults(pod.pointer("/status/observedGeneration"), &path, &mut faults);
-    address_faults(pod, "podIPs", &mut faults);
-    address_faults(pod, "hostIPs", &mut faults);
+    generation_errors(pod.pointer("/status/observedGeneration"), &path, &mut field_errors);
+    address_errors(pod, "podIPs", &mut field_errors);
+    address_errors(pod, "hostIPs", &mut field_errors);
     let (host, first) = (text(pod, "/status/hostIP"), text(pod, "/status/hostIPs/0/ip"));
     if !first.is_empty() && host != first {
         let path = path.child("hostIPs").index(0).child("ip");
-        faults.push(errors::invalid(path, first, "must be equal to `hostIP`"));
+        field_errors.push(errors::invalid(path, first, "must be equal to `hostIP`"));
     }
-    faults
+    field_errors
 }
 
-fn generation_faults(generation: Option<&Value>, path: &Path, faults: &mut FieldErrors) {
+fn generation_errors(generation: Option<&Value>, path: &Path, field_errors: &mut FieldErrors) {
     if let Some(negative) = generation.and_then(Value::as_i64).filter(|number| *number < 0) {
-        let why = "must be a non-negative integer";
-        faults.push(errors::invalid(path.child("observedGeneration"), negative, why));
+        let detail = "must be a non-negative integer";
+        field_errors.push(errors::invalid(path.child("observedGeneration"), negative, detail));
     }
 }
 
 /// Validates that each entry is an IP address, and that there is at most one address of each family.
-fn address_faults(pod: &Value, field: &str, faults: &mut FieldErrors) {
+fn address_errors(pod: &Value, field: &str, field_errors: &mut FieldErrors) {
     let pointer = format!("/status/{field}");
     let path = Path::root("status").child(field);
     let addresses: Vec<&str> = list(pod, &pointer).iter().map(|entry| text(entry, "/ip")).collect();
     for (position, address) in addresses.iter().enumerate() {
-        faults.extend(validate_ip(&path.index(position), address));
+        field_errors.extend(validate_ip(&path.index(position), address));
     }
     let families: Vec<Family> =
         addresses.iter().filter_map(|address| parse_lenient(address)).map(Family::of).collect();
     if families.len() > 2 || (families.len() == 2 && families[0] == families[1]) {
-        faults.push(errors::invalid(
+        field_errors.push(errors::invalid(
             &path,
             BadValue::json(pod.pointer(&pointer).unwrap_or(&Value::Null)),
             "may specify no more than one IP for each IP family",
@@ -83,7 +87,8 @@ mod tests {
           "status.observedGeneration: Invalid value: -2: must be a non-negative integer"])]
     #[case(json!({"nominatedNodeName": "A b"}), &["status.nominatedNodeName: Invalid value: \"A b\""])]
     fn invalid_statuses_are_rejected(#[case] status: Value, #[case] expected: &[&str]) {
-        let found: Vec<String> = faults(&json!({"status": status})).iter().map(ToString::to_string).collect();
+        let found: Vec<String> =
+            validate(&json!({"status": status})).iter().map(ToString::to_string).collect();
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (found, expected) in found.iter().zip(expected) {
             assert!(found.starts_with(expected), "{found}\n{expected}");

@@ -22,66 +22,71 @@ pub(super) enum SpecOf {
 }
 
 /// Validates the spec at `path`.
-pub(super) fn spec_faults(spec: &Value, path: &Path, of: SpecOf) -> FieldErrors {
-    let mut faults = FieldErrors::new();
-    let volumes = volume_names(spec, path, &mut faults);
-    container_faults(spec, path, &volumes, &mut faults);
-    init_container_faults(spec, path, &volumes, &mut faults);
+pub(super) fn spec_errors(spec: &Value, path: &Path, spec_of: SpecOf) -> FieldErrors {
+    let mut field_errors = FieldErrors::new();
+    let volumes = volume_names(spec, path, &mut field_errors);
+    container_errors(spec, path, &volumes, &mut field_errors);
+    init_container_errors(spec, path, &volumes, &mut field_errors);
     if flag(spec, "/hostNetwork") {
-        host_port_faults(spec, path, of, &mut faults);
+        host_port_errors(spec, path, spec_of, &mut field_errors);
     }
-    enum_faults(spec, path, "restartPolicy", &["Always", "OnFailure", "Never"], &mut faults);
+    enum_errors(spec, path, "restartPolicy", &["Always", "OnFailure", "Never"], &mut field_errors);
     let policies = ["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"];
-    enum_faults(spec, path, "dnsPolicy", &policies, &mut faults);
-    gate_faults(spec, path, &mut faults);
+    enum_errors(spec, path, "dnsPolicy", &policies, &mut field_errors);
+    gate_errors(spec, path, &mut field_errors);
     for (field, rule) in [
         ("serviceAccountName", names::dns_subdomain as fn(&str) -> Vec<String>),
         ("nodeName", names::dns_subdomain),
     ] {
-        named(text(spec, &format!("/{field}")), &path.child(field), rule, &mut faults);
+        optional_name_errors(text(spec, &format!("/{field}")), &path.child(field), rule, &mut field_errors);
     }
     if let Some(seconds) = spec.get("activeDeadlineSeconds").and_then(Value::as_i64)
         && !(1..=i64::from(i32::MAX)).contains(&seconds)
     {
-        let why = "must be between 1 and 2147483647, inclusive";
-        faults.push(errors::invalid(path.child("activeDeadlineSeconds"), seconds, why));
+        let detail = "must be between 1 and 2147483647, inclusive";
+        field_errors.push(errors::invalid(path.child("activeDeadlineSeconds"), seconds, detail));
     }
     for field in ["hostname", "subdomain"] {
-        named(text(spec, &format!("/{field}")), &path.child(field), names::dns_label, &mut faults);
+        optional_name_errors(
+            text(spec, &format!("/{field}")),
+            &path.child(field),
+            names::dns_label,
+            &mut field_errors,
+        );
     }
-    hostname_override_faults(spec, &path.child("hostnameOverride"), &mut faults);
-    toleration_faults(list(spec, "/tolerations"), &path.child("tolerations"), &mut faults);
-    named(
+    hostname_override_errors(spec, &path.child("hostnameOverride"), &mut field_errors);
+    toleration_errors(list(spec, "/tolerations"), &path.child("tolerations"), &mut field_errors);
+    optional_name_errors(
         text(spec, "/priorityClassName"),
         &path.child("priorityClassName"),
         names::dns_subdomain,
-        &mut faults,
+        &mut field_errors,
     );
-    if of == SpecOf::Pod {
-        image_faults(spec, path, &mut faults);
+    if spec_of == SpecOf::Pod {
+        image_errors(spec, path, &mut field_errors);
     }
-    faults
+    field_errors
 }
 
 /// The maximum length of a Linux host name, in bytes.
 const MAX_HOSTNAME: usize = 64;
 
 /// Validates `hostnameOverride`.
-fn hostname_override_faults(spec: &Value, path: &Path, faults: &mut FieldErrors) {
+fn hostname_override_errors(spec: &Value, path: &Path, field_errors: &mut FieldErrors) {
     let name = text(spec, "/hostnameOverride");
     if name.is_empty() {
         return;
     }
-    named(name, path, names::dns_subdomain, faults);
+    optional_name_errors(name, path, names::dns_subdomain, field_errors);
     if name.len() > MAX_HOSTNAME {
-        faults.push(errors::too_long(path, MAX_HOSTNAME));
+        field_errors.push(errors::too_long(path, MAX_HOSTNAME));
     }
     for (flag_pointer, field) in
         [("/setHostnameAsFQDN", "setHostnameAsFQDN"), ("/hostNetwork", "hostNetwork")]
     {
         if flag(spec, flag_pointer) {
-            let why = format!("may not be specified when {field} is true");
-            faults.push(errors::forbidden(path, why));
+            let detail = format!("may not be specified when {field} is true");
+            field_errors.push(errors::forbidden(path, detail));
         }
     }
 }
@@ -95,180 +100,193 @@ fn number(object: &Value, field: &str) -> i64 {
 }
 
 /// Validates an optional name.
-fn named(name: &str, path: &Path, rule: fn(&str) -> Vec<String>, faults: &mut FieldErrors) {
+fn optional_name_errors(
+    name: &str,
+    path: &Path,
+    rule: fn(&str) -> Vec<String>,
+    field_errors: &mut FieldErrors,
+) {
     if !name.is_empty() {
-        faults.extend(rule(name).into_iter().map(|why| errors::invalid(path, name, why)));
+        field_errors.extend(rule(name).into_iter().map(|detail| errors::invalid(path, name, detail)));
     }
 }
 
-fn enum_faults(spec: &Value, path: &Path, field: &str, allowed: &[&str], faults: &mut FieldErrors) {
+fn enum_errors(spec: &Value, path: &Path, field: &str, allowed: &[&str], field_errors: &mut FieldErrors) {
     let path = path.child(field);
     match text(spec, &format!("/{field}")) {
-        "" => faults.push(errors::required(path, "")),
-        known if allowed.contains(&known) => {}
-        other => faults.push(errors::not_supported(path, BadValue::named(other), allowed)),
+        "" => field_errors.push(errors::required(path, "")),
+        supported if allowed.contains(&supported) => {}
+        other => field_errors.push(errors::not_supported(path, BadValue::named(other), allowed)),
     }
 }
 
 /// Validates the volume names, and returns the valid names.
-fn volume_names<'a>(spec: &'a Value, path: &Path, faults: &mut FieldErrors) -> HashSet<&'a str> {
+fn volume_names<'a>(spec: &'a Value, path: &Path, field_errors: &mut FieldErrors) -> HashSet<&'a str> {
     let mut names = HashSet::new();
-    for (at, volume) in list(spec, "/volumes").iter().enumerate() {
-        let path = path.child("volumes").index(at).child("name");
+    for (index, volume) in list(spec, "/volumes").iter().enumerate() {
+        let path = path.child("volumes").index(index).child("name");
         let name = text(volume, "/name");
-        let before = faults.len();
+        let before = field_errors.len();
         if name.is_empty() {
-            faults.push(errors::required(&path, ""));
+            field_errors.push(errors::required(&path, ""));
         }
-        named(name, &path, names::dns_label, faults);
+        optional_name_errors(name, &path, names::dns_label, field_errors);
         if names.contains(name) {
-            faults.push(errors::duplicate(path, name));
+            field_errors.push(errors::duplicate(path, name));
         }
-        if faults.len() == before {
+        if field_errors.len() == before {
             names.insert(name);
         }
     }
     names
 }
 
-fn container_faults(spec: &Value, path: &Path, volumes: &HashSet<&str>, faults: &mut FieldErrors) {
+fn container_errors(spec: &Value, path: &Path, volumes: &HashSet<&str>, field_errors: &mut FieldErrors) {
     let path = path.child("containers");
     let containers = list(spec, "/containers");
     if containers.is_empty() {
-        faults.push(errors::required(path, ""));
+        field_errors.push(errors::required(path, ""));
         return;
     }
     let mut seen = HashSet::new();
-    for (at, container) in containers.iter().enumerate() {
-        let path = path.index(at);
-        common_faults(container, &path, volumes, faults);
+    for (index, container) in containers.iter().enumerate() {
+        let path = path.index(index);
+        common_errors(container, &path, volumes, field_errors);
         let name = text(container, "/name");
         if !seen.insert(name) {
-            faults.push(errors::duplicate(path.child("name"), name));
+            field_errors.push(errors::duplicate(path.child("name"), name));
         }
-        restart_faults(container, &path, faults);
+        restart_errors(container, &path, field_errors);
     }
-    host_port_conflicts(containers, &path, 0, faults);
+    host_port_conflicts(containers, &path, 0, field_errors);
 }
 
-fn init_container_faults(spec: &Value, path: &Path, volumes: &HashSet<&str>, faults: &mut FieldErrors) {
+fn init_container_errors(spec: &Value, path: &Path, volumes: &HashSet<&str>, field_errors: &mut FieldErrors) {
     let path = path.child("initContainers");
     let mut seen: HashSet<&str> = list(spec, "/containers").iter().map(|c| text(c, "/name")).collect();
-    for (at, container) in list(spec, "/initContainers").iter().enumerate() {
+    for (index, container) in list(spec, "/initContainers").iter().enumerate() {
         let list_path = &path;
-        let path = path.index(at);
-        common_faults(container, &path, volumes, faults);
-        restart_faults(container, &path, faults);
+        let path = path.index(index);
+        common_errors(container, &path, volumes, field_errors);
+        restart_errors(container, &path, field_errors);
         let name = text(container, "/name");
         if seen.contains(name) {
-            faults.push(errors::duplicate(path.child("name"), name));
+            field_errors.push(errors::duplicate(path.child("name"), name));
         } else if !name.is_empty() {
             seen.insert(name);
         }
-        // Init containers run one at a time, so each is checked separately.
-        host_port_conflicts(std::slice::from_ref(container), list_path, at, faults);
+        // Init containers run one at a time, so the host ports of each are checked separately.
+        host_port_conflicts(std::slice::from_ref(container), list_path, index, field_errors);
         if text(container, "/restartPolicy") == "Always" {
             continue;
         }
         for field in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
             if container.get(field).is_some_and(|value| !value.is_null()) {
-                let why = "may not be set for init containers without restartPolicy=Always";
-                faults.push(errors::forbidden(path.child(field), why));
+                let detail = "may not be set for init containers without restartPolicy=Always";
+                field_errors.push(errors::forbidden(path.child(field), detail));
             }
         }
     }
 }
 
 /// Validates the fields that regular and init containers share.
-fn common_faults(container: &Value, path: &Path, volumes: &HashSet<&str>, faults: &mut FieldErrors) {
+fn common_errors(container: &Value, path: &Path, volumes: &HashSet<&str>, field_errors: &mut FieldErrors) {
     let name = text(container, "/name");
     if name.is_empty() {
-        faults.push(errors::required(path.child("name"), ""));
+        field_errors.push(errors::required(path.child("name"), ""));
     }
-    named(name, &path.child("name"), names::dns_label, faults);
+    optional_name_errors(name, &path.child("name"), names::dns_label, field_errors);
     if text(container, "/image").is_empty() {
-        faults.push(errors::required(path.child("image"), ""));
+        field_errors.push(errors::required(path.child("image"), ""));
     }
-    enum_faults(container, path, "terminationMessagePolicy", &["File", "FallbackToLogsOnError"], faults);
-    port_faults(list(container, "/ports"), &path.child("ports"), faults);
-    for (at, variable) in list(container, "/env").iter().enumerate() {
-        let path = path.child("env").index(at).child("name");
+    enum_errors(
+        container,
+        path,
+        "terminationMessagePolicy",
+        &["File", "FallbackToLogsOnError"],
+        field_errors,
+    );
+    port_errors(list(container, "/ports"), &path.child("ports"), field_errors);
+    for (index, variable) in list(container, "/env").iter().enumerate() {
+        let path = path.child("env").index(index).child("name");
         let name = text(variable, "/name");
         if name.is_empty() {
-            faults.push(errors::required(path, ""));
+            field_errors.push(errors::required(path, ""));
         } else if !name.chars().all(|c| (' '..='~').contains(&c) && c != '=') {
-            let why = "a valid environment variable name must consist only of printable ASCII characters other than '='";
-            faults.push(errors::invalid(path, name, why));
+            let detail = "a valid environment variable name must consist only of printable ASCII characters other than '='";
+            field_errors.push(errors::invalid(path, name, detail));
         }
     }
-    mount_faults(list(container, "/volumeMounts"), &path.child("volumeMounts"), volumes, faults);
-    enum_faults(container, path, "imagePullPolicy", &["Always", "IfNotPresent", "Never"], faults);
+    mount_errors(list(container, "/volumeMounts"), &path.child("volumeMounts"), volumes, field_errors);
+    enum_errors(container, path, "imagePullPolicy", &["Always", "IfNotPresent", "Never"], field_errors);
 }
 
-fn port_faults(ports: &[Value], path: &Path, faults: &mut FieldErrors) {
+fn port_errors(ports: &[Value], path: &Path, field_errors: &mut FieldErrors) {
     let mut seen = HashSet::new();
-    for (at, port) in ports.iter().enumerate() {
-        let path = path.index(at);
+    for (index, port) in ports.iter().enumerate() {
+        let path = path.index(index);
         let name = text(port, "/name");
         if !name.is_empty() {
             let reasons = names::port_name(name);
             if reasons.is_empty() && !seen.insert(name) {
-                faults.push(errors::duplicate(path.child("name"), name));
+                field_errors.push(errors::duplicate(path.child("name"), name));
             }
-            faults.extend(reasons.into_iter().map(|why| errors::invalid(path.child("name"), name, why)));
+            field_errors
+                .extend(reasons.into_iter().map(|detail| errors::invalid(path.child("name"), name, detail)));
         }
-        let check_port_range = |field: &str, faults: &mut FieldErrors| {
+        let check_port_range = |field: &str, field_errors: &mut FieldErrors| {
             let port = number(port, field);
             let reasons = names::port_number(i32::try_from(port).unwrap_or(i32::MAX));
-            faults.extend(reasons.into_iter().map(|why| errors::invalid(path.child(field), port, why)));
+            field_errors
+                .extend(reasons.into_iter().map(|detail| errors::invalid(path.child(field), port, detail)));
         };
         if number(port, "containerPort") == 0 {
-            faults.push(errors::required(path.child("containerPort"), ""));
+            field_errors.push(errors::required(path.child("containerPort"), ""));
         } else {
-            check_port_range("containerPort", faults);
+            check_port_range("containerPort", field_errors);
         }
         if number(port, "hostPort") != 0 {
-            check_port_range("hostPort", faults);
+            check_port_range("hostPort", field_errors);
         }
-        enum_faults(port, &path, "protocol", &["SCTP", "TCP", "UDP"], faults);
+        enum_errors(port, &path, "protocol", &["SCTP", "TCP", "UDP"], field_errors);
     }
 }
 
-fn mount_faults(mounts: &[Value], path: &Path, volumes: &HashSet<&str>, faults: &mut FieldErrors) {
+fn mount_errors(mounts: &[Value], path: &Path, volumes: &HashSet<&str>, field_errors: &mut FieldErrors) {
     let mut seen = HashSet::new();
-    for (at, mount) in mounts.iter().enumerate() {
-        let path = path.index(at);
+    for (index, mount) in mounts.iter().enumerate() {
+        let path = path.index(index);
         let (name, mount_path) = (text(mount, "/name"), text(mount, "/mountPath"));
         if name.is_empty() {
-            faults.push(errors::required(path.child("name"), ""));
+            field_errors.push(errors::required(path.child("name"), ""));
         }
         if !volumes.contains(name) {
-            faults.push(errors::not_found(path.child("name"), name));
+            field_errors.push(errors::not_found(path.child("name"), name));
         }
         if mount_path.is_empty() {
-            faults.push(errors::required(path.child("mountPath"), ""));
+            field_errors.push(errors::required(path.child("mountPath"), ""));
         }
         if !seen.insert(mount_path) {
-            faults.push(errors::invalid(path.child("mountPath"), mount_path, "must be unique"));
+            field_errors.push(errors::invalid(path.child("mountPath"), mount_path, "must be unique"));
         }
     }
 }
 
-fn restart_faults(container: &Value, path: &Path, faults: &mut FieldErrors) {
+fn restart_errors(container: &Value, path: &Path, field_errors: &mut FieldErrors) {
     let given = container.get("restartPolicy").filter(|policy| !policy.is_null());
     match given {
         None if !list(container, "/restartPolicyRules").is_empty() => {
-            let why = "must specify restartPolicy when restart rules are used";
-            faults.push(errors::required(path.child("restartPolicy"), why));
+            let detail = "must specify restartPolicy when restart rules are used";
+            field_errors.push(errors::required(path.child("restartPolicy"), detail));
         }
         None => {}
         Some(policy) => {
-            let (policy, known) = (policy.as_str().unwrap_or_default(), ["Always", "Never", "OnFailure"]);
-            if !known.contains(&policy) {
-                faults.push(errors::not_supported(
+            let (policy, supported) = (policy.as_str().unwrap_or_default(), ["Always", "Never", "OnFailure"]);
+            if !supported.contains(&policy) {
+                field_errors.push(errors::not_supported(
                     path.child("restartPolicy"),
                     BadValue::named(policy),
-                    &known,
+                    &supported,
                 ));
             }
         }
@@ -276,110 +294,127 @@ fn restart_faults(container: &Value, path: &Path, faults: &mut FieldErrors) {
 }
 
 /// Validates that no host port is used twice. `first` is the index of `containers[0]` in the pod's list, for the field paths of errors.
-fn host_port_conflicts(containers: &[Value], path: &Path, first: usize, faults: &mut FieldErrors) {
+fn host_port_conflicts(containers: &[Value], path: &Path, first: usize, field_errors: &mut FieldErrors) {
     let mut seen = HashSet::new();
-    for (at, container) in containers.iter().enumerate() {
-        for (nth, port) in list(container, "/ports").iter().enumerate() {
+    for (index, container) in containers.iter().enumerate() {
+        for (port_index, port) in list(container, "/ports").iter().enumerate() {
             let host_port = number(port, "hostPort");
             if host_port == 0 {
                 continue;
             }
             let host_port_key = format!("{}/{}/{host_port}", text(port, "/protocol"), text(port, "/hostIP"));
             if !seen.insert(host_port_key.clone()) {
-                let path = path.index(first + at).child("ports").index(nth).child("hostPort");
-                faults.push(errors::duplicate(path, host_port_key));
+                let path = path.index(first + index).child("ports").index(port_index).child("hostPort");
+                field_errors.push(errors::duplicate(path, host_port_key));
             }
         }
     }
 }
 
 /// With `hostNetwork`, a host port must equal its container port.
-fn host_port_faults(spec: &Value, path: &Path, of: SpecOf, faults: &mut FieldErrors) {
-    for (at, container) in list(spec, "/containers").iter().enumerate() {
-        for (nth, port) in list(container, "/ports").iter().enumerate() {
+fn host_port_errors(spec: &Value, path: &Path, spec_of: SpecOf, field_errors: &mut FieldErrors) {
+    for (index, container) in list(spec, "/containers").iter().enumerate() {
+        for (port_index, port) in list(container, "/ports").iter().enumerate() {
             let (host, container_port) = (number(port, "hostPort"), number(port, "containerPort"));
-            if (of == SpecOf::Pod || host != 0) && host != container_port {
-                let path = path.child("containers").index(at).child("ports").index(nth).child("hostPort");
-                let why = "must match `containerPort` when `hostNetwork` is true";
-                faults.push(errors::invalid(path, host, why));
+            if (spec_of == SpecOf::Pod || host != 0) && host != container_port {
+                let path =
+                    path.child("containers").index(index).child("ports").index(port_index).child("hostPort");
+                let detail = "must match `containerPort` when `hostNetwork` is true";
+                field_errors.push(errors::invalid(path, host, detail));
             }
         }
     }
 }
 
-fn gate_faults(spec: &Value, path: &Path, faults: &mut FieldErrors) {
-    for (at, gate) in list(spec, "/readinessGates").iter().enumerate() {
-        let path = path.child("readinessGates").index(at).child("conditionType");
+fn gate_errors(spec: &Value, path: &Path, field_errors: &mut FieldErrors) {
+    for (index, gate) in list(spec, "/readinessGates").iter().enumerate() {
+        let path = path.child("readinessGates").index(index).child("conditionType");
         let name = text(gate, "/conditionType");
-        faults.extend(names::qualified_name(name).into_iter().map(|why| errors::invalid(&path, name, why)));
+        field_errors.extend(
+            names::qualified_name(name).into_iter().map(|detail| errors::invalid(&path, name, detail)),
+        );
     }
     let mut seen = HashSet::new();
-    for (at, gate) in list(spec, "/schedulingGates").iter().enumerate() {
-        let path = path.child("schedulingGates").index(at);
+    for (index, gate) in list(spec, "/schedulingGates").iter().enumerate() {
+        let path = path.child("schedulingGates").index(index);
         let name = text(gate, "/name");
-        faults.extend(names::qualified_name(name).into_iter().map(|why| errors::invalid(&path, name, why)));
+        field_errors.extend(
+            names::qualified_name(name).into_iter().map(|detail| errors::invalid(&path, name, detail)),
+        );
         if !seen.insert(name) {
-            faults.push(errors::duplicate(path, name));
+            field_errors.push(errors::duplicate(path, name));
         }
     }
 }
 
-fn toleration_faults(tolerations: &[Value], path: &Path, faults: &mut FieldErrors) {
-    for (at, toleration) in tolerations.iter().enumerate() {
-        let path = path.index(at);
+fn toleration_errors(tolerations: &[Value], path: &Path, field_errors: &mut FieldErrors) {
+    for (index, toleration) in tolerations.iter().enumerate() {
+        let path = path.index(index);
         let (key, value) = (text(toleration, "/key"), text(toleration, "/value"));
         let (operator, effect) = (text(toleration, "/operator"), text(toleration, "/effect"));
-        named(key, &path.child("key"), names::qualified_name, faults);
+        optional_name_errors(key, &path.child("key"), names::qualified_name, field_errors);
         if key.is_empty() && operator != "Exists" {
-            let why =
+            let detail =
                 "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";
-            faults.push(errors::invalid(path.child("operator"), BadValue::named(operator), why));
+            field_errors.push(errors::invalid(path.child("operator"), BadValue::named(operator), detail));
         }
         let has_seconds = toleration.get("tolerationSeconds").is_some_and(|seconds| !seconds.is_null());
         if has_seconds && effect != "NoExecute" {
-            let why = "effect must be 'NoExecute' when `tolerationSeconds` is set";
-            faults.push(errors::invalid(path.child("effect"), BadValue::named(effect), why));
+            let detail = "effect must be 'NoExecute' when `tolerationSeconds` is set";
+            field_errors.push(errors::invalid(path.child("effect"), BadValue::named(effect), detail));
         }
         match operator {
             "" | "Equal" => {
                 let reasons = names::label_value(value);
                 if !reasons.is_empty() {
-                    faults.push(errors::invalid(path.child("operator"), value, reasons.join(";")));
+                    field_errors.push(errors::invalid(path.child("operator"), value, reasons.join(";")));
                 }
             }
             "Exists" if value.is_empty() => {}
             "Exists" => {
-                let why = "value must be empty when `operator` is 'Exists'";
-                faults.push(errors::invalid(path.child("operator"), value, why));
+                let detail = "value must be empty when `operator` is 'Exists'";
+                field_errors.push(errors::invalid(path.child("operator"), value, detail));
             }
             "Lt" | "Gt" => {
-                let known = ["Equal", "Exists", "Lt", "Gt"];
-                faults.push(errors::not_supported(path.child("operator"), BadValue::named(operator), &known));
+                let supported = ["Equal", "Exists", "Lt", "Gt"];
+                field_errors.push(errors::not_supported(
+                    path.child("operator"),
+                    BadValue::named(operator),
+                    &supported,
+                ));
             }
             other => {
-                let known = ["Equal", "Exists"];
-                faults.push(errors::not_supported(path.child("operator"), BadValue::named(other), &known));
+                let supported = ["Equal", "Exists"];
+                field_errors.push(errors::not_supported(
+                    path.child("operator"),
+                    BadValue::named(other),
+                    &supported,
+                ));
             }
         }
-        effect_faults(effect, &path.child("effect"), faults);
+        effect_errors(effect, &path.child("effect"), field_errors);
     }
 }
 
 /// Validates the optional effect of a toleration or a taint.
-pub(super) fn effect_faults(effect: &str, path: &Path, faults: &mut FieldErrors) {
-    let known = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
-    if !effect.is_empty() && !known.contains(&effect) {
-        faults.push(errors::not_supported(path, BadValue::named(effect), &known));
+pub(super) fn effect_errors(effect: &str, path: &Path, field_errors: &mut FieldErrors) {
+    let supported = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
+    if !effect.is_empty() && !supported.contains(&effect) {
+        field_errors.push(errors::not_supported(path, BadValue::named(effect), &supported));
     }
 }
 
-fn image_faults(spec: &Value, path: &Path, faults: &mut FieldErrors) {
+fn image_errors(spec: &Value, path: &Path, field_errors: &mut FieldErrors) {
     for field in ["containers", "initContainers"] {
-        for (at, container) in list(spec, &format!("/{field}")).iter().enumerate() {
+        for (index, container) in list(spec, &format!("/{field}")).iter().enumerate() {
             let image = text(container, "/image");
             if image.trim().len() != image.len() {
-                let path = path.child(field).index(at).child("image");
-                faults.push(errors::invalid(path, image, "must not have leading or trailing whitespace"));
+                let path = path.child(field).index(index).child("image");
+                field_errors.push(errors::invalid(
+                    path,
+                    image,
+                    "must not have leading or trailing whitespace",
+                ));
             }
         }
     }
@@ -393,13 +428,13 @@ mod tests {
     use super::super::pod_spec::default_pod_spec;
     use super::*;
 
-    fn messages_for(change: &Value, of: SpecOf) -> Vec<String> {
+    fn messages_for(change: &Value, spec_of: SpecOf) -> Vec<String> {
         let mut spec = json!({"containers": [{"name": "c", "image": "i"}]});
         for (field, value) in change.as_object().unwrap() {
             spec[field] = value.clone();
         }
         default_pod_spec(&mut spec);
-        spec_faults(&spec, &Path::root("spec"), of).iter().map(ToString::to_string).collect()
+        spec_errors(&spec, &Path::root("spec"), spec_of).iter().map(ToString::to_string).collect()
     }
 
     fn container(field: &str, value: &Value) -> Value {

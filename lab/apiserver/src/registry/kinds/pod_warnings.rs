@@ -24,8 +24,8 @@ pub(super) fn spec_warnings(spec: &Value, path: &Path) -> Vec<String> {
     warnings
 }
 
-/// Warns about scheduling fields that the lab ignores. Upstream has no such warnings. They matter because the node of a pod
-/// determines the pod's topology hints.
+/// Warns about scheduling fields that the lab ignores. Upstream has no such warnings. Scheduling matters here because the node
+/// of a pod determines the pod's topology hints.
 fn ignored_scheduling_warnings(spec: &Value, path: &Path, warnings: &mut Vec<String>) {
     for field in [
         "topologySpreadConstraints",
@@ -48,17 +48,17 @@ fn containers<'a>(spec: &'a Value, path: &Path) -> Vec<(&'a Value, Path)> {
     let of_kind = |field: &'static str| {
         let all = list(spec, &format!("/{field}")).iter().enumerate();
         let path = path.child(field);
-        all.map(move |(at, container)| (container, path.index(at))).collect::<Vec<_>>()
+        all.map(move |(index, container)| (container, path.index(index))).collect::<Vec<_>>()
     };
     kinds.into_iter().flat_map(of_kind).collect()
 }
 
 fn duplicate_warnings(spec: &Value, path: &Path, (items, field): (&str, &str), warnings: &mut Vec<String>) {
     let mut seen = HashSet::new();
-    for (at, item) in list(spec, &format!("/{items}")).iter().enumerate() {
+    for (index, item) in list(spec, &format!("/{items}")).iter().enumerate() {
         let value = text(item, &format!("/{field}"));
         if !seen.insert(value) {
-            let path = path.child(items).index(at).child(field);
+            let path = path.child(items).index(index).child(field);
             warnings.push(format!("{path}: duplicate {field} {value:?}"));
         }
     }
@@ -66,7 +66,7 @@ fn duplicate_warnings(spec: &Value, path: &Path, (items, field): (&str, &str), w
 
 fn duplicate_env_warnings(container: &Value, path: &Path, warnings: &mut Vec<String>) {
     let mut seen = HashSet::new();
-    for (at, variable) in list(container, "/env").iter().enumerate() {
+    for (index, variable) in list(container, "/env").iter().enumerate() {
         let (name, value) = (text(variable, "/name"), text(variable, "/value"));
         if seen.insert(name) {
             continue;
@@ -75,7 +75,7 @@ fn duplicate_env_warnings(container: &Value, path: &Path, warnings: &mut Vec<Str
         let reference = format!("$({name})");
         let has_value_from = variable.get("valueFrom").is_some_and(|from| !from.is_null());
         if has_value_from || value == reference || !value.contains(&reference) {
-            let path = path.child("env").index(at);
+            let path = path.child("env").index(index);
             warnings.push(format!(
                 "{path}: hides previous definition of {name:?}, which may be dropped when using apply"
             ));
@@ -88,23 +88,23 @@ fn port_warnings(containers: &[(&Value, Path)], warnings: &mut Vec<String>) {
     type Others<'a> = Vec<(Path, i64, &'a str)>;
     let mut seen: HashMap<(i64, &str), Others<'_>> = HashMap::new();
     for (container, path) in containers {
-        for (at, port) in list(container, "/ports").iter().enumerate() {
-            let path = path.child("ports").index(at);
+        for (index, port) in list(container, "/ports").iter().enumerate() {
+            let path = path.child("ports").index(index);
             let number = |field: &str| port.get(field).and_then(Value::as_i64).unwrap_or_default();
             let (host_port, host_ip) = (number("hostPort"), text(port, "/hostIP"));
             let others = seen.entry((number("containerPort"), text(port, "/protocol"))).or_default();
-            // Compare with only a few earlier ports, because thousands of equal ports would otherwise produce a useless number of warnings.
-            for (other, their_port, their_ip) in others.iter().take(MAX_COMPARED_PORTS) {
-                let what = if (host_ip, host_port) == (*their_ip, *their_port) {
+            // Compare with only a few earlier ports, because thousands of equal ports would otherwise produce a flood of warnings.
+            for (other, other_host_port, other_host_ip) in others.iter().take(MAX_COMPARED_PORTS) {
+                let conflict = if (host_ip, host_port) == (*other_host_ip, *other_host_port) {
                     "duplicate"
-                } else if host_port == 0 || *their_port == 0 {
+                } else if host_port == 0 || *other_host_port == 0 {
                     "overlapping"
-                } else if host_port == *their_port && (host_ip.is_empty() != their_ip.is_empty()) {
+                } else if host_port == *other_host_port && (host_ip.is_empty() != other_host_ip.is_empty()) {
                     "dangerously ambiguous"
                 } else {
                     continue;
                 };
-                warnings.push(format!("{path}: {what} port definition with {other}"));
+                warnings.push(format!("{path}: {conflict} port definition with {other}"));
             }
             others.push((path, host_port, host_ip));
         }
@@ -117,8 +117,8 @@ const MAX_COMPARED_PORTS: usize = 8;
 fn port_name_warnings(containers: &[(&Value, Path)], warnings: &mut Vec<String>) {
     let mut seen: BTreeMap<&str, Path> = BTreeMap::new();
     for (container, path) in containers {
-        for (at, port) in list(container, "/ports").iter().enumerate() {
-            let (name, path) = (text(port, "/name"), path.child("ports").index(at));
+        for (index, port) in list(container, "/ports").iter().enumerate() {
+            let (name, path) = (text(port, "/name"), path.child("ports").index(index));
             match seen.get(name) {
                 _ if name.is_empty() => {}
                 Some(other) => warnings.push(format!(

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use service_api::errors::FieldErrors;
 
-use super::fields::{bump_generation, keep, keep_metadata, set_generation};
+use super::fields::{bump_generation, copy_field, copy_metadata_field, set_generation};
 use super::workload;
 use crate::registry::strategy::{Strategy, Subresource};
 
@@ -29,7 +29,7 @@ impl Strategy for ReplicaSet {
     }
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
-        workload::create_faults(obj)
+        workload::create_errors(obj)
     }
 
     fn warnings(&self, new: &Value, _old: Option<&Value>, sub: Subresource) -> Vec<String> {
@@ -38,16 +38,16 @@ impl Strategy for ReplicaSet {
 
     fn prepare_update(&self, new: &mut Value, old: &Value, sub: Subresource) {
         if sub == Subresource::Status {
-            keep(new, old, "spec");
-            keep_metadata(new, old, "generation");
+            copy_field(new, old, "spec");
+            copy_metadata_field(new, old, "generation");
             return;
         }
-        keep(new, old, "status");
+        copy_field(new, old, "status");
         let changed = new.get("spec") != old.get("spec");
         bump_generation(new, old, changed);
     }
 
     fn validate_update(&self, new: &Value, old: &Value, sub: Subresource) -> FieldErrors {
-        workload::update_faults(new, old, sub, &NUMERIC_STATUS_FIELDS, &REPLICA_COUNTS)
+        workload::update_errors(new, old, sub, &NUMERIC_STATUS_FIELDS, &REPLICA_COUNTS)
     }
 }

@@ -1,4 +1,4 @@
-//! Validates the keys, size and immutability of Secrets, and the keys that each type requires.
+//! Validates the keys, size and immutability of Secrets, and checks that each Secret has the keys that its type requires.
 //!
 //! Values are base64-encoded. `stringData` is a write-only field that sets values as plain text. The rules follow the API reference
 //! of Secret v1.
@@ -31,10 +31,10 @@ impl Strategy for Secret {
     }
 
     fn validate_create(&self, obj: &Value) -> FieldErrors {
-        let mut faults = meta::faults(obj, Naming::SUBDOMAIN);
-        faults.extend(data_faults(obj));
-        faults.extend(type_faults(obj));
-        faults
+        let mut field_errors = meta::create_errors(obj, Naming::SUBDOMAIN);
+        field_errors.extend(data_errors(obj));
+        field_errors.extend(type_errors(obj));
+        field_errors
     }
 
     fn warnings(&self, new: &Value, _old: Option<&Value>, _sub: Subresource) -> Vec<String> {
@@ -42,21 +42,21 @@ impl Strategy for Secret {
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _sub: Subresource) -> FieldErrors {
-        let mut faults = meta::update_faults(new, old);
+        let mut field_errors = meta::update_errors(new, old);
         if text(new, "/type") != text(old, "/type") {
-            faults.push(errors::invalid("type", text(new, "/type"), "field is immutable"));
+            field_errors.push(errors::invalid("type", text(new, "/type"), "field is immutable"));
         }
         if is_immutable(old) {
-            let why = "field is immutable when `immutable` is set";
+            let detail = "field is immutable when `immutable` is set";
             if !is_immutable(new) {
-                faults.push(errors::forbidden("immutable", why));
+                field_errors.push(errors::forbidden("immutable", detail));
             }
             if !data(new).eq(data(old)) {
-                faults.push(errors::forbidden("data", why));
+                field_errors.push(errors::forbidden("data", detail));
             }
         }
-        faults.extend(self.validate_create(new));
-        faults
+        field_errors.extend(self.validate_create(new));
+        field_errors
     }
 }
 
@@ -81,7 +81,7 @@ fn base64(bytes: &[u8]) -> String {
     base64::engine::general_purpose::STANDARD.encode(bytes)
 }
 
-fn bytes(encoded: &str) -> Vec<u8> {
+fn decode_base64(encoded: &str) -> Vec<u8> {
     use base64::Engine as _;
     base64::engine::general_purpose::STANDARD.decode(encoded).unwrap_or_default()
 }
@@ -99,19 +99,19 @@ fn value<'a>(obj: &'a Value, key: &str) -> Option<&'a str> {
     data(obj).find(|(name, _)| *name == key).map(|(_, value)| value)
 }
 
-fn data_faults(obj: &Value) -> FieldErrors {
+fn data_errors(obj: &Value) -> FieldErrors {
     let path = Path::root("data");
-    let mut faults = FieldErrors::new();
+    let mut field_errors = FieldErrors::new();
     let mut size = 0;
     for (key, value) in data(obj) {
         let reasons = config_map_key(key).into_iter();
-        faults.extend(reasons.map(|why| errors::invalid(path.key(key), key.as_str(), why)));
+        field_errors.extend(reasons.map(|detail| errors::invalid(path.key(key), key.as_str(), detail)));
         size += decoded_length(value);
     }
     if size > MAX_SIZE {
-        faults.push(errors::too_long(&path, MAX_SIZE));
+        field_errors.push(errors::too_long(&path, MAX_SIZE));
     }
-    faults
+    field_errors
 }
 
 /// Returns the number of bytes that a base64 string decodes to.
@@ -120,8 +120,8 @@ fn decoded_length(encoded: &str) -> usize {
     (encoded.len() / 4 * 3).saturating_sub(padding)
 }
 
-/// Validates the keys that the Secret's type requires.
-fn type_faults(obj: &Value) -> FieldErrors {
+/// Checks that the Secret has the keys that its type requires.
+fn type_errors(obj: &Value) -> FieldErrors {
     let path = Path::root("data");
     let missing = |key: &str| errors::required(path.key(key), "");
     let has = |key: &str| value(obj, key).is_some();
@@ -135,8 +135,8 @@ fn type_faults(obj: &Value) -> FieldErrors {
                 _ => FieldErrors::new(),
             }
         }
-        "kubernetes.io/dockercfg" => json_faults(obj, ".dockercfg"),
-        "kubernetes.io/dockerconfigjson" => json_faults(obj, ".dockerconfigjson"),
+        "kubernetes.io/dockercfg" => json_errors(obj, ".dockercfg"),
+        "kubernetes.io/dockerconfigjson" => json_errors(obj, ".dockerconfigjson"),
         "kubernetes.io/basic-auth" if !has("username") && !has("password") => {
             [missing("username"), missing("password")].into()
         }
@@ -151,11 +151,11 @@ fn type_faults(obj: &Value) -> FieldErrors {
 }
 
 /// Validates that the key exists and that its value is a JSON object.
-fn json_faults(obj: &Value, key: &str) -> FieldErrors {
+fn json_errors(obj: &Value, key: &str) -> FieldErrors {
     let path = Path::root("data").key(key);
     let Some(encoded) = value(obj, key) else { return errors::required(path, "").into() };
-    let text = bytes(encoded);
-    let fault = match scan::check(&text) {
+    let text = decode_base64(encoded);
+    let error = match scan::check(&text) {
         Err(error) => Some(error.to_string()),
         Ok(()) => match serde_json::from_slice::<Value>(&text) {
             Ok(Value::Object(_) | Value::Null) => None,
@@ -171,7 +171,7 @@ fn json_faults(obj: &Value, key: &str) -> FieldErrors {
             Err(error) => Some(error.to_string()),
         },
     };
-    fault.into_iter().map(|why| errors::invalid(&path, REDACTED, why)).collect()
+    error.into_iter().map(|detail| errors::invalid(&path, REDACTED, detail)).collect()
 }
 
 /// Warns about a certificate or key that is not PEM. The Secret is stored anyway.
@@ -180,7 +180,7 @@ fn tls_warning(obj: &Value) -> Option<String> {
         return None;
     }
     let is_pem = |key: &str| {
-        let text = bytes(value(obj, key).unwrap_or_default());
+        let text = decode_base64(value(obj, key).unwrap_or_default());
         String::from_utf8_lossy(&text).contains("-----BEGIN ")
     };
     let not_pem = [("tls.crt", "certificate"), ("tls.key", "key")].into_iter().find(|(key, _)| !is_pem(key));
@@ -193,8 +193,8 @@ mod tests {
 
     use super::*;
 
-    fn messages(faults: &FieldErrors) -> Vec<String> {
-        faults.iter().map(ToString::to_string).collect()
+    fn messages(field_errors: &FieldErrors) -> Vec<String> {
+        field_errors.iter().map(ToString::to_string).collect()
     }
 
     #[test]
@@ -205,24 +205,24 @@ mod tests {
     }
 
     #[rstest]
-    #[case::free(json!({"type": "helm.sh/release.v1", "data": {"release": "eA=="}}), &[])]
-    #[case::key(json!({"data": {"a/b": "eA=="}}), &["data[a/b]: Invalid value"])]
-    #[case::large(json!({"data": {"a": base64(&vec![0; MAX_SIZE + 1])}}), &["data: Too long"])]
+    #[case::custom_type(json!({"type": "helm.sh/release.v1", "data": {"release": "eA=="}}), &[])]
+    #[case::invalid_key(json!({"data": {"a/b": "eA=="}}), &["data[a/b]: Invalid value"])]
+    #[case::too_large(json!({"data": {"a": base64(&vec![0; MAX_SIZE + 1])}}), &["data: Too long"])]
     #[case::largest(json!({"data": {"a": base64(&vec![0; MAX_SIZE])}}), &[])]
     #[case::token(json!({"type": "kubernetes.io/service-account-token"}),
         &["metadata.annotations[kubernetes.io/service-account.name]: Required value"])]
     #[case::basic(json!({"type": "kubernetes.io/basic-auth"}),
         &["data[username]: Required value", "data[password]: Required value"])]
-    #[case::half(json!({"type": "kubernetes.io/basic-auth", "data": {"username": ""}}), &[])]
+    #[case::basic_with_username_only(json!({"type": "kubernetes.io/basic-auth", "data": {"username": ""}}), &[])]
     #[case::ssh(json!({"type": "kubernetes.io/ssh-auth", "data": {"ssh-privatekey": ""}}),
         &["data[ssh-privatekey]: Required value"])]
     #[case::tls(json!({"type": "kubernetes.io/tls", "data": {"tls.crt": ""}}), &["data[tls.key]: Required value"])]
     #[case::docker(json!({"type": "kubernetes.io/dockerconfigjson"}), &["data[.dockerconfigjson]: Required value"])]
-    #[case::broken(json!({"type": "kubernetes.io/dockerconfigjson", "data": {".dockerconfigjson": base64(b"{")}}),
+    #[case::invalid_json(json!({"type": "kubernetes.io/dockerconfigjson", "data": {".dockerconfigjson": base64(b"{")}}),
         &["data[.dockerconfigjson]: Invalid value: \"<secret contents redacted>\": unexpected end of JSON input"])]
     fn invalid_secrets_are_rejected(#[case] secret: Value, #[case] expected: &[&str]) {
-        let mut found = data_faults(&secret);
-        found.extend(type_faults(&secret));
+        let mut found = data_errors(&secret);
+        found.extend(type_errors(&secret));
         let found = messages(&found);
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (found, expected) in found.iter().zip(expected) {
@@ -236,13 +236,13 @@ mod tests {
         let old = json!({"metadata": meta, "type": "Opaque", "immutable": true, "data": {"a": "eA=="}});
         assert_eq!(Secret.validate_update(&old, &old, Subresource::None), []);
         let new = json!({"metadata": meta, "type": "example.com/x", "data": {"a": "eQ=="}});
-        let why = "field is immutable when `immutable` is set";
+        let detail = "field is immutable when `immutable` is set";
         assert_eq!(
             messages(&Secret.validate_update(&new, &old, Subresource::None)),
             [
                 "type: Invalid value: \"example.com/x\": field is immutable".to_owned(),
-                format!("immutable: Forbidden: {why}"),
-                format!("data: Forbidden: {why}"),
+                format!("immutable: Forbidden: {detail}"),
+                format!("data: Forbidden: {detail}"),
             ]
         );
     }

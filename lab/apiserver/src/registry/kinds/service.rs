@@ -1,9 +1,11 @@
-//! Creates, updates and deletes Services. `service_api` defaults and validates them, and `service_allocators` plans their values,
-//! which are their cluster IPs and node ports.
+//! Creates, updates and deletes Services. `service_api` defaults and validates them. `service_allocators` plans which values a
+//! Service gets and releases. In this module, a value is a cluster IP or a node port.
 //!
-//! The plan is made while the transaction holds the write lock, and its IPAddress and NodePort objects are staged with the Service,
-//! so either all of these objects are stored or none of them is. With `--allocation=reconcile`, the same planner only checks the
-//! requested values.
+//! The plan is made while the transaction holds the write lock. The planned IPAddress and NodePort objects are staged, which means added
+//! to the Service's transaction, so either all objects are stored or none is. With `--allocation=reconcile`, a controller allocates the
+//! values later, and the planner only checks the requested values.
+//!
+//! The planner is `live.ledger` in the store's index: the in-memory table of the values that are currently allocated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -24,7 +26,7 @@ use crate::registry::error::ApiError;
 use crate::registry::ledger_index::{Allocation, ServiceIndex, now};
 use crate::registry::strategy::{Context, Findings, Strategy, Subresource};
 
-/// The values whose IPAddress or NodePort objects a request deletes.
+/// The values that a request releases by deleting their IPAddress or NodePort objects.
 type Released = BTreeSet<pools::Value>;
 
 /// The rules of Service.
@@ -40,8 +42,9 @@ impl Strategy for Service {
         true
     }
 
+    /// Checks the size limits before the transaction begins.
     fn faults_at_sight(&self, obj: &Value) -> FieldErrors {
-        service_size::faults(obj)
+        service_size::validate(obj)
     }
 
     fn allocate_create(
@@ -70,7 +73,7 @@ impl Strategy for Service {
                 warnings.extend(
                     tx.index()
                         .services
-                        .port_difference
+                        .port_range_mismatch
                         .clone()
                         .filter(|_| service::needs_node_port(service::spec_of(new))),
                 );
@@ -78,9 +81,9 @@ impl Strategy for Service {
             Ok(())
         };
         let mut findings = typed::allocate_create(obj, allocate, |new| {
-            let faults =
+            let field_errors =
                 if is_deferred { deferred::validate_create(new) } else { service::validate_create(new) };
-            Findings::new(faults, || service::warnings(new, None))
+            Findings::new(field_errors, || service::warnings(new, None))
         })?;
         if findings.faults.is_empty()
             && !matches!(text(obj, "/spec/clusterIP"), "" | "None")
@@ -132,13 +135,13 @@ impl Strategy for Service {
                 Ok(())
             },
             |new, old| {
-                let faults = if is_deferred {
+                let field_errors = if is_deferred {
                     deferred::validate_update(new, old)
                 } else {
                     // A Service that was stored with `--allocation=reconcile` may still be waiting for its values.
                     service::validate_update(new, &deferred::as_if_allocated(old, new))
                 };
-                Findings::new(faults, || service::warnings(new, Some(old)))
+                Findings::new(field_errors, || service::warnings(new, Some(old)))
             },
         )?;
         if findings.faults.is_empty() {
@@ -198,11 +201,11 @@ fn allocate(
     let options = PlanOptions { dry_run: exists };
     let labels = namespace_labels(new, tx, ctx);
     let (services, mut rng) = (&tx.index().services, rand::rng());
-    let (explicit, begun) = (ExplicitValues::of(new, None), Instant::now());
+    let (explicit, start_time) = (ExplicitValues::of(new, None), Instant::now());
     let mut source = TrackingSource::new(Chooser::new(&services.live.pools, new, &labels, now(), &mut rng));
     let planned = services.live.ledger.plan_create_from(new, &mut source, options);
     if !exists {
-        record_metrics(services, &explicit, &planned, source.exhausted(), begun, ctx);
+        record_metrics(services, &explicit, &planned, source.exhausted(), start_time, ctx);
     }
     let plan = planned.map_err(|error| {
         if exists {
@@ -235,12 +238,12 @@ fn reallocate(
     }
     let labels = namespace_labels(new, tx, ctx);
     let (services, mut rng) = (&tx.index().services, rand::rng());
-    let (explicit, begun) = (ExplicitValues::of(new, Some(old)), Instant::now());
+    let (explicit, start_time) = (ExplicitValues::of(new, Some(old)), Instant::now());
     let mut source = TrackingSource::new(
         Chooser::new(&services.live.pools, new, &labels, now(), &mut rng).replacing(Some(old)),
     );
     let planned = services.live.ledger.plan_update_from(old, new, &mut source, PlanOptions::default());
-    record_metrics(services, &explicit, &planned, source.exhausted(), begun, ctx);
+    record_metrics(services, &explicit, &planned, source.exhausted(), start_time, ctx);
     let plan = planned.map_err(|error| rejection(name(old), error, || service::validate_update(new, old)))?;
     let mut released = stage_addresses(&plan, tx, ctx)?;
     released.extend(stage_ports(Some(old), Some(new), tx, ctx)?);
@@ -250,8 +253,8 @@ fn reallocate(
 
 /// Releases the values that `old` has but `new` does not have.
 ///
-/// This is needed with `--allocation=reconcile` too. The controller deletes only its own IPAddress and NodePort objects, and a data
-/// directory may also contain such objects from a run in the default mode.
+/// This is needed with `--allocation=reconcile` too. The controller deletes only the IPAddress and NodePort objects that it manages, and
+/// the data directory may also contain objects that this server created during an earlier run without that flag.
 fn release(
     old: &ServiceObject,
     new: Option<&ServiceObject>,
@@ -273,13 +276,13 @@ fn record_metrics(
     explicit: &ExplicitValues,
     planned: &Result<Plan, PlanError>,
     exhausted: Option<Exhausted>,
-    begun: Instant,
+    start_time: Instant,
     ctx: &Context<'_>,
 ) {
     let ledger = &services.live.ledger;
     match planned {
         _ if ctx.dry_run => {}
-        Ok(plan) => services.attempts.count_success(ledger, explicit, plan, begun.elapsed()),
+        Ok(plan) => services.attempts.count_success(ledger, explicit, plan, start_time.elapsed()),
         Err(_) => services.attempts.count_failure(ledger, explicit, exhausted),
     }
 }
@@ -313,8 +316,9 @@ fn name(service: &ServiceObject) -> &str {
 }
 
 pub(super) fn read(obj: &Value) -> Result<ServiceObject, ApiError> {
-    typed::read(obj)
-        .map_err(|faults| status::invalid("", "Service", text(obj, "/metadata/name"), faults).into())
+    typed::read(obj).map_err(|field_errors| {
+        status::invalid("", "Service", text(obj, "/metadata/name"), field_errors).into()
+    })
 }
 
 fn exists(obj: &Value, tx: &Tx<'_>, ctx: &Context<'_>) -> bool {
@@ -344,8 +348,11 @@ pub(super) fn namespace_labels(
     labels.map(|(key, value)| (key.to_string(), value.to_string())).collect()
 }
 
-/// Returns the ServicePool warnings for a create or update: the pool rules that it breaks, the reservations that it does not use, and
-/// the ambiguous reservations that are matched to a port by position.
+/// Returns the ServicePool warnings for a create or update. They report:
+///
+/// - the pool rules that the Service breaks,
+/// - the reservations that the Service does not use,
+/// - the ambiguous reservations, which are matched to a port by position.
 fn pool_warnings(
     new: &ServiceObject,
     old: Option<&ServiceObject>,
@@ -380,7 +387,7 @@ fn check_requests(
 }
 
 /// Stages the creates, updates and deletes of NodePort objects for a Service that changes from `old` to `new`. An object
-/// with another parent is left alone. With `--allocation=reconcile`, only deletes are staged.
+/// that belongs to another parent is left unchanged. With `--allocation=reconcile`, only deletes are staged.
 pub(super) fn stage_ports(
     old: Option<&ServiceObject>,
     new: Option<&ServiceObject>,
@@ -395,8 +402,8 @@ pub(super) fn stage_ports(
     let (before, after) = (node_ports_of(old), node_ports_of(new));
     let mut released = Released::new();
     for (name, spec) in before.iter().filter(|(name, _)| !after.contains_key(*name)) {
-        let Some(record) = tx.get(id, "", name) else { continue };
-        let object: Value = serde_json::from_slice(&record.body).unwrap_or_default();
+        let Some(stored) = tx.get(id, "", name) else { continue };
+        let object: Value = serde_json::from_slice(&stored.body).unwrap_or_default();
         if nodeport::belongs_to(&object, &spec.parent_ref)
             && !tx.index().services.is_left_to_controller(&object)
         {
@@ -412,16 +419,16 @@ pub(super) fn stage_ports(
         return Ok(released);
     }
     for (name, spec) in &after {
-        let record =
-            tx.get(id, "", name).map(|record| serde_json::from_slice(&record.body).unwrap_or_default());
-        let object = match record {
-            Some(record)
-                if before.get(name) == Some(spec) || !nodeport::belongs_to(&record, &spec.parent_ref) =>
+        let stored =
+            tx.get(id, "", name).map(|stored| serde_json::from_slice(&stored.body).unwrap_or_default());
+        let object = match stored {
+            Some(stored)
+                if before.get(name) == Some(spec) || !nodeport::belongs_to(&stored, &spec.parent_ref) =>
             {
                 continue;
             }
-            Some(record) if nodeport::has_spec(&record, spec) => continue,
-            record => nodeport::object(name, spec, record, ctx.now),
+            Some(stored) if nodeport::has_spec(&stored, spec) => continue,
+            stored => nodeport::object(name, spec, stored, ctx.now),
         };
         tx.put(id, object).map_err(ApiError::from)?;
     }
@@ -430,7 +437,11 @@ pub(super) fn stage_ports(
 
 /// Creates the missing NodePort objects of a stored Service. Older releases had no NodePort kind, so they stored Services without
 /// these objects.
-pub(crate) fn adopt_ports(service: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
+pub(crate) fn create_missing_node_ports(
+    service: &Value,
+    tx: &mut Tx<'_>,
+    ctx: &Context<'_>,
+) -> Result<(), ApiError> {
     stage_ports(None, Some(&read(service)?), tx, ctx).map(drop)
 }
 
@@ -441,8 +452,8 @@ pub(super) fn stage_addresses(plan: &Plan, tx: &mut Tx<'_>, ctx: &Context<'_>) -
     let mut released = Released::new();
     for address in &plan.release_addresses {
         let key = address.to_string();
-        let Some(record) = tx.get(id, "", &key) else { continue };
-        let object: Value = serde_json::from_slice(&record.body).unwrap_or_default();
+        let Some(stored) = tx.get(id, "", &key) else { continue };
+        let object: Value = serde_json::from_slice(&stored.body).unwrap_or_default();
         if ipaddress::belongs_to(&object, namespace, name)
             && !tx.index().services.is_left_to_controller(&object)
         {
@@ -458,8 +469,8 @@ pub(super) fn stage_addresses(plan: &Plan, tx: &mut Tx<'_>, ctx: &Context<'_>) -
     Ok(released)
 }
 
-/// Deletes the Endpoints object that has the Service's name, whichever client created it. The garbage collector deletes the Service's
-/// slices.
+/// Deletes the Endpoints object that has the Service's name, no matter which client created it. The garbage collector deletes the
+/// Service's EndpointSlices.
 fn delete_endpoints(old: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
     let (namespace, name) = (text(old, "/metadata/namespace"), text(old, "/metadata/name"));
     let Some(id) = ctx.registry.id("", "endpoints") else { return Ok(()) };
@@ -473,13 +484,13 @@ fn delete_endpoints(old: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(
 /// because the user can correct them.
 fn rejection(name: &str, error: PlanError, validate: impl FnOnce() -> FieldErrors) -> ApiError {
     match error {
-        PlanError::Invalid(faults) => status::invalid("", "Service", name, faults).into(),
+        PlanError::Invalid(field_errors) => status::invalid("", "Service", name, field_errors).into(),
         PlanError::Internal(text) => {
-            let faults = deferred::ignore_missing_values(validate());
-            if faults.is_empty() {
+            let field_errors = deferred::ignore_missing_values(validate());
+            if field_errors.is_empty() {
                 ApiError::internal(&text)
             } else {
-                status::invalid("", "Service", name, faults).into()
+                status::invalid("", "Service", name, field_errors).into()
             }
         }
     }

@@ -18,7 +18,7 @@ enum Step {
     Create { name: u8, spec: Value },
     Change { name: u8, spec: Value },
     Delete { name: u8 },
-    DeleteAddress { at: usize },
+    DeleteAddress { index: usize },
     Repair,
 }
 
@@ -34,7 +34,7 @@ fn spec() -> impl Strategy<Value = Value> {
     let address = prop_oneof![3 => Just(None), 1 => (1_u8..16).prop_map(Some)];
     let node_port = prop_oneof![3 => Just(None), 1 => (30_000_u16..30_004).prop_map(Some)];
     (kind, policy, address, node_port, any::<bool>(), 1_usize..3).prop_map(
-        |(kind, policy, address, node_port, local, ports)| {
+        |(kind, policy, address, node_port, has_local_policy, ports)| {
             let mut spec = json!({"type": kind});
             if kind == "ExternalName" {
                 spec["externalName"] = json!("x.example");
@@ -43,20 +43,20 @@ fn spec() -> impl Strategy<Value = Value> {
             spec["ipFamilyPolicy"] = json!(policy);
             let protocols = ["TCP", "UDP"];
             spec["ports"] = (0..ports)
-                .map(|at| json!({"name": format!("p{at}"), "port": 53, "protocol": protocols[at]}))
+                .map(|index| json!({"name": format!("p{index}"), "port": 53, "protocol": protocols[index]}))
                 .collect();
             match (kind, address) {
                 ("Headless", _) => {
                     spec["type"] = json!("ClusterIP");
                     spec["clusterIP"] = json!("None");
                 }
-                (_, Some(last)) => spec["clusterIP"] = json!(format!("10.97.0.{last}")),
+                (_, Some(last_octet)) => spec["clusterIP"] = json!(format!("10.97.0.{last_octet}")),
                 _ => {}
             }
             if let (Some(port), "NodePort" | "LoadBalancer") = (node_port, kind) {
                 spec["ports"][0]["nodePort"] = json!(port);
             }
-            if local && kind == "LoadBalancer" {
+            if has_local_policy && kind == "LoadBalancer" {
                 spec["externalTrafficPolicy"] = json!("Local");
             }
             spec
@@ -70,7 +70,7 @@ fn step() -> impl Strategy<Value = Step> {
         4 => (name.clone(), spec()).prop_map(|(name, spec)| Step::Create { name, spec }),
         3 => (name.clone(), spec()).prop_map(|(name, spec)| Step::Change { name, spec }),
         2 => name.prop_map(|name| Step::Delete { name }),
-        1 => (0_usize..20).prop_map(|at| Step::DeleteAddress { at }),
+        1 => (0_usize..20).prop_map(|index| Step::DeleteAddress { index }),
         1 => Just(Step::Repair),
     ]
 }
@@ -104,8 +104,8 @@ fn apply_step(lab: &Lab, step: &Step) {
                 lab.delete(("", "services", "default", &name));
             }
         }
-        Step::DeleteAddress { at } => {
-            if let Some(name) = lab.names(NETWORKING, "ipaddresses").get(*at) {
+        Step::DeleteAddress { index } => {
+            if let Some(name) = lab.names(NETWORKING, "ipaddresses").get(*index) {
                 lab.delete((NETWORKING, "ipaddresses", "", name));
             }
         }
@@ -115,7 +115,7 @@ fn apply_step(lab: &Lab, step: &Step) {
     }
 }
 
-/// Returns the cluster IPs and node ports of all Services, with one entry for each Service that uses a value.
+/// Returns the cluster IPs and node ports of all Services, with one entry for each Service that uses the address or port.
 fn used_values(lab: &Lab) -> (Vec<String>, Vec<i64>) {
     let (mut addresses, mut ports) = (Vec::new(), Vec::new());
     for name in lab.names("", "services") {
@@ -123,7 +123,7 @@ fn used_values(lab: &Lab) -> (Vec<String>, Vec<i64>) {
         let listed =
             service.pointer("/spec/clusterIPs").and_then(Value::as_array).cloned().unwrap_or_default();
         addresses.extend(listed.iter().filter_map(Value::as_str).filter(|a| *a != "None").map(str::to_owned));
-        let of_service: BTreeSet<i64> = service
+        let service_ports: BTreeSet<i64> = service
             .pointer("/spec/ports")
             .and_then(Value::as_array)
             .into_iter()
@@ -131,7 +131,7 @@ fn used_values(lab: &Lab) -> (Vec<String>, Vec<i64>) {
             .filter_map(|port| port.get("nodePort")?.as_i64())
             .chain(service.pointer("/spec/healthCheckNodePort").and_then(Value::as_i64))
             .collect();
-        ports.extend(of_service);
+        ports.extend(service_ports);
     }
     (addresses, ports)
 }
@@ -139,8 +139,8 @@ fn used_values(lab: &Lab) -> (Vec<String>, Vec<i64>) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
-    /// No address or port is allocated twice or leaked, a ledger that is rebuilt from the stored objects shows the same usage, and a
-    /// repair pass finds nothing.
+    /// No address or port is allocated twice or leaked. Rebuilding the allocation index from the stored objects gives the same usage.
+    /// A repair pass finds nothing.
     #[test]
     fn services_and_their_allocations_agree(steps in proptest::collection::vec(step(), 1..40)) {
         let lab = lab(&RANGES);

@@ -1,5 +1,5 @@
-//! Logs the cluster IPs and node ports that a Service gets, releases or is denied. The log fields are the same as in the admission
-//! webhook's log.
+//! Logs each allocation, release and rejection of a Service's values, which are its cluster IPs and node ports. The log fields are the
+//! same as in the admission webhook's log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +64,7 @@ pub(super) fn log_releases(service: &serde_json::Value, values: &BTreeSet<Value>
     if values.is_empty() {
         return;
     }
-    // The allocator has already decoded this object to find the values.
+    // Decoding is not expected to fail, because the allocator has already decoded this object to find the values.
     let Ok(decoded) = typed::read::<Service>(service) else { return };
     for released in fields_of(&decoded).iter().filter(|field| values.contains(&field.value)) {
         tracing::info!(

@@ -1,7 +1,7 @@
 //! The size limits of a Service, and the validation of large Services before allocation.
 //!
 //! A Service is validated while its transaction holds the write lock, because its errors are reported together with the allocation
-//! errors. Fields that would take too long to validate there are limited here, or validated in advance.
+//! errors. To keep that time short, this module limits the size of some fields, and validates other large fields before the transaction.
 
 use serde_json::Value;
 use service_api::errors::{self, FieldErrors, Path};
@@ -28,42 +28,43 @@ const SIZE_LIMITED_FIELDS: [&str; 7] = [
 /// The metadata fields that are expensive to validate.
 const METADATA: [&str; 5] = ["labels", "annotations", "finalizers", "ownerReferences", "managedFields"];
 
-/// Returns the errors of a Service that is too large, or that has so many errors that the list is truncated.
+/// Checks the size limits, and validates the metadata and the ports if there are many entries.
 ///
-/// A shorter list of errors is reported later, together with the allocation errors.
-pub(super) fn faults(obj: &Value) -> FieldErrors {
+/// Validation errors are returned only if there are so many that their list is truncated (`is_cut`). A shorter list is reported later,
+/// together with the allocation errors.
+pub(super) fn validate(obj: &Value) -> FieldErrors {
     let ports = entry_count(obj.pointer("/spec/ports"));
-    let mut faults = FieldErrors::new();
+    let mut field_errors = FieldErrors::new();
     if ports > service::MAX_PORTS {
-        faults.push(errors::too_many(Path::root("spec").child("ports"), ports, service::MAX_PORTS));
+        field_errors.push(errors::too_many(Path::root("spec").child("ports"), ports, service::MAX_PORTS));
     }
     for field in SIZE_LIMITED_FIELDS {
         let count = entry_count(obj.pointer(&format!("/{field}")));
         if count > service::MAX_PORTS {
-            faults.push(errors::too_many(field.replace('/', "."), count, service::MAX_PORTS));
+            field_errors.push(errors::too_many(field.replace('/', "."), count, service::MAX_PORTS));
         }
     }
     let ingress = list(obj, "/status/loadBalancer/ingress");
     let status_ports: usize = ingress.iter().map(|entry| entry_count(entry.get("ports"))).sum();
     if status_ports > service::MAX_PORTS {
         let path = Path::root("status").child("loadBalancer").child("ingress");
-        faults.push(errors::too_many(path, status_ports, service::MAX_PORTS));
+        field_errors.push(errors::too_many(path, status_ports, service::MAX_PORTS));
     }
-    if !faults.is_empty() {
-        return faults;
+    if !field_errors.is_empty() {
+        return field_errors;
     }
     let metadata: usize =
         METADATA.iter().map(|field| entry_count(obj.pointer(&format!("/metadata/{field}")))).sum();
     if metadata > EARLY_VALIDATION_THRESHOLD {
-        let faults = meta::faults(obj, Naming::LABEL);
-        if faults.is_cut() {
-            return faults;
+        let field_errors = meta::create_errors(obj, Naming::LABEL);
+        if field_errors.is_cut() {
+            return field_errors;
         }
     }
     if ports > EARLY_VALIDATION_THRESHOLD {
-        let faults = typed::validate_as(obj, service::port_faults);
-        if faults.is_cut() {
-            return faults;
+        let field_errors = typed::validate_as(obj, service::port_faults);
+        if field_errors.is_cut() {
+            return field_errors;
         }
     }
     FieldErrors::new()
@@ -90,7 +91,10 @@ mod tests {
     }
 
     fn map(count: usize, key: &str, value: &str) -> Value {
-        (0..count).map(|at| (format!("{key}{at}"), json!(value))).collect::<serde_json::Map<_, _>>().into()
+        (0..count)
+            .map(|index| (format!("{key}{index}"), json!(value)))
+            .collect::<serde_json::Map<_, _>>()
+            .into()
     }
 
     #[rstest]
@@ -104,15 +108,15 @@ mod tests {
     #[case(json!({"status": {"loadBalancer": {"ingress": [{"ports": many(6_000)}, {"ports": many(6_000)}]}}}),
         "status.loadBalancer.ingress: Too many: 12000: must have at most 10000 items")]
     fn oversized_fields_are_rejected(#[case] object: Value, #[case] expected: &str) {
-        let found: Vec<String> = faults(&object).iter().map(ToString::to_string).collect();
+        let found: Vec<String> = validate(&object).iter().map(ToString::to_string).collect();
         assert_eq!(found, [expected]);
     }
 
     #[test]
     fn many_metadata_errors_are_reported_before_allocation() {
         let service = |labels: Value| json!({"metadata": {"name": "a", "namespace": "b", "labels": labels}, "spec": {}});
-        assert!(faults(&service(map(1000, "!", "!"))).is_cut());
-        assert_eq!(faults(&service(map(1000, "a", "b"))), []);
-        assert_eq!(faults(&service(map(400, "!", "!"))), []);
+        assert!(validate(&service(map(1000, "!", "!"))).is_cut());
+        assert_eq!(validate(&service(map(1000, "a", "b"))), []);
+        assert_eq!(validate(&service(map(400, "!", "!"))), []);
     }
 }

@@ -1,5 +1,10 @@
-//! Finishes the work of the allocation controller, when a server starts in the default mode on a data directory that was last
-//! used with `--allocation=reconcile`.
+//! Finishes the work of the allocation controller after a restart without `--allocation=reconcile`.
+//!
+//! With that flag, the controller allocates and releases cluster IPs and node ports after a Service is written. The data directory may
+//! therefore contain two kinds of unfinished work:
+//!
+//! - pending Services, which still lack an address or port,
+//! - IPAddress and NodePort objects that no Service uses.
 
 use serde_json::json;
 use service_allocators::plan::TakenBefore;
@@ -16,16 +21,19 @@ use crate::registry::strategy::Context;
 use crate::registry::{Tx, object};
 use crate::store::Stored;
 
-/// Deletes the controller's IPAddress and NodePort objects whose Service is gone, or whose Service does not have the recorded address
-/// or port.
-pub(crate) fn release_unused_records(tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
+/// Deletes the controller's unused IPAddress and NodePort objects. An object is unused if its Service is gone or does not have the
+/// recorded address or port.
+pub(crate) fn release_unused_allocations(tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
     let kinds = [(ipaddress::GROUP, ipaddress::RESOURCE), (crds::GROUP, nodeport::RESOURCE)];
     for id in kinds.into_iter().filter_map(|(group, resource)| ctx.registry.id(group, resource)) {
         for stored in tx.list(id, None) {
-            let record = object::parse(&stored.body);
-            if is_controller_managed(&record) && !is_in_use(&record, tx, ctx)? {
-                tracing::info!(objects = &*stored.name, "released a value that its Service does not have");
-                tx.delete(id, "", &stored.name, record)?;
+            let allocation = object::parse(&stored.body);
+            if is_controller_managed(&allocation) && !is_in_use(&allocation, tx, ctx)? {
+                tracing::info!(
+                    objects = &*stored.name,
+                    "released an IP address or node port that its Service does not use"
+                );
+                tx.delete(id, "", &stored.name, allocation)?;
             }
         }
     }
@@ -33,12 +41,12 @@ pub(crate) fn release_unused_records(tx: &mut Tx<'_>, ctx: &Context<'_>) -> Resu
 }
 
 /// Whether the parent Service of an IPAddress or NodePort object has the address or port that the object records.
-fn is_in_use(record: &serde_json::Value, tx: &Tx<'_>, ctx: &Context<'_>) -> Result<bool, ApiError> {
+fn is_in_use(allocation: &serde_json::Value, tx: &Tx<'_>, ctx: &Context<'_>) -> Result<bool, ApiError> {
     let parent = ctx.registry.id("", "services").and_then(|id| {
-        tx.get(id, text(record, "/spec/parentRef/namespace"), text(record, "/spec/parentRef/name"))
+        tx.get(id, text(allocation, "/spec/parentRef/namespace"), text(allocation, "/spec/parentRef/name"))
     });
     let Some(parent) = parent else { return Ok(false) };
-    let (service, name) = (read(&object::parse(&parent.body))?, text(record, "/metadata/name"));
+    let (service, name) = (read(&object::parse(&parent.body))?, text(allocation, "/metadata/name"));
     if let Ok(address) = name.parse() {
         return Ok(values_of(&service).contains(&Value::Address(address)));
     }
@@ -46,20 +54,20 @@ fn is_in_use(record: &serde_json::Value, tx: &Tx<'_>, ctx: &Context<'_>) -> Resu
     Ok(crds::nodeport::of_service(&service, per_protocol).contains_key(name))
 }
 
-/// Gives a pending Service the values that the controller would have chosen. Any other Service is left as it is.
+/// Allocates the missing addresses and ports of a pending Service, as the controller would. Any other Service is left as it is.
 pub(crate) fn allocate_missing(stored: &Stored, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
     let mut body = object::parse(&stored.body);
     let Ok(old) = read(&body) else { return Ok(()) };
     let (mut new, labels) = (old.clone(), namespace_labels(&old, tx, ctx));
-    let (live, mut rng) = (&tx.index().services.live, rand::rng());
-    let mut chooser = Chooser::new(&live.pools, &old, &labels, now(), &mut rng);
-    let planned = live.ledger.plan_missing(&mut new, &TakenBefore::default(), &mut chooser);
+    let (tracker, mut rng) = (&tx.index().services.live, rand::rng());
+    let mut chooser = Chooser::new(&tracker.pools, &old, &labels, now(), &mut rng);
+    let planned = tracker.ledger.plan_missing(&mut new, &TakenBefore::default(), &mut chooser);
     if let Err(PlanError::Internal(error)) = planned {
         tracing::warn!(
             namespace = &*stored.namespace,
             service = &*stored.name,
             error,
-            "the Service stays pending"
+            "failed to allocate an IP address or node port, so the Service stays pending"
         );
     }
     let previous = values_of(&old);
@@ -67,7 +75,7 @@ pub(crate) fn allocate_missing(stored: &Stored, tx: &mut Tx<'_>, ctx: &Context<'
     if added.is_empty() {
         return Ok(());
     }
-    service_log::log(&service_log::allocations(live, &new, Some(&old), &[], &labels));
+    service_log::log(&service_log::allocations(tracker, &new, Some(&old), &[], &labels));
 
     let mut plan = Plan::empty(ServiceKey::new(&*stored.namespace, &*stored.name));
     for value in added {

@@ -96,9 +96,9 @@ fn an_address_in_use_is_never_free() {
 fn an_address_of_two_services_stays_allocated() {
     let lab = lab(&["10.96.0.0/12"]);
     lab.create("", "services", service("a", json!({"clusterIP": "10.96.0.60"}))).unwrap();
-    let mut twin = lab.get("", "services", "default", "a").unwrap();
-    twin["metadata"]["name"] = json!("b");
-    lab.put_unchecked("", "services", &twin);
+    let mut duplicate = lab.get("", "services", "default", "a").unwrap();
+    duplicate["metadata"]["name"] = json!("b");
+    lab.put_unchecked("", "services", &duplicate);
     let requested = || service("c", json!({"clusterIP": "10.96.0.60"}));
     assert_eq!(lab.create("", "services", requested()).unwrap_err().code(), 422);
     lab.delete(key("a"));
@@ -136,21 +136,24 @@ fn a_rejected_dual_stack_service_allocates_nothing() {
 #[case::taken("10.97.0.11", "fd00:97::aa", "fd00:97::aa")]
 #[case::v6_first("fd00:97::b", "10.98.0.11", "10.98.0.11")]
 fn an_invalid_second_address_is_reported_and_the_first_stays_free(
-    #[case] good: &str,
-    #[case] bad: &str,
+    #[case] valid_address: &str,
+    #[case] invalid_address: &str,
     #[case] reported: &str,
 ) {
     let lab = lab(&["10.97.0.0/28", "fd00:97::/112"]);
     let holder = json!({"clusterIP": "fd00:97::aa", "ipFamilies": ["IPv6"]});
     lab.create("", "services", service("holder", holder)).unwrap();
     let before = lab.revision();
-    let wanted_spec =
-        json!({"clusterIP": good, "clusterIPs": [good, bad], "ipFamilyPolicy": "RequireDualStack"});
+    let wanted_spec = json!({"clusterIP": valid_address, "clusterIPs": [valid_address, invalid_address], "ipFamilyPolicy": "RequireDualStack"});
     let rejected = lab.create("", "services", service("a", wanted_spec)).unwrap_err();
     assert!(rejected.to_string().contains(&format!("failed to allocate IP {reported}")), "{rejected}");
     assert_eq!(lab.revision(), before);
-    lab.create("", "services", service("a", json!({"clusterIP": good, "ipFamilies": [family_of(good)]})))
-        .unwrap();
+    lab.create(
+        "",
+        "services",
+        service("a", json!({"clusterIP": valid_address, "ipFamilies": [family_of(valid_address)]})),
+    )
+    .unwrap();
 }
 
 fn family_of(address: &str) -> &str {
@@ -215,12 +218,12 @@ fn a_dry_run_allocates_nothing() {
     let lab = lab(&["10.96.0.0/12"]);
     let spec = json!({"type": "NodePort"});
     let before = lab.revision();
-    let shown = lab.dry_run("", "services", service("a", spec)).unwrap();
+    let response = lab.dry_run("", "services", service("a", spec)).unwrap();
     assert_eq!(lab.revision(), before);
     assert_eq!(usage(&lab).allocated_ports, 0);
     assert_eq!(lab.names(NETWORKING, "ipaddresses"), ["10.96.0.1"]);
     // The values in the response can really be allocated.
-    let (address, port) = (&shown["spec"]["clusterIP"], &shown["spec"]["ports"][0]["nodePort"]);
+    let (address, port) = (&response["spec"]["clusterIP"], &response["spec"]["ports"][0]["nodePort"]);
     let requested =
         json!({"type": "NodePort", "clusterIP": address, "ports": [{"port": 80, "nodePort": port}]});
     lab.create("", "services", service("a", requested)).unwrap();
@@ -232,10 +235,13 @@ fn a_dry_run_fails_like_the_real_request() {
     let lab = lab(&["10.97.0.0/29"]);
     lab.create("", "services", service("a", json!({"clusterIP": "10.97.0.3"}))).unwrap();
     let rejection_of = |spec: Value| {
-        let dry = lab.dry_run("", "services", service("b", spec.clone())).unwrap_err();
-        let real = lab.create("", "services", service("b", spec)).unwrap_err();
-        assert_eq!((dry.code(), dry.to_string()), (real.code(), real.to_string()));
-        dry
+        let dry_run_error = lab.dry_run("", "services", service("b", spec.clone())).unwrap_err();
+        let create_error = lab.create("", "services", service("b", spec)).unwrap_err();
+        assert_eq!(
+            (dry_run_error.code(), dry_run_error.to_string()),
+            (create_error.code(), create_error.to_string())
+        );
+        dry_run_error
     };
     for address in ["10.97.0.3", "10.97.0.1", "192.0.2.1", "10.97.0.7"] {
         assert_eq!(rejection_of(json!({"clusterIP": address})).code(), 422, "{address}");
@@ -375,7 +381,7 @@ fn an_external_name_service_has_no_internal_policy() {
 }
 
 #[test]
-fn the_ledger_is_the_same_after_a_reload() {
+fn the_usage_is_the_same_after_a_reload() {
     let lab = lab(&["10.96.0.0/12", "fd00:10:96::/112"]);
     lab.create(
         "",

@@ -13,11 +13,11 @@ pub struct ServiceAccount;
 
 impl Strategy for ServiceAccount {
     fn validate_create(&self, obj: &Value) -> FieldErrors {
-        meta::faults(obj, Naming::SUBDOMAIN)
+        meta::create_errors(obj, Naming::SUBDOMAIN)
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _sub: Subresource) -> FieldErrors {
-        meta::update_faults(new, old)
+        meta::update_errors(new, old)
     }
 
     fn returns_deleted(&self) -> bool {

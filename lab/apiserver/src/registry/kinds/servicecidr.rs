@@ -1,6 +1,6 @@
 //! ServiceCIDR objects, which define the ranges that cluster IPs are allocated from (KEP-1880).
 //!
-//! The ledger adds a range when it is stored, and stops using it when it is deleted or not ready.
+//! The allocator starts to use a range when its object is stored, and stops when the object is deleted or is not ready.
 
 use serde_json::Value;
 use service_api::servicecidr;

@@ -1,6 +1,6 @@
-//! ServicePool objects, which assign a part of the ranges to the Services that match a selector.
+//! ServicePool objects, which assign a part of the cluster IP and node port ranges to the Services that match a selector.
 //!
-//! The ledger rebuilds its pools whenever a ServicePool is stored or deleted.
+//! The allocator rebuilds its pools whenever a ServicePool is stored or deleted.
 
 use serde_json::Value;
 use service_api::crds::{cooling, servicepool};
@@ -13,8 +13,10 @@ use crate::registry::strategy::{Strategy, Subresource};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ServicePool;
 
-/// Returns the status field that lists the released ports that are still cooling down. The Rust type lacks this field, so callers
-/// must save and restore it around an edit through the type.
+/// Returns the status field that lists the ports in cool-down. Such a port was released recently, and waits before it is reused.
+///
+/// The Rust type of ServicePool lacks this field, so an edit through that type drops it. Callers must save the field before such an
+/// edit and restore it afterwards.
 fn cooling_ports(pool: &Value) -> Option<Value> {
     pool["status"].get(cooling::FIELD).cloned()
 }

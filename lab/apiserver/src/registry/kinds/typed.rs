@@ -42,13 +42,13 @@ fn deserialize<T: DeserializeOwned>(object: &Value) -> Result<T, serde_json::Err
 /// Deserializes the object into its type.
 ///
 /// # Errors
-/// An internal error if deserialization fails, because decoding should already have rejected the object.
+/// If deserialization fails. The error is internal, because the request decoder should already have rejected such an object.
 pub(super) fn read<T: DeserializeOwned>(object: &Value) -> Result<T, FieldErrors> {
     deserialize(object).map_err(|error| errors::internal("", error.to_string()).into())
 }
 
 /// Deserializes the object into its Rust type, edits it, and serializes it again. An object that cannot be deserialized is left
-/// unchanged for validation to reject.
+/// unchanged, and validation rejects it later.
 pub(super) fn edit<T: DeserializeOwned + Serialize>(object: &mut Value, change: impl FnOnce(&mut T)) {
     let Ok(mut typed) = deserialize(object) else { return };
     change(&mut typed);
@@ -70,8 +70,8 @@ pub(super) fn edit_update<T: DeserializeOwned + Serialize>(
 pub(super) fn write<T: Serialize>(object: &mut Value, typed: &T) {
     let Ok(mut value) = serde_json::to_value(typed) else { return };
     for field in ["apiVersion", "kind"] {
-        if let (Some(known), Some(out)) = (object.get(field), value.as_object_mut()) {
-            out.insert(field.to_owned(), known.clone());
+        if let (Some(existing), Some(out)) = (object.get(field), value.as_object_mut()) {
+            out.insert(field.to_owned(), existing.clone());
         }
     }
     let kind = value.get("kind").and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -80,7 +80,7 @@ pub(super) fn write<T: Serialize>(object: &mut Value, typed: &T) {
     *object = value;
 }
 
-/// Prepares and validates a new object, and deserializes and serializes it only once for both steps.
+/// Prepares and validates a new object. The object is deserialized once and serialized once for both steps together.
 pub(super) fn check_create<T: DeserializeOwned + Serialize>(
     object: &mut Value,
     prepare: impl FnOnce(&mut T),
@@ -107,7 +107,7 @@ pub(super) fn allocate_create<T: DeserializeOwned + Serialize, E>(
 ) -> Result<Findings, E> {
     let mut typed = match read(object) {
         Ok(typed) => typed,
-        Err(faults) => return Ok(Findings { faults, warnings: Vec::new() }),
+        Err(field_errors) => return Ok(Findings { faults: field_errors, warnings: Vec::new() }),
     };
     allocate(&mut typed)?;
     write(object, &typed);
@@ -146,7 +146,9 @@ pub(super) fn allocate_update<T: DeserializeOwned + Serialize, E>(
     carry_system_fields(new, old);
     let (mut typed, before) = match (read(new), read(old)) {
         (Ok(typed), Ok(before)) => (typed, before),
-        (Err(faults), _) | (_, Err(faults)) => return Ok(Findings { faults, warnings: Vec::new() }),
+        (Err(field_errors), _) | (_, Err(field_errors)) => {
+            return Ok(Findings { faults: field_errors, warnings: Vec::new() });
+        }
     };
     allocate(&mut typed, &before)?;
     write(new, &typed);
@@ -158,5 +160,5 @@ pub(super) fn validate_as<T: DeserializeOwned>(
     object: &Value,
     rules: impl FnOnce(&T) -> FieldErrors,
 ) -> FieldErrors {
-    read(object).map_or_else(|faults| faults, |typed| rules(&typed))
+    read(object).map_or_else(|field_errors| field_errors, |typed| rules(&typed))
 }

@@ -33,13 +33,13 @@ pub(super) fn warnings(obj: &Value, sub: Subresource) -> Vec<String> {
     }
     let template = &obj["spec"]["template"];
     let mut warnings = spec_warnings(&template["spec"], &Path::root("spec").child("template").child("spec"));
-    warnings.extend(pod_annotations::invalid(template));
-    warnings.extend(pod_annotations::misplaced(obj));
+    warnings.extend(pod_annotations::invalid_annotation_warnings(template));
+    warnings.extend(pod_annotations::misplaced_annotation_warnings(obj));
     warnings
 }
 
-/// Returns a warning for each of `fields`, which are spec fields that the lab's controllers ignore. A field that is absent or has the
-/// given default gets no warning.
+/// Warns about spec fields that the lab's controllers ignore. `fields` lists each such field with its default. A field that is absent or
+/// has its default gets no warning.
 pub(super) fn ignored_fields(obj: &Value, sub: Subresource, fields: &[(&str, Value)]) -> Vec<String> {
     if sub != Subresource::None {
         return Vec::new();
@@ -55,56 +55,60 @@ pub(super) fn ignored_fields(obj: &Value, sub: Subresource, fields: &[(&str, Val
 }
 
 /// Validates a new object.
-pub(super) fn create_faults(obj: &Value) -> FieldErrors {
-    let mut faults = meta::faults(obj, Naming::SUBDOMAIN);
-    faults.extend(spec_faults(obj));
-    faults
+pub(super) fn create_errors(obj: &Value) -> FieldErrors {
+    let mut field_errors = meta::create_errors(obj, Naming::SUBDOMAIN);
+    field_errors.extend(spec_errors(obj));
+    field_errors
 }
 
 /// Validates an update. `numbers` are the numeric status fields, and `counts` are the status fields that count a subset of `replicas`.
-pub(super) fn update_faults(
+pub(super) fn update_errors(
     new: &Value,
     old: &Value,
     sub: Subresource,
     numbers: &[&str],
     counts: &[&str],
 ) -> FieldErrors {
-    let mut faults = meta::update_faults(new, old);
+    let mut field_errors = meta::update_errors(new, old);
     if sub == Subresource::Status {
         if new.get("status") != old.get("status") {
-            faults.extend(status_faults(new, numbers, counts));
+            field_errors.extend(status_errors(new, numbers, counts));
         }
     } else {
         if new.get("spec") != old.get("spec") {
-            faults.extend(spec_faults(new));
+            field_errors.extend(spec_errors(new));
         }
-        faults.extend(selector_update_faults(new, old));
+        field_errors.extend(selector_update_errors(new, old));
     }
-    faults
+    field_errors
 }
 
 /// Validates the spec fields that both kinds share, in upstream's order.
-fn spec_faults(obj: &Value) -> FieldErrors {
+fn spec_errors(obj: &Value) -> FieldErrors {
     let path = Path::root("spec");
-    let mut faults = FieldErrors::new();
+    let mut field_errors = FieldErrors::new();
     for field in ["replicas", "minReadySeconds"] {
         let number = obj.pointer(&format!("/spec/{field}")).and_then(Value::as_i64).unwrap_or_default();
         if number < 0 {
-            faults.push(errors::invalid(path.child(field), number, "must be greater than or equal to 0"));
+            field_errors.push(errors::invalid(
+                path.child(field),
+                number,
+                "must be greater than or equal to 0",
+            ));
         }
     }
     let selector = obj.pointer("/spec/selector").filter(|selector| !selector.is_null());
-    let malformed = selector_faults(selector, &path.child("selector"), &mut faults);
+    let malformed = selector_errors(selector, &path.child("selector"), &mut field_errors);
     if !malformed {
-        template_faults(obj, selector, &path.child("template"), &mut faults);
+        template_errors(obj, selector, &path.child("template"), &mut field_errors);
     }
-    faults
+    field_errors
 }
 
 /// Validates the selector. Returns `true` if it is malformed, in which case the template is not validated.
-fn selector_faults(selector: Option<&Value>, path: &Path, faults: &mut FieldErrors) -> bool {
+fn selector_errors(selector: Option<&Value>, path: &Path, field_errors: &mut FieldErrors) -> bool {
     let Some(selector) = selector else {
-        faults.push(errors::required(path, ""));
+        field_errors.push(errors::required(path, ""));
         return false;
     };
     let mut found = FieldErrors::new();
@@ -112,58 +116,62 @@ fn selector_faults(selector: Option<&Value>, path: &Path, faults: &mut FieldErro
     for (key, value) in labels.into_iter().flatten() {
         let labels = path.child("matchLabels");
         let value = value.as_str().unwrap_or_default();
-        found.extend(qualified_name(key).into_iter().map(|why| errors::invalid(&labels, key.as_str(), why)));
-        found.extend(label_value(value).into_iter().map(|why| errors::invalid(&labels, value, why)));
+        found.extend(
+            qualified_name(key).into_iter().map(|detail| errors::invalid(&labels, key.as_str(), detail)),
+        );
+        found.extend(label_value(value).into_iter().map(|detail| errors::invalid(&labels, value, detail)));
     }
-    for (at, expression) in list(selector, "/matchExpressions").iter().enumerate() {
-        expression_faults(expression, &path.child("matchExpressions").index(at), &mut found);
+    for (index, expression) in list(selector, "/matchExpressions").iter().enumerate() {
+        expression_errors(expression, &path.child("matchExpressions").index(index), &mut found);
     }
-    let shown = || BadValue::json(selector);
+    let bad_value = || BadValue::json(selector);
     let selects_all = ["matchLabels", "matchExpressions"].iter().all(|part| is_unset(selector.get(*part)));
     let malformed = !found.is_empty();
-    faults.extend(found);
+    field_errors.extend(found);
     if selects_all {
-        faults.push(errors::invalid(path, shown(), "empty selector is invalid for deployment"));
+        field_errors.push(errors::invalid(path, bad_value(), "empty selector is invalid for deployment"));
     }
     if malformed {
-        faults.push(errors::invalid(path, shown(), "invalid label selector"));
+        field_errors.push(errors::invalid(path, bad_value(), "invalid label selector"));
     }
     malformed
 }
 
 /// Validates one entry of a selector's `matchExpressions`.
-fn expression_faults(expression: &Value, path: &Path, faults: &mut FieldErrors) {
+fn expression_errors(expression: &Value, path: &Path, field_errors: &mut FieldErrors) {
     let values = list(expression, "/values");
     match text(expression, "/operator") {
         "In" | "NotIn" if values.is_empty() => {
-            let why = "must be specified when `operator` is 'In' or 'NotIn'";
-            faults.push(errors::required(path.child("values"), why));
+            let detail = "must be specified when `operator` is 'In' or 'NotIn'";
+            field_errors.push(errors::required(path.child("values"), detail));
         }
         "Exists" | "DoesNotExist" if !values.is_empty() => {
-            let why = "may not be specified when `operator` is 'Exists' or 'DoesNotExist'";
-            faults.push(errors::forbidden(path.child("values"), why));
+            let detail = "may not be specified when `operator` is 'Exists' or 'DoesNotExist'";
+            field_errors.push(errors::forbidden(path.child("values"), detail));
         }
         "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
         other => {
             let path = path.child("operator");
-            faults.push(errors::invalid(path, BadValue::named(other), "not a valid selector operator"));
+            field_errors.push(errors::invalid(path, BadValue::named(other), "not a valid selector operator"));
         }
     }
     let key = text(expression, "/key");
     let key_path = path.child("key");
-    faults.extend(qualified_name(key).into_iter().map(|why| errors::invalid(&key_path, key, why)));
-    for (at, value) in values.iter().filter_map(Value::as_str).enumerate() {
-        let path = path.child("values").index(at);
-        faults.extend(label_value(value).into_iter().map(|why| errors::invalid(&path, value, why)));
+    field_errors
+        .extend(qualified_name(key).into_iter().map(|detail| errors::invalid(&key_path, key, detail)));
+    for (index, value) in values.iter().filter_map(Value::as_str).enumerate() {
+        let path = path.child("values").index(index);
+        field_errors
+            .extend(label_value(value).into_iter().map(|detail| errors::invalid(&path, value, detail)));
     }
 }
 
-/// Validates the template, and that the selector matches its labels.
-fn template_faults(obj: &Value, selector: Option<&Value>, path: &Path, faults: &mut FieldErrors) {
+/// Validates the template, and checks that the selector matches the template's labels.
+fn template_errors(obj: &Value, selector: Option<&Value>, path: &Path, field_errors: &mut FieldErrors) {
     let template = obj.pointer("/spec/template").unwrap_or(&Value::Null);
     let labels = template.pointer("/metadata/labels");
     if !selector.is_some_and(|selector| matches(selector, labels)) {
-        faults.push(errors::invalid(
+        field_errors.push(errors::invalid(
             path.child("metadata").child("labels"),
             BadValue::json(labels.unwrap_or(&Value::Null)),
             "`selector` does not match template `labels`",
@@ -175,50 +183,58 @@ fn template_faults(obj: &Value, selector: Option<&Value>, path: &Path, faults: &
             texts.iter().filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect(),
         )
     };
-    faults.extend(validate_labels(texts("labels").as_ref(), &path.child("labels")));
-    faults.extend(validate_annotations(texts("annotations").as_ref(), &path.child("annotations")));
+    field_errors.extend(validate_labels(texts("labels").as_ref(), &path.child("labels")));
+    field_errors.extend(validate_annotations(texts("annotations").as_ref(), &path.child("annotations")));
     let spec = template.get("spec").unwrap_or(&Value::Null);
     let path = path.child("spec");
-    faults.extend(pod_validate::spec_faults(spec, &path, SpecOf::Template));
+    field_errors.extend(pod_validate::spec_errors(spec, &path, SpecOf::Template));
     if !list(spec, "/ephemeralContainers").is_empty() {
-        let why = "ephemeral containers not allowed in pod template";
-        faults.push(errors::forbidden(path.child("ephemeralContainers"), why));
+        let detail = "ephemeral containers not allowed in pod template";
+        field_errors.push(errors::forbidden(path.child("ephemeralContainers"), detail));
     }
     let restart = text(spec, "/restartPolicy");
     if !matches!(restart, "" | "Always") {
-        faults.push(errors::not_supported(path.child("restartPolicy"), restart, &["Always"]));
+        field_errors.push(errors::not_supported(path.child("restartPolicy"), restart, &["Always"]));
     }
     if !is_unset(spec.get("activeDeadlineSeconds")) {
-        let why = "activeDeadlineSeconds in ReplicaSet is not Supported";
-        faults.push(errors::forbidden(path.child("activeDeadlineSeconds"), why));
+        let detail = "activeDeadlineSeconds in ReplicaSet is not Supported";
+        field_errors.push(errors::forbidden(path.child("activeDeadlineSeconds"), detail));
     }
 }
 
 /// Validates that none of `numbers` is negative, and that none of `counts` exceeds `replicas`.
-fn status_faults(obj: &Value, numbers: &[&str], counts: &[&str]) -> FieldErrors {
+fn status_errors(obj: &Value, numbers: &[&str], counts: &[&str]) -> FieldErrors {
     let path = Path::root("status");
     let number =
         |field: &str| obj.pointer(&format!("/status/{field}")).and_then(Value::as_i64).unwrap_or_default();
-    let mut faults = FieldErrors::new();
+    let mut field_errors = FieldErrors::new();
     for field in numbers.iter().copied().filter(|field| number(field) < 0) {
-        faults.push(errors::invalid(path.child(field), number(field), "must be greater than or equal to 0"));
+        field_errors.push(errors::invalid(
+            path.child(field),
+            number(field),
+            "must be greater than or equal to 0",
+        ));
     }
     for field in counts.iter().copied().filter(|field| number(field) > number("replicas")) {
-        faults.push(errors::invalid(
+        field_errors.push(errors::invalid(
             path.child(field),
             number(field),
             "cannot be greater than status.replicas",
         ));
     }
     if number("availableReplicas") > number("readyReplicas") {
-        let why = "cannot be greater than readyReplicas";
-        faults.push(errors::invalid(path.child("availableReplicas"), number("availableReplicas"), why));
+        let detail = "cannot be greater than readyReplicas";
+        field_errors.push(errors::invalid(
+            path.child("availableReplicas"),
+            number("availableReplicas"),
+            detail,
+        ));
     }
-    faults
+    field_errors
 }
 
 /// Validates that the selector is unchanged.
-fn selector_update_faults(new: &Value, old: &Value) -> FieldErrors {
+fn selector_update_errors(new: &Value, old: &Value) -> FieldErrors {
     let (after, before) = (new.pointer("/spec/selector"), old.pointer("/spec/selector"));
     if after == before {
         return FieldErrors::new();
@@ -263,7 +279,7 @@ pub fn scale_of(obj: &Value) -> Value {
         "kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": metadata,
         "spec": {}, "status": {"replicas": replicas("status")},
     });
-    // Zero replicas are left out, as Go does with `omitempty`.
+    // The field is omitted if it is zero, as with Go's `omitempty`.
     if replicas("spec") != 0 {
         out["spec"]["replicas"] = json!(replicas("spec"));
     }
@@ -274,7 +290,7 @@ pub fn scale_of(obj: &Value) -> Value {
     out
 }
 
-/// Copies a Scale's replicas and resource version to the object that it scales.
+/// Copies the replica count and the resource version from a Scale to the scaled object.
 pub fn apply_scale(obj: &mut Value, scale: &Value) {
     let replicas = scale.pointer("/spec/replicas").and_then(Value::as_i64).unwrap_or_default();
     if let Some(spec) = object_at(obj, &["spec"]) {
@@ -306,8 +322,8 @@ mod tests {
         assert_eq!(matches(&selector, Some(&json!({"a": "1"}))), is_match);
     }
 
-    fn messages(faults: &FieldErrors) -> Vec<String> {
-        faults.iter().map(ToString::to_string).collect()
+    fn messages(field_errors: &FieldErrors) -> Vec<String> {
+        field_errors.iter().map(ToString::to_string).collect()
     }
 
     #[rstest]
@@ -331,7 +347,7 @@ mod tests {
         let template = json!({"metadata": {"labels": {"a": "1"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
         let mut object = json!({"spec": {"selector": selector, "template": template}});
         default_common(&mut object);
-        let found = messages(&spec_faults(&object));
+        let found = messages(&spec_errors(&object));
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (found, expected) in found.iter().zip(expected) {
             assert!(found.starts_with(expected), "{found}\n{expected}");
@@ -355,7 +371,7 @@ mod tests {
         }
         let mut object = json!({"spec": {"selector": {"matchLabels": {"a": "1"}}, "template": template}});
         default_common(&mut object);
-        let found = messages(&spec_faults(&object));
+        let found = messages(&spec_errors(&object));
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (found, expected) in found.iter().zip(expected) {
             assert!(found.starts_with(expected), "{found}\n{expected}");
@@ -365,10 +381,10 @@ mod tests {
     #[test]
     fn status_counts_must_not_be_negative_or_exceed_the_replicas() {
         let object = json!({"status": {"replicas": 1, "readyReplicas": 2, "availableReplicas": 3, "collisionCount": -1}});
-        let faults =
-            status_faults(&object, &["replicas", "collisionCount"], &["readyReplicas", "availableReplicas"]);
+        let field_errors =
+            status_errors(&object, &["replicas", "collisionCount"], &["readyReplicas", "availableReplicas"]);
         assert_eq!(
-            messages(&faults),
+            messages(&field_errors),
             [
                 "status.collisionCount: Invalid value: -1: must be greater than or equal to 0",
                 "status.readyReplicas: Invalid value: 2: cannot be greater than status.replicas",

@@ -1,4 +1,4 @@
-//! Rows of Node, Namespace, Event, ConfigMap, ServiceAccount, Secret and Lease, and of kinds that have no printer of their own.
+//! The `kubectl get` rows of Node, Namespace, Event, ConfigMap, ServiceAccount, Secret and Lease, and the fallback row for other kinds.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -18,7 +18,7 @@ pub(super) static SECRET: Table = Table { columns: || &SECRET_COLUMNS, row: secr
 pub(super) static SERVICE_ACCOUNT: Table =
     Table { columns: || &SERVICE_ACCOUNT_COLUMNS, row: service_account };
 pub(super) static LEASE: Table = Table { columns: || &LEASE_COLUMNS, row: lease };
-pub(super) static OTHER: Table = Table { columns: || &OTHER_COLUMNS, row: other };
+pub(super) static FALLBACK: Table = Table { columns: || &FALLBACK_COLUMNS, row: name_and_creation_time };
 
 static NODE_COLUMNS: LazyLock<Vec<Column>> = LazyLock::new(|| {
     vec![
@@ -38,7 +38,7 @@ static NODE_COLUMNS: LazyLock<Vec<Column>> = LazyLock::new(|| {
 fn node(object: &Value, now: Timestamp) -> Row {
     let info = |field: &str| match text(object, &format!("/status/nodeInfo/{field}")) {
         "" => json!("<unknown>"),
-        known => json!(known),
+        value => json!(value),
     };
     Row::of(vec![
         name(object),
@@ -114,12 +114,13 @@ static EVENT_COLUMNS: LazyLock<Vec<Column>> = LazyLock::new(|| {
 
 /// Returns the row of an Event. It reads the core/v1 field names.
 fn event(object: &Value, now: Timestamp) -> Row {
-    let at = |pointer: &str| object.pointer(pointer).and_then(Value::as_str);
-    let first = since(at("/firstTimestamp").or_else(|| at("/eventTime")), now);
+    let timestamp_at = |pointer: &str| object.pointer(pointer).and_then(Value::as_str);
+    let first_seen = since(timestamp_at("/firstTimestamp").or_else(|| timestamp_at("/eventTime")), now);
     let (last, count) = if let Some(series) = object.get("series").filter(|series| !series.is_null()) {
         (since(series.pointer("/lastObservedTime").and_then(Value::as_str), now), number(series, "/count"))
     } else {
-        let last = at("/lastTimestamp").map_or_else(|| first.clone(), |last| since(Some(last), now));
+        let last =
+            timestamp_at("/lastTimestamp").map_or_else(|| first_seen.clone(), |last| since(Some(last), now));
         (last, number(object, "/count").max(1))
     };
     let kind = text(object, "/involvedObject/kind").to_lowercase();
@@ -135,7 +136,7 @@ fn event(object: &Value, now: Timestamp) -> Row {
         json!(text(object, "/involvedObject/fieldPath")),
         json!(event_source(object)),
         json!(text(object, "/message").trim()),
-        json!(first),
+        json!(first_seen),
         json!(count),
         name(object),
     ])
@@ -144,7 +145,7 @@ fn event(object: &Value, now: Timestamp) -> Row {
 fn event_source(object: &Value) -> String {
     let first_non_empty = |a: &str, b: &str| match text(object, a) {
         "" => text(object, b).to_owned(),
-        known => known.to_owned(),
+        value => value.to_owned(),
     };
     let component = first_non_empty("/source/component", "/reportingComponent");
     match first_non_empty("/source/host", "/reportingInstance") {
@@ -193,10 +194,10 @@ fn lease(object: &Value, now: Timestamp) -> Row {
     Row::of(vec![name(object), json!(text(object, "/spec/holderIdentity")), age(object, now)])
 }
 
-static OTHER_COLUMNS: LazyLock<Vec<Column>> =
+static FALLBACK_COLUMNS: LazyLock<Vec<Column>> =
     LazyLock::new(|| vec![Column::name(), Column { name: "Created At", kind: "date", ..Column::age() }]);
 
-fn other(object: &Value, _now: Timestamp) -> Row {
+fn name_and_creation_time(object: &Value, _now: Timestamp) -> Row {
     Row::of(vec![name(object), json!(text(object, "/metadata/creationTimestamp"))])
 }
 

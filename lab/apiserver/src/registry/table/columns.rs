@@ -31,9 +31,9 @@ impl Column {
         Self::text(name, &description::<T>(field))
     }
 
-    /// Like `field`, but the description starts with the field's Go name, as it did in Kubernetes v1.36. `name` is both that Go name
-    /// and the heading.
-    pub(super) fn field_of_v136<T: JsonSchema>(name: &'static str, field: &str) -> Self {
+    /// Like [`Self::field`], but the description starts with the field's Go name instead of its JSON name, as in Kubernetes v1.36.
+    /// `name` is both the Go name and the heading.
+    pub(super) fn field_with_go_name<T: JsonSchema>(name: &'static str, field: &str) -> Self {
         let text = description::<T>(field);
         match text.strip_prefix(field) {
             Some(rest) => Self::text(name, &format!("{name}{rest}")),

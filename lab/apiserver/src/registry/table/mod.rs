@@ -24,7 +24,7 @@ pub use workload::selector;
 pub struct Row {
     /// One cell for each column. As in kube-apiserver, IPAddress rows have one extra cell.
     pub cells: Vec<Value>,
-    /// The row conditions, which completed pods have. They are omitted from the response if empty.
+    /// The conditions of the row. Only the row of a completed pod has any. An empty list is omitted from the response.
     pub conditions: Vec<Value>,
 }
 
@@ -34,7 +34,7 @@ impl Row {
     }
 }
 
-/// The printer of one kind.
+/// The printer of one kind, which defines the columns and computes the rows.
 pub struct Table {
     /// The columns, in order.
     pub columns: fn() -> &'static [Column],
@@ -66,7 +66,7 @@ pub fn table_of(kind: &str) -> &'static Table {
         "NodePort" => &own::NODE_PORT,
         "NodePortRange" => &own::NODE_PORT_RANGE,
         "ServicePool" | "LoadBalancerPool" => &own::SERVICE_POOL,
-        _ => &cluster::OTHER,
+        _ => &cluster::FALLBACK,
     }
 }
 

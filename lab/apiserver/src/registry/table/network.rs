@@ -150,7 +150,7 @@ fn endpoint_slice(object: &Value, now: Timestamp) -> Row {
 }
 
 static SERVICE_CIDR_COLUMNS: LazyLock<Vec<Column>> = LazyLock::new(|| {
-    vec![Column::name(), Column::field_of_v136::<ServiceCIDRSpec>("CIDRs", "cidrs"), Column::age()]
+    vec![Column::name(), Column::field_with_go_name::<ServiceCIDRSpec>("CIDRs", "cidrs"), Column::age()]
 });
 
 fn service_cidr(object: &Value, now: Timestamp) -> Row {
@@ -158,8 +158,9 @@ fn service_cidr(object: &Value, now: Timestamp) -> Row {
     Row::of(vec![name(object), json!(cidrs.join(",")), age(object, now)])
 }
 
-static IP_ADDRESS_COLUMNS: LazyLock<Vec<Column>> =
-    LazyLock::new(|| vec![Column::name(), Column::field_of_v136::<IPAddressSpec>("ParentRef", "parentRef")]);
+static IP_ADDRESS_COLUMNS: LazyLock<Vec<Column>> = LazyLock::new(|| {
+    vec![Column::name(), Column::field_with_go_name::<IPAddressSpec>("ParentRef", "parentRef")]
+});
 
 /// Upstream's row has a third cell, the age, for which there is no column. Clients that parse these rows rely on all three cells.
 fn ip_address(object: &Value, now: Timestamp) -> Row {

@@ -1,4 +1,4 @@
-//! Rows of the project's CRDs, with the columns that their CustomResourceDefinitions have on a real server.
+//! The `kubectl get` rows of the project's own kinds. The columns are those that their CustomResourceDefinitions define on a real server.
 
 use std::sync::LazyLock;
 
@@ -19,7 +19,7 @@ static NODE_PORT_COLUMNS: LazyLock<Vec<Column>> = LazyLock::new(|| {
         Column::text("Parent", "The object that holds the port."),
         Column::text("Protocols", "The protocols for which the port is allocated."),
         Column::text("Purpose", "The purpose of the port."),
-        Column::text("Ports", "The names of the Service's ports that use it.").wide(),
+        Column::text("Ports", "The names of the Service's ports that use this node port.").wide(),
         Column::age(),
     ]
 });

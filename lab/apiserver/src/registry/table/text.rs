@@ -16,24 +16,26 @@ pub fn text(kind: &str, objects: &[Value], wide: bool, now: Timestamp) -> String
         .iter()
         .enumerate()
         .filter(|(_, column)| wide || column.priority == 0)
-        .map(|(at, column)| (at, column.name.to_uppercase()))
+        .map(|(index, column)| (index, column.name.to_uppercase()))
         .collect();
     let mut lines: Vec<Vec<String>> = vec![columns.iter().map(|(_, name)| name.clone()).collect()];
     for object in objects {
         let row = (table.row)(object, now);
-        lines.push(columns.iter().map(|(at, _)| row.cells.get(*at).map(cell).unwrap_or_default()).collect());
+        lines.push(
+            columns.iter().map(|(index, _)| row.cells.get(*index).map(cell).unwrap_or_default()).collect(),
+        );
     }
     // A column is at least six characters wide, including the three spaces that separate it from the next.
     let widths: Vec<usize> = (0..columns.len())
-        .map(|at| lines.iter().map(|line| line[at].chars().count()).max().unwrap_or_default() + 3)
+        .map(|index| lines.iter().map(|line| line[index].chars().count()).max().unwrap_or_default() + 3)
         .map(|width| width.max(6))
         .collect();
     let mut out = String::new();
     for line in &lines {
-        for (at, cell) in line.iter().enumerate() {
+        for (index, cell) in line.iter().enumerate() {
             out.push_str(cell);
-            if at + 1 < line.len() {
-                out.extend(std::iter::repeat_n(' ', widths[at] - cell.chars().count()));
+            if index + 1 < line.len() {
+                out.extend(std::iter::repeat_n(' ', widths[index] - cell.chars().count()));
             }
         }
         out.push('\n');

@@ -165,9 +165,9 @@ impl<'a> Summary<'a> {
 
     fn count_restarts(&mut self, status: &'a Value) {
         self.restarts += number(status, "/restartCount");
-        let ended = text(status, "/lastState/terminated/finishedAt");
-        if !ended.is_empty() && self.last_restart.is_none_or(|last| last < ended) {
-            self.last_restart = Some(ended);
+        let finished_at = text(status, "/lastState/terminated/finishedAt");
+        if !finished_at.is_empty() && self.last_restart.is_none_or(|last| last < finished_at) {
+            self.last_restart = Some(finished_at);
         }
     }
 }
@@ -212,14 +212,14 @@ fn template_columns() -> [Column; 2] {
 }
 
 fn template_cells(object: &Value) -> [Value; 2] {
-    let of = |field: &str| {
+    let joined = |field: &str| {
         let values: Vec<&str> = list(object, "/spec/template/spec/containers")
             .iter()
             .map(|container| text(container, field))
             .collect();
         json!(values.join(","))
     };
-    [of("/name"), of("/image")]
+    [joined("/name"), joined("/image")]
 }
 
 static DEPLOYMENT_COLUMNS: LazyLock<Vec<Column>> = LazyLock::new(|| {

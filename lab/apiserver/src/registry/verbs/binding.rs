@@ -26,15 +26,15 @@ pub fn bind(
 ) -> Result<WriteOutcome, ApiError> {
     let info = api.info(target);
     let text = |pointer: &str| binding.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
-    let mut faults = FieldErrors::new();
+    let mut field_errors = FieldErrors::new();
     if !matches!(text("/target/kind"), "" | "Node") {
-        faults.push(errors::not_supported("target.kind", text("/target/kind"), &["Node", "<empty>"]));
+        field_errors.push(errors::not_supported("target.kind", text("/target/kind"), &["Node", "<empty>"]));
     }
     if text("/target/name").is_empty() {
-        faults.push(errors::required("target.name", ""));
+        field_errors.push(errors::required("target.name", ""));
     }
-    if !faults.is_empty() {
-        return Err(status::invalid("", "Binding", meta(binding, "name"), faults).into());
+    if !field_errors.is_empty() {
+        return Err(status::invalid("", "Binding", meta(binding, "name"), field_errors).into());
     }
     let node = text("/target/name").to_owned();
     let uid = meta(binding, "uid");
@@ -42,8 +42,8 @@ pub fn bind(
         let found = tx.get(target.id, &target.namespace, &target.name).cloned();
         let stored = found.ok_or_else(|| ApiError::not_found(info, &target.name))?;
         let mut pod = object::parse(&stored.body);
-        let reject = |why: String| {
-            let conflict = ApiError::conflict(info, &target.name, &why);
+        let reject = |detail: String| {
+            let conflict = ApiError::conflict(info, &target.name, &detail);
             Err(conflict)
         };
         if !uid.is_empty() && uid != meta(&pod, "uid") {
@@ -71,10 +71,10 @@ pub fn bind(
         if !options.dry_run {
             tx.put(target.id, pod)?;
         }
-        let mut done = status::success(status::removed("", "", "", ""));
-        done.details = None;
-        done.code = Some(201);
-        Ok(WriteOutcome::created(Answer::Status(Box::new(done)), Vec::new()))
+        let mut success = status::success(status::removed("", "", "", ""));
+        success.details = None;
+        success.code = Some(201);
+        Ok(WriteOutcome::created(Answer::Status(Box::new(success)), Vec::new()))
     })
 }
 
@@ -89,9 +89,9 @@ fn mark_scheduled(pod: &mut Value, now: Timestamp) {
         *conditions = json!([]);
     }
     if let Value::Array(list) = conditions {
-        match list.iter_mut().find(|known| known["type"] == "PodScheduled") {
-            Some(known) if known["status"] == "True" => {}
-            Some(known) => *known = condition,
+        match list.iter_mut().find(|existing| existing["type"] == "PodScheduled") {
+            Some(existing) if existing["status"] == "True" => {}
+            Some(existing) => *existing = condition,
             None => list.push(condition),
         }
     }

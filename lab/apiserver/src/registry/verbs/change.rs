@@ -60,7 +60,7 @@ pub fn change(
     })
 }
 
-/// The maximum number of attempts if other clients update the object concurrently. Upstream uses the same limit for patches.
+/// The maximum number of attempts at an update that keeps conflicting with concurrent writes. Upstream uses the same limit for patches.
 const MAX_UPDATE_ATTEMPTS: usize = 5;
 
 /// Like [`change`], but does nearly all the work before the transaction.
@@ -80,16 +80,16 @@ pub fn change_apart(
 ) -> Result<WriteOutcome, ApiError> {
     let request = UpdateRequest { api, target, options, now, info: api.info(target) };
     for _ in 0..MAX_UPDATE_ATTEMPTS {
-        let seen = api.store.read(|view| view.get(target.id, &target.namespace, &target.name).cloned());
-        let prepared = request.prepare(seen.as_ref(), rules, &mut compute)?;
-        let done = api.transact(options.dry_run, |tx| {
+        let observed = api.store.read(|view| view.get(target.id, &target.namespace, &target.name).cloned());
+        let prepared = request.prepare(observed.as_ref(), rules, &mut compute)?;
+        let committed = api.transact(options.dry_run, |tx| {
             let found = tx.get(target.id, &target.namespace, &target.name);
-            if found.map(|found| found.revision) != seen.as_ref().map(|seen| seen.revision) {
+            if found.map(|found| found.revision) != observed.as_ref().map(|observed| observed.revision) {
                 return Ok(None);
             }
-            request.finish(seen.as_ref(), prepared, tx).map(Some)
+            request.finish(observed.as_ref(), prepared, tx).map(Some)
         })?;
-        if let Some(outcome) = done {
+        if let Some(outcome) = committed {
             return Ok(outcome);
         }
     }
@@ -107,7 +107,8 @@ struct Prepared {
 enum Step {
     /// Create the object, which does not exist.
     Create(Draft),
-    /// Allocate the object's values, then replace it.
+    /// Allocate the object's cluster IPs and node ports, then replace it. `repaired` is true if `old` had to be corrected after it was
+    /// read, in which case the object is written even if the client changed nothing.
     Allocate { old: Value, repaired: bool, new: Value },
     /// Replace the object.
     Replace(ValidatedUpdate),
@@ -141,7 +142,8 @@ impl UpdateRequest<'_> {
         let Some(stored) = stored else { return self.prepare_new(rules, compute) };
         let mut old = object::parse(&stored.body);
         let mut repaired = self.info.strategy.on_read(&mut old);
-        // Earlier releases recorded this manager in `managedFields`. Remove its entry, so that an apply does not conflict with it.
+        // A kind can have a field manager whose writes are not recorded in `managedFields`. Earlier releases did record them, so
+        // remove that manager's entry, which could cause apply conflicts.
         if let Some(manager) = self.info.strategy.untracked_manager() {
             repaired |= remove_manager(&mut old, manager);
         }
@@ -202,10 +204,10 @@ impl UpdateRequest<'_> {
     ) -> Result<Draft, ApiError> {
         let uid = meta(&computed.object, "uid");
         if !uid.is_empty() {
-            let why = format!(
+            let detail = format!(
                 "uid mismatch: the provided object specified uid {uid}, and no existing object was found"
             );
-            return Err(ApiError::conflict(self.info, &self.target.name, &why));
+            return Err(ApiError::conflict(self.info, &self.target.name, &detail));
         }
         let mut computed = self.check_metadata(computed, rules)?;
         given_version(self.info, &computed.object)?;
@@ -215,12 +217,13 @@ impl UpdateRequest<'_> {
         Ok(Draft::new(&*self.info.strategy, computed.object, self.now))
     }
 
+    /// Rejects an object that is too large to be validated inside the transaction.
     fn check_oversized(&self, object: &Value) -> Result<(), ApiError> {
-        let faults = self.info.strategy.faults_at_sight(object);
-        if faults.is_empty() {
+        let field_errors = self.info.strategy.faults_at_sight(object);
+        if field_errors.is_empty() {
             return Ok(());
         }
-        Err(ApiError::invalid(self.info, meta(object, "name"), faults))
+        Err(ApiError::invalid(self.info, meta(object, "name"), field_errors))
     }
 
     /// Completes the update. `stored` is the version that the update was prepared against. That version must still be current.
@@ -264,9 +267,9 @@ impl UpdateRequest<'_> {
         mut new: Value,
         findings: Findings,
     ) -> Result<ValidatedUpdate, ApiError> {
-        let Findings { faults, warnings } = findings;
-        if !faults.is_empty() {
-            return Err(ApiError::invalid(self.info, meta(&new, "name"), faults));
+        let Findings { faults: field_errors, warnings } = findings;
+        if !field_errors.is_empty() {
+            return Err(ApiError::invalid(self.info, meta(&new, "name"), field_errors));
         }
         settle_times(&old, &mut new);
         let needs_write = repaired || new != old;
@@ -328,10 +331,10 @@ impl UpdateRequest<'_> {
         let schema = self.api.registry.schema(self.target.id);
         match old.filter(|_| self.target.part() != Subresource::None) {
             Some(old) => {
-                let mut kept = computed.object.clone();
-                self.info.strategy.prepare_update(&mut kept, old, self.target.part());
-                track_update(schema, Some(old), &mut kept, &context);
-                carry_meta(&mut computed.object, &kept, "managedFields");
+                let mut prepared_copy = computed.object.clone();
+                self.info.strategy.prepare_update(&mut prepared_copy, old, self.target.part());
+                track_update(schema, Some(old), &mut prepared_copy, &context);
+                carry_meta(&mut computed.object, &prepared_copy, "managedFields");
             }
             None => track_update(schema, old, &mut computed.object, &context),
         }
@@ -343,10 +346,10 @@ impl UpdateRequest<'_> {
         let version = given_version(self.info, new)?;
         if version == 0 {
             if !self.info.strategy.unconditional_update() {
-                let fault = errors::invalid("metadata.resourceVersion", 0, "must be specified for an update");
+                let error = errors::invalid("metadata.resourceVersion", 0, "must be specified for an update");
                 // Upstream names the resource in this error, although its other validation errors name the kind.
                 let name = meta(new, "name");
-                return Err(status::invalid(self.info.group, self.info.resource, name, vec![fault]).into());
+                return Err(status::invalid(self.info.group, self.info.resource, name, vec![error]).into());
             }
             carry_meta(new, old, "resourceVersion");
         } else if version != stored.revision {
@@ -368,12 +371,12 @@ impl UpdateRequest<'_> {
         let namespace = &self.target.namespace;
         let slash = if namespace.is_empty() { "" } else { "/" };
         let name = &self.target.name;
-        let why = format!(
+        let detail = format!(
             "StorageError: invalid object, Code: 4, Key: /registry/{prefix}/{namespace}{slash}{name}, \
              ResourceVersion: 0, AdditionalErrorMsg: Precondition failed: UID in precondition: {wanted}, UID in \
              object meta: {found}"
         );
-        ApiError::conflict(self.info, name, &why)
+        ApiError::conflict(self.info, name, &detail)
     }
 }
 
@@ -392,7 +395,7 @@ pub fn match_target(object: &mut Value, target: &Target) -> Result<(), ApiError>
     if name == wanted { Ok(()) } else { Err(other_name(name, wanted)) }
 }
 
-/// Returns the 400 for a request whose body and path name different objects.
+/// Returns the 400 for a request in which the name in the body differs from the name in the path.
 pub fn other_name(name: &str, wanted: &str) -> ApiError {
     ApiError::bad_request(format!(
         "the name of the object ({name}) does not match the name on the URL ({wanted})"
@@ -406,9 +409,9 @@ pub fn other_name(name: &str, wanted: &str) -> ApiError {
 fn given_version(info: &ResourceInfo, object: &Value) -> Result<u64, ApiError> {
     match meta(object, "resourceVersion") {
         "" => Ok(0),
-        text => parse_version(text).map_err(|why| {
-            let fault = errors::invalid("metadata.resourceVersion", text, why);
-            ApiError::invalid(info, meta(object, "name"), fault)
+        text => parse_version(text).map_err(|detail| {
+            let error = errors::invalid("metadata.resourceVersion", text, detail);
+            ApiError::invalid(info, meta(object, "name"), error)
         }),
     }
 }

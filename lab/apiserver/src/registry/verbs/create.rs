@@ -14,7 +14,7 @@ use crate::registry::{Target, Tx};
 use super::namespace::admit_create;
 use super::{Answer, Api, WriteOutcome, owners, warned};
 
-/// The maximum number of attempts to generate an unused name, which is the same as upstream's.
+/// The maximum number of attempts to generate an unused name. Upstream has the same limit.
 const NAME_ATTEMPTS: usize = 8;
 
 /// Creates the object of a POST. The object must already be decoded and defaulted. This function sets its managed fields.
@@ -38,23 +38,25 @@ pub fn create(
     let has_resource_version =
         meta(&object, "resourceVersion").parse::<u64>().is_ok_and(|version| version != 0);
     let strategy = &*api.info(target).strategy;
-    let faults = strategy.faults_at_sight(&object);
-    let created = if faults.is_empty() {
+    // Reject an object that is too large to be validated inside the transaction.
+    let field_errors = strategy.faults_at_sight(&object);
+    let created = if field_errors.is_empty() {
         let mut draft = Draft::new(strategy, object, now);
         let info = api.info(target);
-        match draft.take_faults() {
+        match draft.take_errors() {
             None => api.transact(options.dry_run, |tx| {
                 create_in(api, target, draft, options, now, has_resource_version, tx)
             }),
-            // A long list of errors is slow to format, so the response is built and the object dropped without holding the write lock.
-            Some(faults) => api
+            // The object is invalid, but a missing or terminating namespace is reported first, so a transaction checks the namespace.
+            // The validation errors are formatted after that transaction, because a long list is slow to format.
+            Some(field_errors) => api
                 .transact(true, |tx| {
-                    admit_create(&api.registry, tx, info, &target.namespace, draft.shown_name())
+                    admit_create(&api.registry, tx, info, &target.namespace, draft.requested_name())
                 })
-                .and_then(|()| Err(ApiError::invalid(info, meta(&draft.object, "name"), faults))),
+                .and_then(|()| Err(ApiError::invalid(info, meta(&draft.object, "name"), field_errors))),
         }
     } else {
-        Err(ApiError::invalid(api.info(target), meta(&object, "name"), faults))
+        Err(ApiError::invalid(api.info(target), meta(&object, "name"), field_errors))
     };
     warned(created, Vec::from_iter(owner_warning))
 }
@@ -64,7 +66,7 @@ pub(super) struct Draft {
     object: Value,
     /// Whether the server generated the name.
     generated: bool,
-    /// The validation result, if the kind allocates nothing and is therefore validated in advance.
+    /// The result of validation before the transaction. It is `None` for a kind that is validated during allocation.
     checked: Option<Findings>,
 }
 
@@ -81,13 +83,13 @@ impl Draft {
     }
 
     /// Takes the validation errors, if the object was already validated and is invalid.
-    fn take_faults(&mut self) -> Option<FieldErrors> {
+    fn take_errors(&mut self) -> Option<FieldErrors> {
         let checked = self.checked.as_mut().filter(|checked| !checked.faults.is_empty())?;
         Some(std::mem::take(&mut checked.faults))
     }
 
     /// Returns the name that the client knows, which is `generateName` if the name was generated.
-    fn shown_name(&self) -> &str {
+    fn requested_name(&self) -> &str {
         meta(&self.object, if self.generated { "generateName" } else { "name" })
     }
 }
@@ -126,7 +128,7 @@ pub(super) fn create_in(
     let info = api.info(target);
     let strategy = &*info.strategy;
     let context = api.context(now, options);
-    admit_create(&api.registry, tx, info, &target.namespace, draft.shown_name())?;
+    admit_create(&api.registry, tx, info, &target.namespace, draft.requested_name())?;
     let Draft { mut object, generated, checked } = draft;
     let is_taken = |name: &str| !name.is_empty() && tx.get(target.id, &target.namespace, name).is_some();
     for _ in 1..NAME_ATTEMPTS {
@@ -141,20 +143,21 @@ pub(super) fn create_in(
         Some(findings) if target.sub.is_some() => Ok(findings),
         Some(findings) => strategy.begin_create(&mut object, tx, &context).map(|()| findings),
     };
-    let Findings { faults, mut warnings } = findings.map_err(|rejected| {
-        // If the object already exists, report that instead of a full range, because a retry could not succeed.
+    let Findings { faults: field_errors, mut warnings } = findings.map_err(|rejected| {
+        // If the name is in use, report the conflict instead of a server error such as a full IP range. A server error would suggest
+        // a retry, which cannot succeed.
         let is_name_conflict = taken && rejected.code() >= 500;
         if is_name_conflict { ApiError::already_exists(info, &name) } else { rejected }
     })?;
-    if !faults.is_empty() {
-        return Err(ApiError::invalid(info, &name, faults));
+    if !field_errors.is_empty() {
+        return Err(ApiError::invalid(info, &name, field_errors));
     }
     if has_resource_version {
-        let fault = errors::forbidden(
+        let error = errors::forbidden(
             "metadata.resourceVersion",
             "resourceVersion should not be set on objects to be created",
         );
-        return warned(Err(ApiError::invalid(info, &name, fault)), warnings);
+        return warned(Err(ApiError::invalid(info, &name, error)), warnings);
     }
     if taken {
         return warned(Err(ApiError::already_exists(info, &name)), warnings);

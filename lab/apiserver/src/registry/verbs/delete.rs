@@ -57,8 +57,8 @@ pub fn delete_collection(
     now: Timestamp,
 ) -> Result<(), ApiError> {
     for object in objects {
-        let one = Target::object(target.id, &object.namespace, &object.name);
-        match delete(api, &one, options, now) {
+        let object_target = Target::object(target.id, &object.namespace, &object.name);
+        match delete(api, &object_target, options, now) {
             Err(error) if error.code() != 404 => return Err(error),
             _ => {}
         }
@@ -79,8 +79,8 @@ impl Deletion<'_> {
         let mut old = object::parse(&stored.body);
         strategy.on_read(&mut old);
         self.check_preconditions(&self.options.preconditions, &old)?;
-        if let Some(refused) = strategy.refuse_delete(&old) {
-            return Err(refused);
+        if let Some(rejection) = strategy.refuse_delete(&old) {
+            return Err(rejection);
         }
         if strategy.holds_deletion(&old) {
             return Ok((self.mark_terminating(stored, old, tx)?, true));
@@ -117,24 +117,25 @@ impl Deletion<'_> {
         let name = meta(old, "name");
         let found = meta(old, "uid");
         if let Some(uid) = wanted.uid.as_deref().filter(|uid| *uid != found) {
-            let why = format!(
+            let detail = format!(
                 "the UID in the precondition ({uid}) does not match the UID in record ({found}). The object might \
                  have been deleted and then recreated"
             );
-            return Err(ApiError::precondition(self.info, name, &why));
+            return Err(ApiError::precondition(self.info, name, &detail));
         }
         let found = meta(old, "resourceVersion");
         if let Some(version) = wanted.resource_version.as_deref().filter(|version| *version != found) {
-            let why = format!(
+            let detail = format!(
                 "the ResourceVersion in the precondition ({version}) does not match the ResourceVersion in record \
                  ({found}). The object might have been modified"
             );
-            return Err(ApiError::precondition(self.info, name, &why));
+            return Err(ApiError::precondition(self.info, name, &detail));
         }
         Ok(())
     }
 
-    /// Marks an object for deletion if its kind has its own finalizers (namespaces). Removing those finalizers completes the deletion.
+    /// Marks an object for deletion. This is for objects with kind-specific finalizers, such as a namespace's `spec.finalizers`. Removing
+    /// those finalizers completes the deletion.
     fn mark_terminating(
         &self,
         stored: &Arc<Stored>,
@@ -198,9 +199,10 @@ impl Deletion<'_> {
             Propagation::Foreground => after.push(FOREGROUND.to_owned()),
             Propagation::Background => {}
         }
-        let known: HashSet<&String> = after.iter().collect();
-        let same = before.len() == after.len() && before.iter().all(|finalizer| known.contains(finalizer));
-        if !same {
+        let after_set: HashSet<&String> = after.iter().collect();
+        let is_unchanged =
+            before.len() == after.len() && before.iter().all(|finalizer| after_set.contains(finalizer));
+        if !is_unchanged {
             set_meta(new, "finalizers", (!after.is_empty()).then(|| json!(after)));
         }
     }

@@ -16,7 +16,7 @@ use super::{Answer, Api, WriteOutcome, delete};
 
 const CONDITION: &str = "DisruptionTarget";
 
-/// Sets the pod's `DisruptionTarget` condition and deletes it.
+/// Sets the pod's `DisruptionTarget` condition, then deletes the pod.
 ///
 /// # Errors
 /// 404 when there is no such pod, 409 when a precondition does not hold.
@@ -27,7 +27,7 @@ pub fn evict(
     now: Timestamp,
 ) -> Result<WriteOutcome, ApiError> {
     let pod = Target::object(target.id, &target.namespace, &target.name);
-    // Check with a dry run that the deletion will succeed before setting the condition.
+    // Before setting the condition, check with a dry run that the deletion will succeed.
     let dry_run = DeleteOptions { dry_run: true, ..options.clone() };
     delete(api, &pod, &dry_run, now)?;
     if !options.dry_run {
@@ -35,10 +35,10 @@ pub fn evict(
         let preconditions = Preconditions { uid: Some(uid), resource_version: None };
         delete(api, &pod, &DeleteOptions { preconditions, ..options.clone() }, now)?;
     }
-    let mut done = status::success(status::removed("", "", "", ""));
-    done.details = None;
-    done.code = Some(201);
-    Ok(WriteOutcome::created(Answer::Status(Box::new(done)), Vec::new()))
+    let mut success = status::success(status::removed("", "", "", ""));
+    success.details = None;
+    success.code = Some(201);
+    Ok(WriteOutcome::created(Answer::Status(Box::new(success)), Vec::new()))
 }
 
 /// Sets the condition, and returns the UID of the pod.
@@ -66,9 +66,11 @@ fn set_condition(pod: &mut Value, now: Timestamp) -> bool {
         *conditions = json!([]);
     }
     let Value::Array(list) = conditions else { return false };
-    match list.iter_mut().find(|known| known["type"] == CONDITION) {
-        Some(known) if known["status"] == "True" && known["reason"] == condition["reason"] => return false,
-        Some(known) => *known = condition,
+    match list.iter_mut().find(|existing| existing["type"] == CONDITION) {
+        Some(existing) if existing["status"] == "True" && existing["reason"] == condition["reason"] => {
+            return false;
+        }
+        Some(existing) => *existing = condition,
         None => list.push(condition),
     }
     true

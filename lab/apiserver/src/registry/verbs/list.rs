@@ -67,7 +67,9 @@ const VERSION: &str = "meta.k8s.io/v1";
 #[serde(default)]
 struct Token {
     v: String,
+    /// The revision of the list. A negative number selects the latest revision.
     rv: i64,
+    /// `namespace/name` of the last object of the previous page, followed by a NUL.
     start: String,
 }
 
@@ -82,8 +84,8 @@ impl Token {
     }
 
     fn decode(text: &str) -> Result<Self, ApiError> {
-        let invalid = |why: &str| {
-            ApiError::bad_request(format!("invalid continue token: continue key is not valid: {why}"))
+        let invalid = |detail: &str| {
+            ApiError::bad_request(format!("invalid continue token: continue key is not valid: {detail}"))
         };
         let bytes =
             URL_SAFE_NO_PAD.decode(text).map_err(|error| invalid(&decode::base64_fault(&error, text)))?;
@@ -152,7 +154,7 @@ fn read(
     let info = api.info(target);
     let (selection, limit) = (request.selection, request.limit);
     let exact_name = selection.single_name().filter(|_| info.namespaced() != target.namespace.is_empty());
-    let selected = |stored: &Arc<Stored>| selection.is_everything() || selection.matches(info, stored);
+    let is_selected = |stored: &Arc<Stored>| selection.is_everything() || selection.matches(info, stored);
     let page_size = if limit == 0 { usize::MAX } else { limit };
     let namespace_scope = target.namespace_filter();
     // The remaining objects are counted only without a selector. With a selector, it is enough to know whether any object follows. A
@@ -162,7 +164,7 @@ fn read(
         (None, true) => usize::MAX,
         (None, false) => 1,
     };
-    let (revision, mut objects, mut rest) = api.store.read(|view| {
+    let (revision, mut objects, mut remaining) = api.store.read(|view| {
         let revision = view.revision();
         if let Some(name) = exact_name.filter(|_| after.is_none() && at == ListAt::Latest) {
             let found = view.get(target.id, &target.namespace, name).cloned();
@@ -177,56 +179,57 @@ fn read(
     });
     if !selection.is_everything() {
         // This runs outside the store's read lock, because a selector may have thousands of terms.
-        (objects, rest) = select(objects.into_iter(), selected, page_size, max_remaining);
+        (objects, remaining) = select(objects.into_iter(), is_selected, page_size, max_remaining);
     }
-    let wanted = match at {
+    let requested_revision = match at {
         ListAt::Latest => revision,
-        ListAt::NotOlderThan(wanted) | ListAt::Exactly(wanted) => wanted,
+        ListAt::NotOlderThan(requested_revision) | ListAt::Exactly(requested_revision) => requested_revision,
     };
-    if wanted > revision {
-        return Err(status::too_large_resource_version(wanted, revision).into());
+    if requested_revision > revision {
+        return Err(status::too_large_resource_version(requested_revision, revision).into());
     }
-    if let ListAt::Exactly(wanted) = at
-        && wanted < revision
+    if let ListAt::Exactly(requested_revision) = at
+        && requested_revision < revision
     {
-        // Read the objects before the changes. In the opposite order, a change between the two reads would not be undone.
+        // The older state is rebuilt by undoing the later changes. Read the current objects first and the change log second, so that
+        // the log includes every change that the objects reflect.
         let current =
             api.store.read(|view| view.list(target.id, namespace_scope, None).cloned().collect::<Vec<_>>());
-        let before = versions_at(&api.store, target.id, wanted)
+        let before = versions_at(&api.store, target.id, requested_revision)
             .map_err(|_| ApiError::from(status::gone(TOO_OLD_EXACT)))?;
         if before.is_empty() {
             // Only other resources have changed since that revision.
-            return Ok(page(wanted, objects, rest, selection));
+            return Ok(page(requested_revision, objects, remaining, selection));
         }
         let old_objects = undo_changes(current, target, before);
         let is_after_token = |stored: &Arc<Stored>| after.is_none_or(|after| is_after(stored, after));
-        (objects, rest) =
-            select(old_objects.into_iter().filter(is_after_token), selected, page_size, max_remaining);
-        return Ok(page(wanted, objects, rest, selection));
+        (objects, remaining) =
+            select(old_objects.into_iter().filter(is_after_token), is_selected, page_size, max_remaining);
+        return Ok(page(requested_revision, objects, remaining, selection));
     }
-    Ok(page(revision, objects, rest, selection))
+    Ok(page(revision, objects, remaining, selection))
 }
 
-/// Returns the first `page_size` matching objects. Also returns how many objects follow them, whether or not they match. That count
-/// stops at `max_remaining`.
+/// Returns the first `page_size` matching objects, and the number of objects after them. That number includes objects that do not match,
+/// and is capped at `max_remaining`.
 fn select(
     mut all: impl Iterator<Item = Arc<Stored>>,
-    selected: impl Fn(&Arc<Stored>) -> bool,
+    is_selected: impl Fn(&Arc<Stored>) -> bool,
     page_size: usize,
     max_remaining: usize,
 ) -> (Vec<Arc<Stored>>, usize) {
-    let objects = all.by_ref().filter(selected).take(page_size).collect();
+    let objects = all.by_ref().filter(is_selected).take(page_size).collect();
     (objects, all.take(max_remaining).count())
 }
 
 /// Builds a page, with a continue token if any objects follow. The following objects have not been matched against the selectors yet,
 /// so the last page may be empty.
-fn page(revision: u64, objects: Vec<Arc<Stored>>, rest: usize, selection: &Selection) -> Page {
+fn page(revision: u64, objects: Vec<Arc<Stored>>, remaining: usize, selection: &Selection) -> Page {
     let mut out = Page { revision, ..Page::default() };
-    if rest > 0 {
+    if remaining > 0 {
         let rv = i64::try_from(revision).unwrap_or(i64::MAX);
         out.continue_token = objects.last().map(|last| Token::new(rv, last).encode());
-        out.remaining = selection.is_everything().then_some(rest as u64);
+        out.remaining = selection.is_everything().then_some(remaining as u64);
     }
     out.objects = objects;
     out
@@ -254,10 +257,10 @@ fn undo_changes(current: Vec<Arc<Stored>>, target: &Target, mut before: EarlierV
     objects
 }
 
-/// The version of each object before its first change, by namespace and name.
+/// The earlier version of each changed object, by namespace and name. It is `None` if the object did not exist yet.
 type EarlierVersions = HashMap<(Arc<str>, Arc<str>), Option<Arc<Stored>>>;
 
-/// Returns the version at `revision` of each object that has changed since that revision.
+/// Finds the objects that have changed since `revision`, and returns each as it was at that revision.
 fn versions_at(
     store: &Store,
     resource: ResourceId,

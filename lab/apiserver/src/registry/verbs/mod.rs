@@ -1,8 +1,8 @@
 //! Create, read, update, patch and delete for every kind, with the steps in upstream's order.
 //!
-//! Each verb writes in one store transaction, and that transaction either runs the verb's checks or confirms that the version checked
-//! earlier is still current. A rejected request therefore leaves nothing behind. A dry run takes the same steps, and its transaction
-//! is discarded.
+//! Each verb writes in one store transaction, so a rejected request leaves nothing behind. Some checks run before the transaction. The
+//! transaction then confirms that the object has not changed since those checks. A dry run takes the same steps, and its transaction is
+//! discarded.
 
 mod binding;
 mod change;

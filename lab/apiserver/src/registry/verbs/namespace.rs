@@ -26,7 +26,8 @@ pub(super) fn admit_create(
     let Some(stored) = tx.get(id, "", namespace) else {
         return Err(ApiError::not_found(registry.info(id), namespace));
     };
-    // The phase is not indexed. Searching the text is cheap, because namespaces are small and rarely terminating.
+    // The phase is not indexed, so search the stored text before parsing it. The search is cheap because namespaces are small, and it
+    // usually avoids the parsing because few namespaces are terminating.
     if !contains(&stored.body, b"\"Terminating\"") {
         return Ok(());
     }
@@ -34,8 +35,9 @@ pub(super) fn admit_create(
     if body.pointer("/status/phase").and_then(Value::as_str) != Some("Terminating") {
         return Ok(());
     }
-    let why = format!("unable to create new content in namespace {namespace} because it is being terminated");
-    let mut error = ApiError::forbidden(info, name, &why);
+    let detail =
+        format!("unable to create new content in namespace {namespace} because it is being terminated");
+    let mut error = ApiError::forbidden(info, name, &detail);
     if let Some(details) = &mut error.status.details {
         details.causes = Some(vec![StatusCause {
             reason: Some("NamespaceTerminating".to_owned()),

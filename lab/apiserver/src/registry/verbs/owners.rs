@@ -25,14 +25,14 @@ pub(super) fn dedup(object: &mut Value, stage: Stage) -> Option<String> {
         return None;
     }
     let Some(Value::Array(list)) = meta_mut(object).get_mut("ownerReferences") else { return None };
-    let mut known: HashSet<Value> = HashSet::with_capacity(list.len());
+    let mut seen: HashSet<Value> = HashSet::with_capacity(list.len());
     let mut dropped: Vec<String> = Vec::new();
     list.retain(|reference| {
-        let first = known.insert(reference.clone());
-        if !first {
+        let is_first = seen.insert(reference.clone());
+        if !is_first {
             dropped.push(reference["uid"].as_str().unwrap_or_default().to_owned());
         }
-        first
+        is_first
     });
     let uids = (!dropped.is_empty()).then(|| dropped.join(", "))?;
     let when = if stage == Stage::Patched { " after mutating admission happens" } else { "" };

@@ -13,7 +13,7 @@ use crate::managed_fields::set::{self, FieldSet};
 use crate::managed_fields::{self, UpdateContext};
 use crate::schema::KindSchema;
 
-/// The manager that becomes the owner of the existing fields when a client applies to an object that has no `managedFields`.
+/// A placeholder manager. If an object has no `managedFields`, an apply first makes this manager the owner of the existing fields.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 /// The annotation in which client-side apply stores the applied configuration.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -27,7 +27,7 @@ pub struct ApplyContext<'a> {
     pub subresource: Option<&'a str>,
     /// Whether to take over fields that other managers own.
     pub force: bool,
-    /// The timestamp for an entry that changes.
+    /// The time of the request. It is recorded in the `managedFields` entries that change.
     pub now: Timestamp,
     /// How to handle duplicate keys in the patch.
     pub validation: FieldValidation,
@@ -44,11 +44,12 @@ pub struct Applied {
 
 /// Applies a YAML or JSON `body` to `live`. If `live` is `None`, the apply creates the object.
 ///
-/// The result is in its serialized form, but has no defaults yet.
+/// The result is normalized as a round trip through Go's types would normalize it, but has no defaults yet.
 ///
 /// # Errors
-/// Returns 409 with the conflicts, 400 for an unreadable body or a body of another kind, and 422 for a field that is not in the schema or
-/// has the wrong type.
+/// - 400 if the body is unreadable or has another kind.
+/// - 409 if the apply conflicts with other managers.
+/// - 422 if a field is not in the schema or has the wrong type.
 pub fn apply(
     kind: &'static KindSchema,
     live: Option<&Value>,
@@ -56,30 +57,32 @@ pub fn apply(
     ctx: &ApplyContext<'_>,
 ) -> Result<Applied, Box<Status>> {
     let (patch, duplicates) = read(body)?;
-    check_type(kind, &patch)?;
+    check_type_meta(kind, &patch)?;
     if patch.get("metadata").and_then(|m| m["managedFields"].as_array()).is_some() {
         return Err(bad_request("metadata.managedFields must be nil"));
     }
     let stored = live.and_then(|live| live["metadata"].get("managedFields").cloned());
-    let live =
-        live.map_or_else(|| decode::with_type_meta(kind, empty(kind)), managed_fields::clone_unmanaged);
-    let mut managed = stored.clone().map(entries::trusted).unwrap_or_default();
+    let live = live.map_or_else(
+        || decode::with_type_meta(kind, empty_object(kind)),
+        managed_fields::clone_without_managed_fields,
+    );
+    let mut managed = stored.clone().map(entries::parse_stored).unwrap_or_default();
     if managed.is_empty() {
         // The fields of an object without `managedFields` are assigned to a placeholder manager.
         let changes = compare::compare(kind, kind.zero(), &live, ctx.subresource);
-        let before =
+        let placeholder =
             UpdateContext { manager: BEFORE_FIRST_APPLY, subresource: ctx.subresource, now: ctx.now };
-        managed_fields::record_update(&mut managed, changes, kind, &before);
+        managed_fields::record_update(&mut managed, changes, kind, &placeholder);
     }
     let patch = Value::Object(patch);
     check_fields(kind, &patch)?;
-    let merged = apply_typed(kind, &live, &patch, managed, ctx)?;
+    let merged = merge_and_check_conflicts(kind, &live, &patch, managed, ctx)?;
     let value = finish(kind, &live, &patch, stored, merged, ctx)?;
-    let warnings = strict_findings(duplicates, ctx.validation)?;
+    let warnings = report_duplicate_keys(duplicates, ctx.validation)?;
     Ok(Applied { value, warnings })
 }
 
-fn empty(kind: &'static KindSchema) -> Map<String, Value> {
+fn empty_object(kind: &'static KindSchema) -> Map<String, Value> {
     kind.zero().as_object().cloned().unwrap_or_default()
 }
 
@@ -102,7 +105,7 @@ fn read(body: &[u8]) -> Result<ParsedPatch, Box<Status>> {
         &converted
     };
     let value = decode::value(text).map(|mut value| {
-        decode::integral(&mut value);
+        decode::whole_floats_to_integers(&mut value);
         value
     });
     match value {
@@ -123,7 +126,10 @@ fn read(body: &[u8]) -> Result<ParsedPatch, Box<Status>> {
     }
 }
 
-fn strict_findings(duplicates: Vec<String>, validation: FieldValidation) -> Result<Vec<String>, Box<Status>> {
+fn report_duplicate_keys(
+    duplicates: Vec<String>,
+    validation: FieldValidation,
+) -> Result<Vec<String>, Box<Status>> {
     match validation {
         FieldValidation::Ignore => Ok(Vec::new()),
         FieldValidation::Warn => Ok(duplicates.into_iter().map(decode::yaml_warning).collect()),
@@ -135,7 +141,7 @@ fn strict_findings(duplicates: Vec<String>, validation: FieldValidation) -> Resu
     }
 }
 
-fn check_type(kind: &KindSchema, patch: &Map<String, Value>) -> Result<(), Box<Status>> {
+fn check_type_meta(kind: &KindSchema, patch: &Map<String, Value>) -> Result<(), Box<Status>> {
     let text = |field: &str| patch.get(field).and_then(Value::as_str).unwrap_or_default();
     let (api_version, sent) = (text("apiVersion"), text("kind"));
     if api_version == kind.api_version && sent == kind.kind {
@@ -151,7 +157,7 @@ fn check_type(kind: &KindSchema, patch: &Map<String, Value>) -> Result<(), Box<S
 
 fn check_fields(kind: &'static KindSchema, patch: &Value) -> Result<(), Box<Status>> {
     structured::validate(kind, patch).map_err(|faults| {
-        let joined = structured::joined(&faults);
+        let joined = structured::join_errors(&faults);
         let message =
             format!("failed to create typed patch object ({}): {joined}", describe_object(kind, patch));
         user_error(kind, name_of(patch), message, faults)
@@ -165,10 +171,10 @@ struct Merged {
     /// The applier's new entry. `finish` sets its timestamp when it adds the entry to `managed`.
     new_entry: ManagedFieldsEntry,
     /// The applier's previous entry.
-    last: Option<ManagedFieldsEntry>,
+    previous_entry: Option<ManagedFieldsEntry>,
 }
 
-fn apply_typed(
+fn merge_and_check_conflicts(
     kind: &'static KindSchema,
     live: &Value,
     patch: &Value,
@@ -184,17 +190,18 @@ fn apply_typed(
         fields: structured::field_set(kind, patch),
     };
     for path in compare::reset_paths(kind, ctx.subresource) {
-        set::remove_below(&mut new_entry.fields, path);
+        set::remove_subtree(&mut new_entry.fields, path);
     }
-    let last = managed.iter().position(|e| e.same_manager(&new_entry)).map(|at| managed.swap_remove(at));
+    let previous_entry =
+        managed.iter().position(|e| e.same_manager(&new_entry)).map(|at| managed.swap_remove(at));
     let merged = structured::merge(kind, live, patch);
-    let mut object = match &last {
-        Some(last) => prune(kind, merged, &last.fields, &new_entry.fields, &managed),
+    let mut object = match &previous_entry {
+        Some(previous) => prune(kind, merged, &previous.fields, &new_entry.fields, &managed),
         None => merged,
     };
     structured::strip_unowned(&mut new_entry.fields);
     let displaced = match ctx.subresource {
-        None => displaced::take(kind, live, patch, &mut object),
+        None => displaced::remove_ports(kind, live, patch, &mut object),
         Some(_) => Value::Null,
     };
     let changes = compare::compare(kind, live, &object, ctx.subresource);
@@ -212,14 +219,14 @@ fn apply_typed(
         set::subtract(&mut entry.fields, &changes.removed);
         !entry.fields.is_empty()
     });
-    Ok(Merged { object, managed, new_entry, last })
+    Ok(Merged { object, managed, new_entry, previous_entry })
 }
 
 /// Removes the fields that the manager applied last time but no longer applies, unless another manager owns them.
 fn prune(
     kind: &'static KindSchema,
     merged: Value,
-    last: &FieldSet,
+    previous_fields: &FieldSet,
     applier_fields: &FieldSet,
     others: &[ManagedFieldsEntry],
 ) -> Value {
@@ -227,31 +234,33 @@ fn prune(
     for entry in others {
         set::union(&mut owned, &entry.fields);
     }
-    let mut no_longer_applied = last.clone();
+    let mut no_longer_applied = previous_fields.clone();
     set::subtract(&mut no_longer_applied, &owned);
     if no_longer_applied.is_empty() {
         return merged;
     }
-    let with_parents = |set: &FieldSet| structured::with_named_fields(kind, set);
-    let (last, owned) = (with_parents(last), with_parents(&owned));
+    let with_parents = |set: &FieldSet| structured::with_parent_fields(kind, set);
+    let (previous_fields, owned) = (with_parents(previous_fields), with_parents(&owned));
     let all = with_parents(&structured::field_set(kind, &merged));
     // First remove all previously applied fields, then restore the fields that any manager still owns.
-    let without_last_applied = structured::without(kind, &merged, &last);
+    let without_last_applied = structured::without(kind, &merged, &previous_fields);
     let mut unowned = all.clone();
     set::subtract(&mut unowned, &with_parents(&structured::field_set(kind, &without_last_applied)));
     set::subtract(&mut unowned, &owned);
     let kept = structured::without(kind, &merged, &unowned);
-    // A field that this manager did not apply stays, regardless of who wrote it.
+    // Remove only fields that this manager applied last time.
     let mut to_remove = all;
     set::subtract(&mut to_remove, &with_parents(&structured::field_set(kind, &kept)));
-    structured::without(kind, &merged, &set::intersection(&to_remove, &last))
+    structured::without(kind, &merged, &set::intersection(&to_remove, &previous_fields))
 }
 
 /// A manager, as formatted for the conflict message, and the paths of its conflicting fields.
 type Conflict = (String, Vec<String>);
 
-/// Returns the other managers' fields that the apply changes, or removes with a displaced port (see `displaced.rs`), grouped by manager.
-/// Fields in `client_side_fields` are excluded.
+/// Returns the fields in `contested` that other managers own, grouped by manager. Fields in `client_side_fields` are excluded.
+///
+/// `contested` has the fields that the apply changes, and the fields of displaced Service ports. A live port is displaced (removed) when
+/// a different port with the same name is applied (see `displaced.rs`).
 fn conflicts(
     managed: &[ManagedFieldsEntry],
     contested: &FieldSet,
@@ -268,7 +277,7 @@ fn conflicts(
         }
         let mut paths = Vec::new();
         set::each_member(&conflicting, &mut |path| paths.push(set::path_text(path)));
-        out.push((entry.title(), paths));
+        out.push((entry.describe_manager(), paths));
     }
     out
 }
@@ -282,7 +291,10 @@ fn client_side_fields(kind: &'static KindSchema, live: &Value, displaced: &Value
     };
     // A field that differs from the last applied configuration has since been changed by another client, so it still conflicts.
     let mut allowed = structured::field_set(kind, &last_applied);
-    set::union(&mut allowed, &structured::field_set(kind, &displaced::also_in(displaced, &last_applied)));
+    set::union(
+        &mut allowed,
+        &structured::field_set(kind, &displaced::ports_also_in(displaced, &last_applied)),
+    );
     let drift = compare::compare(kind, &structured::merge(kind, live, &last_applied), live, None);
     set::subtract(&mut allowed, &drift.changed);
     set::subtract(&mut allowed, &drift.removed);
@@ -290,12 +302,13 @@ fn client_side_fields(kind: &'static KindSchema, live: &Value, displaced: &Value
 }
 
 fn conflict_status(conflicts: &[Conflict]) -> Box<Status> {
-    let pairs =
-        conflicts.iter().flat_map(|(title, paths)| paths.iter().map(|path| (title.clone(), path.clone())));
+    let pairs = conflicts
+        .iter()
+        .flat_map(|(manager, paths)| paths.iter().map(|path| (manager.clone(), path.clone())));
     Box::new(status::apply_conflict(&pairs.collect::<Vec<_>>()))
 }
 
-/// Returns the result in its serialized form, with its `managedFields`. It equals the live object if nothing changed.
+/// Normalizes the merged object and adds its `managedFields`. The result equals the live object if nothing changed.
 fn finish(
     kind: &'static KindSchema,
     live: &Value,
@@ -304,16 +317,16 @@ fn finish(
     merged: Merged,
     ctx: &ApplyContext<'_>,
 ) -> Result<Value, Box<Status>> {
-    let Merged { mut object, mut managed, mut new_entry, last } = merged;
+    let Merged { mut object, mut managed, mut new_entry, previous_entry } = merged;
     sync_last_applied(&mut object, patch, ctx.manager);
     let mut value = to_serialized(kind, &object, patch)?;
     let same_object = value == *live;
-    let same_set = last
-        .as_ref()
-        .is_some_and(|last| last.fields == new_entry.fields && last.api_version == new_entry.api_version);
-    new_entry.time = match last {
-        Some(last) if same_object && same_set => last.time,
-        // A new manager that applies the existing values becomes an owner, but gets no timestamp because it wrote nothing.
+    let same_fields = previous_entry.as_ref().is_some_and(|previous| {
+        previous.fields == new_entry.fields && previous.api_version == new_entry.api_version
+    });
+    new_entry.time = match previous_entry {
+        Some(previous) if same_object && same_fields => previous.time,
+        // A new manager that applies the existing values becomes an owner, but gets no timestamp because it changed nothing.
         None if same_object => None,
         _ => Some(time::seconds(ctx.now)),
     };
@@ -331,7 +344,7 @@ fn finish(
     Ok(value)
 }
 
-/// Converts the result to its serialized form.
+/// Normalizes the merged object as a round trip through Go's types would.
 fn to_serialized(kind: &'static KindSchema, object: &Value, patch: &Value) -> Result<Value, Box<Status>> {
     let conversion_error = |field: &str, detail: String| {
         let message = format!(
@@ -343,7 +356,8 @@ fn to_serialized(kind: &'static KindSchema, object: &Value, patch: &Value) -> Re
         user_error(kind, name_of(patch), message, vec![fault])
     };
     let json = serde_json::to_vec(object).map_err(|e| conversion_error("", e.to_string()))?;
-    let (map, _) = typed::read(kind.root(), &json).map_err(|e| conversion_error(e.path(), e.of_map()))?;
+    let (map, _) = typed::read(kind.root(), &json)
+        .map_err(|e| conversion_error(e.path(), e.map_conversion_message()))?;
     Ok(decode::with_type_meta(kind, map))
 }
 
@@ -357,11 +371,11 @@ fn describe_type(kind: &KindSchema) -> String {
 
 /// Formats the patch's namespace, name and type as in upstream's errors.
 fn describe_object(kind: &KindSchema, patch: &Value) -> String {
-    let (name, namespace) = patch.as_object().map(structured::name_of).unwrap_or_default();
+    let (name, namespace) = patch.as_object().map(structured::name_and_namespace).unwrap_or_default();
     format!("{namespace}/{name}; {}", describe_type(kind))
 }
 
-/// Updates the last-applied annotation when `kubectl` applies, if the object has that annotation.
+/// Stores the patch in the last-applied annotation, if the manager is `kubectl` and the object already has that annotation.
 fn sync_last_applied(object: &mut Value, patch: &Value, manager: &str) {
     if manager != "kubectl" {
         return;
@@ -374,7 +388,7 @@ fn sync_last_applied(object: &mut Value, patch: &Value, manager: &str) {
     if annotations.get(LAST_APPLIED).and_then(Value::as_str).is_none_or(str::is_empty) {
         return;
     }
-    let mut applied = managed_fields::clone_unmanaged(patch);
+    let mut applied = managed_fields::clone_without_managed_fields(patch);
     if let Some(annotations) = applied["metadata"].get_mut("annotations").and_then(Value::as_object_mut) {
         annotations.remove(LAST_APPLIED);
     }

@@ -75,7 +75,7 @@ fn an_apply_that_creates_owns_the_applied_fields() {
 }
 
 #[test]
-fn applying_the_same_again_changes_nothing() {
+fn applying_the_same_configuration_again_changes_nothing() {
     let spec = json!({"selector": {"x": "1"}, "ports": [{"port": 80}]});
     let created = apply_with_defaults(None, spec.clone(), &ctx("tool-a", 0)).unwrap();
     assert_eq!(apply_with_defaults(Some(&created), spec, &ctx("tool-a", 9)).unwrap(), created);
@@ -107,7 +107,7 @@ fn an_applied_port_displaces_a_port_with_the_same_name() {
         .collect();
     assert_eq!(names, [(json!("s"), json!(443)), (json!("http"), json!(8080))]);
     let managed = forced["metadata"]["managedFields"].to_string();
-    assert!(!managed.contains(r#"\"port\":80,"#), "no manager owns a removed field: {managed}");
+    assert!(!managed.contains(r#"\"port\":80,"#), "a manager still owns the removed port 80: {managed}");
 }
 
 #[test]
@@ -148,24 +148,24 @@ fn fields_no_longer_applied_are_removed_unless_others_own_them() {
         &ctx("tool-b", 1),
     )
     .unwrap();
-    let less = apply_with_defaults(
+    let reduced_by_a = apply_with_defaults(
         Some(&shared),
         json!({"ports": [{"name": "b", "port": 81, "protocol": "UDP"}]}),
         &ctx("tool-a", 2),
     )
     .unwrap();
-    assert_eq!(less["spec"]["type"], "NodePort");
-    assert_eq!(less["spec"].get("externalIPs"), None);
-    assert_eq!(less["spec"]["ports"].as_array().unwrap().len(), 2);
-    let alone = apply_with_defaults(
-        Some(&less),
+    assert_eq!(reduced_by_a["spec"]["type"], "NodePort");
+    assert_eq!(reduced_by_a["spec"].get("externalIPs"), None);
+    assert_eq!(reduced_by_a["spec"]["ports"].as_array().unwrap().len(), 2);
+    let reduced_by_both = apply_with_defaults(
+        Some(&reduced_by_a),
         json!({"ports": [{"name": "b", "port": 81, "protocol": "UDP"}]}),
         &ctx("tool-b", 3),
     )
     .unwrap();
-    assert_eq!(alone["spec"]["type"], "ClusterIP");
+    assert_eq!(reduced_by_both["spec"]["type"], "ClusterIP");
     assert_eq!(
-        alone["spec"]["ports"],
+        reduced_by_both["spec"]["ports"],
         json!([{"name": "b", "port": 81, "protocol": "UDP", "targetPort": 81}])
     );
 }
@@ -202,13 +202,13 @@ fn changing_a_field_of_another_manager_is_a_conflict() {
             .unwrap();
     assert_eq!(forced["spec"]["selector"], json!({"x": "2"}));
     // The previous manager no longer owns the field, and applying the current value is not a conflict.
-    let agreed = apply_with_defaults(
+    let reapplied = apply_with_defaults(
         Some(&forced),
         json!({"selector": {"x": "2"}, "ports": [{"port": 80}]}),
         &ctx("tool-a", 2),
     )
     .unwrap();
-    assert_eq!(agreed["spec"], forced["spec"]);
+    assert_eq!(reapplied["spec"], forced["spec"]);
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn a_yaml_body_is_read() {
 }
 
 #[test]
-fn an_untracked_object_belongs_to_before_first_apply() {
+fn fields_of_an_object_without_managed_fields_conflict_with_a_placeholder_manager() {
     let live = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "a", "uid": "u"},
         "spec": {"type": "NodePort", "ports": [{"port": 80, "protocol": "TCP", "targetPort": 80}]}, "status": {"loadBalancer": {}}});
     let status = apply_with_defaults(Some(&live), json!({"type": "ClusterIP"}), &ctx("t", 0)).unwrap_err();
@@ -342,11 +342,11 @@ fn kubectl_still_conflicts_with_fields_that_others_changed() {
     let mut live = json!({"apiVersion": "v1", "kind": "Service",
         "metadata": {"name": "a", "annotations": {LAST_APPLIED: String::from_utf8(applied).unwrap()}},
         "spec": {"type": "NodePort", "externalName": "a"}, "status": {"loadBalancer": {}}});
-    let by = |manager| UpdateContext { manager, subresource: None, now: Timestamp::UNIX_EPOCH };
-    managed_fields::track_update(kind(), None, &mut live, &by("kubectl-client-side-apply"));
+    let update_by = |manager| UpdateContext { manager, subresource: None, now: Timestamp::UNIX_EPOCH };
+    managed_fields::track_update(kind(), None, &mut live, &update_by("kubectl-client-side-apply"));
     let old = live.clone();
     live["spec"]["externalName"] = "b".into();
-    managed_fields::track_update(kind(), Some(&old), &mut live, &by("other"));
+    managed_fields::track_update(kind(), Some(&old), &mut live, &update_by("other"));
     let status = apply_with_defaults(
         Some(&live),
         json!({"type": "ClusterIP", "externalName": "c"}),
@@ -381,7 +381,7 @@ fn specs() -> impl Strategy<Value = Value> {
         prop::option::of(prop::collection::btree_map("[xy]", "[12]", 0..3)),
         prop::option::of(prop::collection::vec("[pq]", 0..2)),
     )
-        .prop_map(|(ports, session, selector, ips)| {
+        .prop_map(|(ports, external_name, selector, ips)| {
             let mut seen = std::collections::BTreeSet::new();
             let ports: Vec<Value> = ports
                 .into_values()
@@ -398,8 +398,8 @@ fn specs() -> impl Strategy<Value = Value> {
             if !ports.is_empty() {
                 spec["ports"] = ports.into();
             }
-            if let Some(session) = session {
-                spec["externalName"] = session.into();
+            if let Some(external_name) = external_name {
+                spec["externalName"] = external_name.into();
             }
             if let Some(selector) = selector {
                 spec["selector"] = json!(selector);
@@ -428,17 +428,17 @@ proptest! {
     #[test]
     fn with_one_manager_the_object_depends_only_on_the_last_apply(a in specs(), b in specs()) {
         let direct = force_apply(None, &b, &ctx("a", 0));
-        let through = force_apply(Some(&force_apply(None, &a, &ctx("a", 0))), &b, &ctx("a", 0));
-        prop_assert_eq!(managed_fields::clone_unmanaged(&direct), managed_fields::clone_unmanaged(&through));
+        let after_earlier_apply = force_apply(Some(&force_apply(None, &a, &ctx("a", 0))), &b, &ctx("a", 0));
+        prop_assert_eq!(managed_fields::clone_without_managed_fields(&direct), managed_fields::clone_without_managed_fields(&after_earlier_apply));
     }
 
     #[test]
     fn an_empty_apply_removes_the_managers_entry(a in specs(), b in specs()) {
         let live = force_apply(None, &a, &ctx("a", 0));
         let both = force_apply(Some(&live), &b, &ctx("b", 1));
-        let nothing = br#"{"apiVersion":"v1","kind":"Service","metadata":{"name":"a"}}"#;
-        let back = apply(kind(), Some(&both), nothing, &ctx("b", 2)).unwrap().value;
-        let managers: Vec<&Value> = back["metadata"]["managedFields"].as_array().into_iter().flatten().map(|e| &e["manager"]).collect();
+        let empty_body = br#"{"apiVersion":"v1","kind":"Service","metadata":{"name":"a"}}"#;
+        let result = apply(kind(), Some(&both), empty_body, &ctx("b", 2)).unwrap().value;
+        let managers: Vec<&Value> = result["metadata"]["managedFields"].as_array().into_iter().flatten().map(|e| &e["manager"]).collect();
         prop_assert!(!managers.contains(&&json!("b")));
     }
 }

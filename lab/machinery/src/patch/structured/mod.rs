@@ -10,7 +10,7 @@ use crate::schema::{KindSchema, ListKind, ListType, StructType, Type};
 
 mod validate;
 
-pub(super) use validate::{joined, validate};
+pub(super) use validate::{join_errors, validate};
 
 /// The type of a member of a map or struct; `None` for a field that the schema does not have.
 fn member_type<'a>(ty: &'a Type, name: &str) -> Option<&'a Type> {
@@ -39,9 +39,9 @@ fn is_missing_or_empty(value: Option<&Value>) -> bool {
     }
 }
 
-/// Returns the top-level fields of a kind that can be in a field set.
-fn root_fields(strukt: &'static StructType) -> impl Iterator<Item = (&'static str, &'static Type)> {
-    strukt.fields.iter().filter(|f| !matches!(f.name, "apiVersion" | "kind")).map(|f| (f.name, &f.ty))
+/// Returns a kind's top-level fields, except `apiVersion` and `kind`, which no manager owns.
+fn root_fields(struct_type: &'static StructType) -> impl Iterator<Item = (&'static str, &'static Type)> {
+    struct_type.fields.iter().filter(|f| !matches!(f.name, "apiVersion" | "kind")).map(|f| (f.name, &f.ty))
 }
 
 /// Returns the result of merging an applied configuration into a live object. Neither input is modified.
@@ -80,56 +80,56 @@ fn merge_value(ty: &Type, live: Option<&Value>, patch: &Value) -> Value {
     }
 }
 
-/// Merges two lists whose items have keys. Applied items follow the applied order, and the other live items keep their positions between
-/// the applied items.
+/// Merges two lists whose items have keys. The items of `patch` keep their order. Each item that is only in `live` keeps its position
+/// between them.
 fn merge_list(list: &ListType, live: &[Value], patch: &[Value]) -> Vec<Value> {
     let live_keys: Vec<String> = live.iter().map(|item| item_element(list, item)).collect();
     let patch_keys: Vec<String> = patch.iter().map(|item| item_element(list, item)).collect();
-    let live_at: HashMap<&str, usize> = first_positions(&live_keys);
-    let patch_at: HashMap<&str, usize> = first_positions(&patch_keys);
+    let live_positions: HashMap<&str, usize> = first_positions(&live_keys);
+    let patch_positions: HashMap<&str, usize> = first_positions(&patch_keys);
     let merged = |key: &str, item: &Value| {
-        merge_value(&list.item, live_at.get(key).and_then(|at| live.get(*at)), item)
+        merge_value(&list.item, live_positions.get(key).and_then(|at| live.get(*at)), item)
     };
     // The items that are in both lists, in the applied order. Live items that precede the next shared item are emitted first.
-    let mut shared = patch_keys.iter().filter(|key| live_at.contains_key(key.as_str())).peekable();
-    let mut done: HashSet<&str> = HashSet::new();
+    let mut shared = patch_keys.iter().filter(|key| live_positions.contains_key(key.as_str())).peekable();
+    let mut emitted: HashSet<&str> = HashSet::new();
     let mut out = Vec::with_capacity(live.len().max(patch.len()));
-    let (mut l, mut p) = (0, 0);
+    let (mut live_index, mut patch_index) = (0, 0);
     loop {
-        let (live_key, applied_key) = (live_keys.get(l), patch_keys.get(p));
+        let (live_key, applied_key) = (live_keys.get(live_index), patch_keys.get(patch_index));
         match (live_key, applied_key) {
             (None, None) => return out,
             (Some(live_key), Some(applied_key)) if live_key == applied_key => {
-                out.extend(patch.get(p).map(|item| merged(applied_key, item)));
-                done.insert(applied_key);
-                (l, p) = (l + 1, p + 1);
+                out.extend(patch.get(patch_index).map(|item| merged(applied_key, item)));
+                emitted.insert(applied_key);
+                (live_index, patch_index) = (live_index + 1, patch_index + 1);
                 shared.next();
                 continue;
             }
             (Some(live_key), Some(_))
-                if patch_at.contains_key(live_key.as_str())
+                if patch_positions.contains_key(live_key.as_str())
                     && shared.peek().is_some_and(|next| *next != live_key) =>
             {
                 // The patch has this item at a different position.
-                l += 1;
+                live_index += 1;
                 continue;
             }
             _ => {}
         }
         if let Some(live_key) = live_key {
-            if !patch_at.contains_key(live_key.as_str()) {
-                out.extend(live.get(l).cloned());
-                l += 1;
+            if !patch_positions.contains_key(live_key.as_str()) {
+                out.extend(live.get(live_index).cloned());
+                live_index += 1;
                 continue;
             }
-            if done.contains(live_key.as_str()) {
-                l += 1;
+            if emitted.contains(live_key.as_str()) {
+                live_index += 1;
             }
         }
-        if let (Some(applied_key), Some(item)) = (applied_key, patch.get(p)) {
+        if let (Some(applied_key), Some(item)) = (applied_key, patch.get(patch_index)) {
             out.push(merged(applied_key, item));
-            done.insert(applied_key);
-            p += 1;
+            emitted.insert(applied_key);
+            patch_index += 1;
             if shared.peek() == Some(&applied_key) {
                 shared.next();
             }
@@ -156,6 +156,8 @@ pub(super) fn field_set(kind: &'static KindSchema, object: &Value) -> FieldSet {
     out
 }
 
+/// Returns the part of a field set that describes `value`.
+///
 /// `is_struct_field` is true if the value is a struct field, and false if it is a map value or a list item.
 fn field_node(ty: &Type, value: &Value, is_struct_field: bool) -> Node {
     if is_atomic(ty) {
@@ -183,18 +185,18 @@ fn field_node(ty: &Type, value: &Value, is_struct_field: bool) -> Node {
     node
 }
 
-/// Returns a copy of the set in which every struct field on the path to a member is also a member.
-pub(super) fn with_named_fields(kind: &'static KindSchema, set: &FieldSet) -> FieldSet {
+/// Returns a copy of `set` that also has the parent struct fields of every path in `set`. For example, `spec.type` adds `spec`.
+pub(super) fn with_parent_fields(kind: &'static KindSchema, set: &FieldSet) -> FieldSet {
     let mut out = FieldSet::new();
     let root = kind.root();
     for (element, value) in set {
         let ty = element.strip_prefix("f:").and_then(|name| root.field(name)).map(|(_, f)| &f.ty);
-        with_named(ty, value, ty.is_some()).put(&mut out, element.as_str());
+        node_with_parent_fields(ty, value, ty.is_some()).put(&mut out, element.as_str());
     }
     out
 }
 
-fn with_named(ty: Option<&Type>, value: &Value, is_struct_field: bool) -> Node {
+fn node_with_parent_fields(ty: Option<&Type>, value: &Value, is_struct_field: bool) -> Node {
     let mut node = Node { member: is_struct_field || set::is_member(value), children: FieldSet::new() };
     for (element, value) in set::children(value) {
         let (inner, is_struct_field) = match (ty, element.strip_prefix("f:")) {
@@ -202,13 +204,13 @@ fn with_named(ty: Option<&Type>, value: &Value, is_struct_field: bool) -> Node {
             (Some(Type::List(list)), None) => (Some(&list.item), false),
             _ => (None, false),
         };
-        with_named(inner, value, is_struct_field && inner.is_some())
+        node_with_parent_fields(inner, value, is_struct_field && inner.is_some())
             .put(&mut node.children, element.as_str());
     }
     node
 }
 
-/// Returns a copy of the object without the members of `set` and their descendants.
+/// Returns a copy of the object without the values at the paths in `set`.
 pub(super) fn without(kind: &'static KindSchema, object: &Value, set: &FieldSet) -> Value {
     let mut out = object.clone();
     let Some(map) = out.as_object_mut() else { return out };
@@ -217,13 +219,13 @@ pub(super) fn without(kind: &'static KindSchema, object: &Value, set: &FieldSet)
         if set::is_member(remove) {
             map.remove(name);
         } else if let Some(value) = map.get_mut(name) {
-            remove_below(ty, value, remove);
+            remove_paths(ty, value, remove);
         }
     }
     out
 }
 
-fn remove_below(ty: &Type, value: &mut Value, set: &Value) {
+fn remove_paths(ty: &Type, value: &mut Value, set: &Value) {
     let Value::Object(set) = set else { return };
     if is_atomic(ty) {
         return;
@@ -233,7 +235,7 @@ fn remove_below(ty: &Type, value: &mut Value, set: &Value) {
             items.retain_mut(|item| match set.get(&item_element(list, item)) {
                 Some(remove) if set::is_member(remove) => false,
                 Some(remove) => {
-                    remove_below(&list.item, item, remove);
+                    remove_paths(&list.item, item, remove);
                     true
                 }
                 None => true,
@@ -247,7 +249,7 @@ fn remove_below(ty: &Type, value: &mut Value, set: &Value) {
                 if set::is_member(remove) {
                     map.remove(name);
                 } else if let (Some(value), Some(ty)) = (map.get_mut(name), member_type(ty, name)) {
-                    remove_below(ty, value, remove);
+                    remove_paths(ty, value, remove);
                 }
             }
             before > 0 && map.is_empty()
@@ -259,7 +261,7 @@ fn remove_below(ty: &Type, value: &mut Value, set: &Value) {
     }
 }
 
-/// Removes the metadata fields that no manager can own from an applier's set.
+/// Removes from `set` the metadata fields that no manager can own, such as `name` and `uid`.
 pub(super) fn strip_unowned(set: &mut FieldSet) {
     if let Some(Value::Object(metadata)) = set.get_mut("f:metadata") {
         metadata.retain(|element, _| !element.strip_prefix("f:").is_some_and(is_unowned));
@@ -270,7 +272,7 @@ pub(super) fn strip_unowned(set: &mut FieldSet) {
 }
 
 /// Returns the name and namespace of an object. A missing name or namespace is returned as an empty string.
-pub(super) fn name_of(object: &Map<String, Value>) -> (&str, &str) {
+pub(super) fn name_and_namespace(object: &Map<String, Value>) -> (&str, &str) {
     let text = |field: &str| object.get("metadata").and_then(|m| m[field].as_str()).unwrap_or_default();
     (text("name"), text("namespace"))
 }

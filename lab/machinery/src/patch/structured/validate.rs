@@ -11,7 +11,7 @@ use crate::patch::PatchFieldError;
 use crate::patch::go::text as go_text;
 use crate::schema::{KindSchema, ListKind, ListType, Scalar, Type};
 
-/// Validates an object that a manager applies.
+/// Validates the object in a server-side apply request.
 ///
 /// # Errors
 /// Returns the schema violations in upstream's order.
@@ -19,32 +19,32 @@ pub(in crate::patch) fn validate(
     kind: &'static KindSchema,
     object: &Value,
 ) -> Result<(), Vec<PatchFieldError>> {
-    let mut faults = TypeErrors::default();
+    let mut errors = SchemaErrors::default();
     for (name, value) in object.as_object().into_iter().flatten() {
-        let path = FieldPath { parent: None, part: Part::Member(name) };
+        let path = FieldPath { parent: None, segment: Segment::Member(name) };
         match kind.root().field(name) {
-            Some((_, field)) => check(&field.ty, value, &path, &mut faults),
-            None => faults.push(&path, INVALID, UNDECLARED),
+            Some((_, field)) => check(&field.ty, value, &path, &mut errors),
+            None => errors.push(&path, INVALID, UNDECLARED),
         }
     }
-    if faults.0.is_empty() { Ok(()) } else { Err(faults.0) }
+    if errors.0.is_empty() { Ok(()) } else { Err(errors.0) }
 }
 
 const UNDECLARED: &str = "field not declared in schema";
 const INVALID: &str = "FieldValueInvalid";
-const TYPE: &str = "FieldValueTypeInvalid";
+const TYPE_INVALID: &str = "FieldValueTypeInvalid";
 const DUPLICATE: &str = "FieldValueDuplicate";
 
 /// Joins the errors into one message, as upstream does.
-pub(in crate::patch) fn joined(faults: &[PatchFieldError]) -> String {
-    let text = |fault: &PatchFieldError| match fault.field.as_str() {
-        "" => fault.detail.clone(),
-        field => format!(".{field}: {}", fault.detail),
+pub(in crate::patch) fn join_errors(errors: &[PatchFieldError]) -> String {
+    let text = |error: &PatchFieldError| match error.field.as_str() {
+        "" => error.detail.clone(),
+        field => format!(".{field}: {}", error.detail),
     };
-    match faults {
+    match errors {
         [one] => text(one),
         many => std::iter::once("errors:".to_owned())
-            .chain(many.iter().map(|fault| format!("  {}", text(fault))))
+            .chain(many.iter().map(|error| format!("  {}", text(error))))
             .collect::<Vec<_>>()
             .join("\n"),
     }
@@ -56,35 +56,35 @@ const MAX_ERRORS: usize = 100;
 /// The path of the value that is being checked. It is formatted only for an error, because most values are valid.
 struct FieldPath<'a> {
     parent: Option<&'a FieldPath<'a>>,
-    part: Part<'a>,
+    segment: Segment<'a>,
 }
 
-enum Part<'a> {
+enum Segment<'a> {
     Member(&'a str),
     Index(usize),
-    /// A list item by its keys, as upstream prints it.
+    /// The keys that identify a list item, in upstream's format, such as `[port=80,protocol="TCP"]`.
     Item(&'a str),
 }
 
 impl<'a> FieldPath<'a> {
-    fn child(&'a self, part: Part<'a>) -> FieldPath<'a> {
-        FieldPath { parent: Some(self), part }
+    fn child(&'a self, segment: Segment<'a>) -> FieldPath<'a> {
+        FieldPath { parent: Some(self), segment }
     }
 
     fn text(&self) -> String {
         let parent = self.parent.map_or_else(String::new, FieldPath::text);
-        match self.part {
-            Part::Member(name) => format!("{parent}.{}", cut(name)),
-            Part::Index(at) => format!("{parent}[{at}]"),
-            Part::Item(text) => format!("{parent}{text}"),
+        match self.segment {
+            Segment::Member(name) => format!("{parent}.{}", cut(name)),
+            Segment::Index(at) => format!("{parent}[{at}]"),
+            Segment::Item(text) => format!("{parent}{text}"),
         }
     }
 }
 
 #[derive(Default)]
-struct TypeErrors(Vec<PatchFieldError>);
+struct SchemaErrors(Vec<PatchFieldError>);
 
-impl TypeErrors {
+impl SchemaErrors {
     fn push(&mut self, path: &FieldPath<'_>, reason: &'static str, detail: &str) {
         match self.0.len() {
             ..MAX_ERRORS => {
@@ -93,7 +93,7 @@ impl TypeErrors {
                 self.0.push(PatchFieldError { field, reason, detail: cut(detail).to_string() });
             }
             MAX_ERRORS => {
-                let detail = format!("there are more, of which only the first {MAX_ERRORS} are listed");
+                let detail = format!("there are more errors, but only the first {MAX_ERRORS} are listed");
                 self.0.push(PatchFieldError { field: String::new(), reason, detail });
             }
             _ => {}
@@ -101,37 +101,37 @@ impl TypeErrors {
     }
 }
 
-fn check(ty: &Type, value: &Value, path: &FieldPath<'_>, faults: &mut TypeErrors) {
+fn check(ty: &Type, value: &Value, path: &FieldPath<'_>, errors: &mut SchemaErrors) {
     if value.is_null() {
         return;
     }
     match (ty, value) {
         (Type::Scalar(scalar, _), _) => {
-            if let Some(fault) = check_scalar(*scalar, value) {
-                faults.push(path, TYPE, &fault);
+            if let Some(error) = check_scalar(*scalar, value) {
+                errors.push(path, TYPE_INVALID, &error);
             }
         }
-        (Type::List(list), Value::Array(items)) => check_items(list, items, path, faults),
+        (Type::List(list), Value::Array(items)) => check_items(list, items, path, errors),
         (Type::List(_), _) => {
-            faults.push(path, TYPE, &format!("expected list, got &{{{}}}", go_text(value)));
+            errors.push(path, TYPE_INVALID, &format!("expected list, got &{{{}}}", go_text(value)));
         }
         (Type::Struct(_), Value::Object(map)) => {
-            let Some(strukt) = ty.as_struct() else { return };
+            let Some(struct_type) = ty.as_struct() else { return };
             for (name, value) in map {
-                let path = path.child(Part::Member(name));
-                match strukt.field(name) {
-                    Some((_, field)) => check(&field.ty, value, &path, faults),
-                    None => faults.push(&path, INVALID, UNDECLARED),
+                let path = path.child(Segment::Member(name));
+                match struct_type.field(name) {
+                    Some((_, field)) => check(&field.ty, value, &path, errors),
+                    None => errors.push(&path, INVALID, UNDECLARED),
                 }
             }
         }
         (Type::Map(map), Value::Object(entries)) => {
             for (name, value) in entries {
-                check(&map.value, value, &path.child(Part::Member(name)), faults);
+                check(&map.value, value, &path.child(Segment::Member(name)), errors);
             }
         }
         (Type::Struct(_) | Type::Map(_), _) => {
-            faults.push(path, TYPE, &format!("expected map, got &{{{}}}", go_text(value)));
+            errors.push(path, TYPE_INVALID, &format!("expected map, got &{{{}}}", go_text(value)));
         }
     }
 }
@@ -182,23 +182,23 @@ fn go_syntax(value: &Value) -> String {
     }
 }
 
-fn check_items(list: &ListType, items: &[Value], path: &FieldPath<'_>, faults: &mut TypeErrors) {
+fn check_items(list: &ListType, items: &[Value], path: &FieldPath<'_>, errors: &mut SchemaErrors) {
     let mut seen = HashSet::new();
     for (at, item) in items.iter().enumerate() {
         if list.kind == ListKind::Atomic {
-            check(&list.item, item, &path.child(Part::Index(at)), faults);
+            check(&list.item, item, &path.child(Segment::Index(at)), errors);
             continue;
         }
-        if let Some(fault) = missing_key_error(list, item) {
-            faults.push(path, TYPE, &format!("element {at}: {fault}"));
+        if let Some(error) = missing_key_error(list, item) {
+            errors.push(path, TYPE_INVALID, &format!("element {at}: {error}"));
             continue;
         }
         let element = item_element(list, item);
         let text = element_text(&element);
         if !seen.insert(element) {
-            faults.push(path, DUPLICATE, &format!("duplicate entries for key {text}"));
+            errors.push(path, DUPLICATE, &format!("duplicate entries for key {text}"));
         }
-        check(&list.item, item, &path.child(Part::Item(&text)), faults);
+        check(&list.item, item, &path.child(Segment::Item(&text)), errors);
     }
 }
 
@@ -206,9 +206,10 @@ fn check_items(list: &ListType, items: &[Value], path: &FieldPath<'_>, faults: &
 fn missing_key_error(list: &ListType, item: &Value) -> Option<String> {
     match (&list.kind, item) {
         (ListKind::Map(keys), Value::Object(map)) => {
-            let strukt = list.item.as_struct()?;
-            let missing =
-                keys.iter().find(|key| !map.contains_key(**key) && key_default(strukt, key).is_none())?;
+            let struct_type = list.item.as_struct()?;
+            let missing = keys
+                .iter()
+                .find(|key| !map.contains_key(**key) && key_default(struct_type, key).is_none())?;
             Some(format!(
                 "associative list with keys has an element that omits key field {missing:?} (and doesn't have default value)"
             ))

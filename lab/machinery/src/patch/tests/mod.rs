@@ -36,7 +36,7 @@ fn strategic_ports(ports: Value, body: Value) -> Value {
 }
 
 #[rstest]
-#[case::changes_one(
+#[case::changes_one_port(
     json!({"ports": [{"port": 80, "targetPort": 8080}]}),
     json!([{"name": "a", "protocol": "TCP", "port": 80, "targetPort": 8080}, {"name": "b", "protocol": "TCP", "port": 81, "targetPort": 81}]))]
 #[case::adds_in_front(
@@ -60,10 +60,10 @@ fn strategic_ports(ports: Value, body: Value) -> Value {
 #[case::whole_numbers_written_with_a_fraction(
     json!({"ports": [{"port": 80.0, "targetPort": 1.0}]}),
     json!([{"name": "a", "protocol": "TCP", "port": 80, "targetPort": 1}, {"name": "b", "protocol": "TCP", "port": 81, "targetPort": 81}]))]
-#[case::nulls(
+#[case::null_removes_a_field(
     json!({"ports": [{"port": 80, "name": null}, {"port": 85, "name": null}]}),
     json!([{"protocol": "TCP", "port": 80, "targetPort": 80}, {"port": 85}, {"name": "b", "protocol": "TCP", "port": 81, "targetPort": 81}]))]
-fn strategic_lists(#[case] body: Value, #[case] ports: Value) {
+fn a_strategic_patch_merges_ports_by_number(#[case] body: Value, #[case] ports: Value) {
     assert_eq!(strategic_ports(two_ports(), body), ports);
 }
 
@@ -79,7 +79,11 @@ fn strategic_lists(#[case] body: Value, #[case] ports: Value) {
 #[case(json!({"spec": {"selector": {"$retainKeys": ["x"], "x": "9"}}}), "/spec/selector", json!({"x": "9"}))]
 #[case(json!({"kind": "Pod", "apiVersion": "v2"}), "/kind", json!("Service"))]
 #[case(json!({"kind": null, "apiVersion": null}), "/apiVersion", json!("v1"))]
-fn strategic_maps_and_sets(#[case] body: Value, #[case] pointer: &str, #[case] expected: Value) {
+fn a_strategic_patch_merges_maps_and_sets(
+    #[case] body: Value,
+    #[case] pointer: &str,
+    #[case] expected: Value,
+) {
     let value = run(&live(two_ports()), PatchForm::Strategic, &body).unwrap();
     assert_eq!(value.pointer(pointer).cloned().unwrap_or_default(), expected);
 }
@@ -128,7 +132,7 @@ fn invalid_utf8_is_replaced() {
     }
 }
 
-/// Upstream reports these mistakes as internal errors. The lab names the field instead, so that clients do not retry the request.
+/// Upstream reports these mistakes as internal errors. This API server returns 422 with the field, so that clients do not retry.
 #[rstest]
 #[case(json!({"spec": {"ports": [{"name": "x"}]}}), "spec.ports")]
 #[case(json!({"spec": {"ports": ["x"]}}), "spec.ports")]
@@ -157,7 +161,7 @@ fn strategic_patch_errors_name_the_field(#[case] body: Value, #[case] field: &st
 #[case(json!([{"op": "add", "path": "/spec/ports/0/port", "value": "x"}]), Err(422))]
 #[case(json!({"op": "remove"}), Err(400))]
 #[case(json!(["x"]), Err(400))]
-fn json_patches(#[case] body: Value, #[case] expected: Result<Value, i32>) {
+fn a_json_patch_is_applied_or_rejected(#[case] body: Value, #[case] expected: Result<Value, i32>) {
     let result = run(&live(two_ports()), PatchForm::Json, &body).map(|v| v["spec"]["selector"].clone());
     assert_eq!(result.map_err(|s| s.code.unwrap()), expected);
 }
@@ -217,7 +221,7 @@ fn too_many_operations_are_rejected() {
 )]
 #[case("{", Err("error decoding patch: unexpected end of JSON input"))]
 #[case("null", Err("Invalid JSON Patch"))]
-fn merge_patches(#[case] body: &str, #[case] expected: Result<Vec<&str>, &str>) {
+fn merge_patches_are_read_strictly(#[case] body: &str, #[case] expected: Result<Vec<&str>, &str>) {
     let result = patch(kind(), &live(two_ports()), PatchForm::Merge, body.as_bytes(), FieldValidation::Warn);
     match expected {
         Ok(warnings) => assert_eq!(result.unwrap().warnings, warnings),
@@ -275,21 +279,21 @@ proptest! {
 
     #[test]
     fn a_strategic_patch_with_all_ports_produces_the_target(a in services(), b in services()) {
-        // Entries with protocols, deletes for the removed ports and the desired order can together produce any list.
+        // The patch has every port of `b` with its protocol, a delete directive for each port that only `a` has, and the order of `b`.
         let empty = Vec::new();
-        let list = |v: &Value| v["spec"]["ports"].as_array().unwrap_or(&empty).clone();
-        let same = |x: &Value, y: &Value| x["port"] == y["port"] && x["protocol"] == y["protocol"];
-        let mut ports = list(&b);
-        for gone in list(&a).iter().filter(|x| !list(&b).iter().any(|y| same(x, y))) {
-            ports.push(json!({"$patch": "delete", "port": gone["port"], "protocol": gone["protocol"]}));
+        let ports_of = |v: &Value| v["spec"]["ports"].as_array().unwrap_or(&empty).clone();
+        let is_same_port = |x: &Value, y: &Value| x["port"] == y["port"] && x["protocol"] == y["protocol"];
+        let mut ports = ports_of(&b);
+        for removed in ports_of(&a).iter().filter(|x| !ports_of(&b).iter().any(|y| is_same_port(x, y))) {
+            ports.push(json!({"$patch": "delete", "port": removed["port"], "protocol": removed["protocol"]}));
         }
-        let order: Vec<Value> = list(&b).iter().map(|p| json!({"port": p["port"], "protocol": p["protocol"]})).collect();
+        let order: Vec<Value> = ports_of(&b).iter().map(|p| json!({"port": p["port"], "protocol": p["protocol"]})).collect();
         // If a port number has only one entry, a patch with another protocol may change that entry in place instead of adding a port. This
         // test excludes such cases.
-        prop_assume!(!list(&a).iter().any(|x| list(&b).iter().any(|y| x["port"] == y["port"] && !same(x, y))));
+        prop_assume!(!ports_of(&a).iter().any(|x| ports_of(&b).iter().any(|y| x["port"] == y["port"] && !is_same_port(x, y))));
         let body = json!({"spec": {"ports": ports, "$setElementOrder/ports": order}});
         let got = run(&a, PatchForm::Strategic, &body).unwrap();
-        prop_assert_eq!(list(&got), list(&b));
+        prop_assert_eq!(ports_of(&got), ports_of(&b));
     }
 
     #[test]

@@ -16,6 +16,8 @@ fn last_applied_metadata(ports: &Value) -> Value {
     json!({"annotations": {"kubectl.kubernetes.io/last-applied-configuration": object.to_string()}})
 }
 
+/// Applies the strategic merge patch `spec` to a Service with the `existing` ports, and returns the resulting ports. If `wanted` is set,
+/// the patch also has a last-applied annotation with those ports, like a patch from `kubectl apply`.
 fn patched_ports(existing: Value, spec: Value, wanted: Option<Value>) -> Value {
     let metadata = wanted.map_or(json!({}), |wanted| last_applied_metadata(&wanted));
     let body = json!({"metadata": metadata, "spec": spec});
@@ -23,8 +25,8 @@ fn patched_ports(existing: Value, spec: Value, wanted: Option<Value>) -> Value {
 }
 
 #[rstest]
-#[case::with_the_configuration(Some(json!([{"name": "t", "port": 80}, {"name": "u", "port": 80, "protocol": "UDP"}])))]
-#[case::without(None)]
+#[case::with_last_applied(Some(json!([{"name": "t", "port": 80}, {"name": "u", "port": 80, "protocol": "UDP"}])))]
+#[case::without_last_applied(None)]
 fn the_second_protocol_is_added(#[case] wanted: Option<Value>) {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
         "ports": [{"name": "u", "port": 80, "protocol": "UDP"}]});
@@ -51,8 +53,8 @@ fn a_patch_without_an_order_adds_a_port_of_another_name_and_protocol() {
 
 /// Validation can reject a duplicate port only if the merge keeps it.
 #[rstest]
-#[case::with_the_configuration(Some(json!([{"name": "t", "port": 80}, {"name": "again", "port": 80}])))]
-#[case::without(None)]
+#[case::with_last_applied(Some(json!([{"name": "t", "port": 80}, {"name": "again", "port": 80}])))]
+#[case::without_last_applied(None)]
 fn a_duplicate_port_is_not_merged(#[case] wanted: Option<Value>) {
     let spec =
         json!({"ports": [{"name": "t", "port": 80}, {"name": "again", "port": 80, "protocol": "TCP"}]});
@@ -161,19 +163,19 @@ fn entries_that_contradict_the_order_list_are_rejected() {
     );
 }
 
-/// `kubectl` pairs the ports by number, so its patch either has entries that match both ports or omits one of the ports.
+/// `kubectl` matches old and new ports by number only. If two ports share a number, its patch is therefore ambiguous or incomplete.
 #[rstest]
-#[case::changes_of_both_look_alike(
+#[case::both_entries_are_identical(
     json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
         "ports": [{"nodePort": 30080, "port": 80}, {"nodePort": 30080, "port": 80}]}),
     json!([tcp(), udp()])
 )]
-#[case::two_are_added_and_one_is_sent(
+#[case::patch_omits_one_of_two_new_ports(
     json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
         "ports": [{"name": "t", "port": 80, "protocol": "UDP", "nodePort": 30080}, {"$patch": "delete", "port": 53}]}),
     json!([{"name": "u", "port": 53, "protocol": "UDP"}])
 )]
-#[case::nothing_is_sent(json!({}), json!([tcp()]))]
+#[case::patch_has_no_entries(json!({}), json!([tcp()]))]
 fn the_applied_ports_override_the_patch_that_kubectl_computed(#[case] spec: Value, #[case] existing: Value) {
     let wanted = json!([{"name": "t", "port": 80, "nodePort": 30080},
         {"name": "u", "port": 80, "protocol": "UDP", "nodePort": 30080}]);
@@ -191,14 +193,14 @@ fn two_changes_without_a_protocol_apply_to_two_ports() {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
         "ports": [{"nodePort": 30080, "port": 80}, {"nodePort": 30080, "port": 80}]});
     let got = patched_ports(json!([udp(), tcp()]), spec, None);
-    let (mut u, mut t) = (udp(), tcp());
-    (u["nodePort"], t["nodePort"]) = (30080.into(), 30080.into());
-    assert_eq!(got, json!([u, t]));
+    let (mut udp_port, mut tcp_port) = (udp(), tcp());
+    (udp_port["nodePort"], tcp_port["nodePort"]) = (30080.into(), 30080.into());
+    assert_eq!(got, json!([udp_port, tcp_port]));
 }
 
 /// `kubectl edit` reverses the order of ports that have the same number.
 #[test]
-fn two_computed_changes_apply_in_reverse_order() {
+fn two_changes_from_kubectl_edit_apply_in_reverse_order() {
     let spec = json!({"$setElementOrder/ports": [{"port": 80}, {"port": 80}],
         "ports": [{"targetPort": 2, "port": 80}, {"targetPort": 1, "port": 80}]});
     let got = patched_ports(json!([udp(), tcp()]), spec, None);

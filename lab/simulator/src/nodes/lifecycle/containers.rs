@@ -1,17 +1,17 @@
 //! The lifecycle of one container in a simulated pod: when it runs, when it is started and ready, how often it restarted, and how often
-//! each probe failed. Pure.
+//! each probe failed. A *run* lasts from a start of the container until its next termination. The module does no I/O.
 
 use jiff::Timestamp;
 
 use super::super::probes::{
     self, BACK_OFF, FIRST_RESTART_DELAY, Failing, KILLED_EXIT_CODE, Probe, ProbeKind, probe,
 };
-use super::{after, between};
+use super::{after, millis_between};
 use serde_json::Value;
 
 /// How each run of a container ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ending {
+pub(super) struct RunEnd {
     /// The duration of the run, in milliseconds.
     pub after: i64,
     /// The exit code.
@@ -20,19 +20,20 @@ pub(super) struct Ending {
     pub killed_by: Option<ProbeKind>,
 }
 
-/// The predetermined behavior of a container in each run. A run lasts from a start of the container until its next termination.
+/// The predetermined behavior of a container in each run.
 #[derive(Clone, Debug)]
-pub(super) struct Script {
+pub(super) struct Timeline {
     /// When the first run begins, or `None` if it never does.
     pub begins: Option<Timestamp>,
     /// How each run ends, or `None` if the container keeps running.
-    pub ending: Option<Ending>,
+    pub ending: Option<RunEnd>,
     /// Whether the container is restarted after a run.
     pub restarts: bool,
     /// The milliseconds from the beginning of a run until the container counts as started, or `None` if it never does.
     pub started_after: Option<i64>,
     /// The milliseconds from the beginning of a run until the container is ready, or `None` if it never becomes ready.
     pub ready_after: Option<i64>,
+    /// The probes that can never pass.
     failing: Vec<(ProbeKind, Failing)>,
 }
 
@@ -76,37 +77,39 @@ pub(super) struct Failures {
     /// The type of the probe.
     pub kind: ProbeKind,
     /// The message of the last failure.
-    pub found: String,
+    pub message: String,
     /// The number of failures over all runs.
     pub count: i64,
-    /// How often these failures killed the container.
+    /// The number of times that the container was killed because of these failures.
     pub kills: i64,
     /// When the probe fails next.
     pub next: Option<Timestamp>,
 }
 
-impl Script {
-    /// Returns the script of a container that starts at `begins` and ends as `ending` specifies, unless a probe kills it earlier.
+impl Timeline {
+    /// Returns the timeline of a container whose first run starts at the time `begins`. Each run ends as `ending` specifies, unless a
+    /// failing probe kills the container earlier.
     pub(super) fn of(
         container: &Value,
         begins: Option<Timestamp>,
-        ending: Option<Ending>,
+        ending: Option<RunEnd>,
         restarts: bool,
     ) -> Self {
         let probes = [ProbeKind::Startup, ProbeKind::Liveness, ProbeKind::Readiness]
             .map(|kind| (kind, probe(container, kind)));
-        let passes = |wanted_kind: ProbeKind| match probes.iter().find(|(kind, _)| *kind == wanted_kind) {
+        let time_to_pass = |wanted_kind: ProbeKind| match probes.iter().find(|(kind, _)| *kind == wanted_kind)
+        {
             Some((_, Probe::PassesAfter(time))) => Some(*time),
             _ => None,
         };
-        let started_after = passes(ProbeKind::Startup);
-        let mut out = Self {
+        let started_after = time_to_pass(ProbeKind::Startup);
+        let mut timeline = Self {
             begins,
             ending,
             restarts,
             started_after,
             ready_after: started_after
-                .and_then(|start| Some(start.saturating_add(passes(ProbeKind::Readiness)?))),
+                .and_then(|start| Some(start.saturating_add(time_to_pass(ProbeKind::Readiness)?))),
             failing: Vec::new(),
         };
         for (kind, probe) in probes {
@@ -115,17 +118,17 @@ impl Script {
             let begin = if kind == ProbeKind::Startup { Some(0) } else { started_after };
             let Some(begin) = begin else { continue };
             failing.first = failing.first.saturating_add(begin);
-            out.failing.push((kind, failing));
+            timeline.failing.push((kind, failing));
             let kills = kind != ProbeKind::Readiness;
-            if kills && out.ending.is_none_or(|ending| failing.threshold_time() < ending.after) {
-                out.ending = Some(Ending {
+            if kills && timeline.ending.is_none_or(|ending| failing.threshold_time() < ending.after) {
+                timeline.ending = Some(RunEnd {
                     after: failing.threshold_time(),
                     exit_code: KILLED_EXIT_CODE,
                     killed_by: Some(kind),
                 });
             }
         }
-        out
+        timeline
     }
 
     /// The container at `now`.
@@ -178,14 +181,14 @@ impl Script {
     fn run_at(&self, begins: Timestamp, now: Timestamp) -> (i64, Timestamp, i64) {
         let Some(ending) = self.ending.filter(|_| self.restarts) else { return (0, begins, 0) };
         let pause = self.pause(0);
-        let (first, later) =
+        let (first, later_cycle) =
             (ending.after.saturating_add(pause), ending.after.saturating_add(self.pause(1)).max(1));
-        let age = between(begins, now);
+        let age = millis_between(begins, now);
         if age < first {
             return (0, begins, pause);
         }
-        let later_runs = (age - first) / later;
-        (later_runs + 1, after(begins, first + later_runs * later), self.pause(1))
+        let later_runs = (age - first) / later_cycle;
+        (later_runs + 1, after(begins, first + later_runs * later_cycle), self.pause(1))
     }
 
     /// Returns the length of the pause after a run. If a probe killed the container, its first restart has no backoff.
@@ -212,7 +215,7 @@ impl Script {
             return Vec::new();
         }
         let run_length = self.ending.map_or(i64::MAX, |ending| ending.after);
-        let age = between(run.begun, run.ended.unwrap_or(now)).min(run_length);
+        let age = millis_between(run.begun, run.ended.unwrap_or(now)).min(run_length);
         self.failing
             .iter()
             .map(|(kind, probe)| {
@@ -224,7 +227,7 @@ impl Script {
                     after(run.begun, probe.first.saturating_add(probe.period.saturating_mul(this_run)));
                 Failures {
                     kind: *kind,
-                    found: probes::failure_message(probe.failure_kind).to_owned(),
+                    message: probes::failure_message(probe.failure_kind).to_owned(),
                     count: earlier + this_run,
                     kills: if killed { run.restarts + ended_runs } else { 0 },
                     next: (run.state == State::Running && next > now).then_some(next),
@@ -240,12 +243,12 @@ mod tests {
 
     use super::*;
 
-    fn state_at(script: &Script, millis: i64) -> Run {
-        script.at(after(Timestamp::UNIX_EPOCH, millis))
+    fn state_at(timeline: &Timeline, millis: i64) -> Run {
+        timeline.at(after(Timestamp::UNIX_EPOCH, millis))
     }
 
-    fn script(container: &Value, restarts: bool) -> Script {
-        Script::of(container, Some(after(Timestamp::UNIX_EPOCH, 1000)), None, restarts)
+    fn timeline(container: &Value, restarts: bool) -> Timeline {
+        Timeline::of(container, Some(after(Timestamp::UNIX_EPOCH, 1000)), None, restarts)
     }
 
     fn next(run: &Run) -> Option<i64> {
@@ -253,13 +256,13 @@ mod tests {
     }
 
     #[test]
-    fn a_startup_probe_delays_the_others() {
+    fn a_startup_probe_delays_the_other_probes() {
         let probed = json!({
             "startupProbe": {"httpGet": {"path": "/"}, "initialDelaySeconds": 5},
             "readinessProbe": {"httpGet": {"path": "/"}, "initialDelaySeconds": 2},
         });
-        let script = script(&probed, true);
-        let seen: Vec<_> = [999, 1000, 6000, 8000].map(|millis| state_at(&script, millis)).into();
+        let timeline = timeline(&probed, true);
+        let seen: Vec<_> = [999, 1000, 6000, 8000].map(|millis| state_at(&timeline, millis)).into();
         let states: Vec<_> =
             seen.iter().map(|run| (run.state == State::Running, run.started, run.ready)).collect();
         assert_eq!(
@@ -275,23 +278,23 @@ mod tests {
             "startupProbe": {"httpGet": {"path": "/fail"}, "periodSeconds": 1, "failureThreshold": 3},
             "livenessProbe": {"httpGet": {"path": "/fail"}, "periodSeconds": 1, "failureThreshold": 1},
         });
-        let script = script(&probed, true);
-        assert!(!state_at(&script, 3900).ready);
-        let failures = script.failures(&state_at(&script, 3900), after(Timestamp::UNIX_EPOCH, 3900));
+        let timeline = timeline(&probed, true);
+        assert!(!state_at(&timeline, 3900).ready);
+        let failures = timeline.failures(&state_at(&timeline, 3900), after(Timestamp::UNIX_EPOCH, 3900));
         assert_eq!(
             failures.iter().map(|f| (f.kind, f.count, f.kills)).collect::<Vec<_>>(),
             [(ProbeKind::Startup, 2, 0)]
         );
-        assert_eq!(state_at(&script, 4000).state, State::AwaitingRestart);
+        assert_eq!(state_at(&timeline, 4000).state, State::AwaitingRestart);
     }
 
     #[test]
     fn a_liveness_probe_that_never_passes_restarts_the_container() {
         let probed = json!({"livenessProbe": {"httpGet": {"path": "/fail"}, "periodSeconds": 5, "failureThreshold": 2}});
-        let script = script(&probed, true);
+        let timeline = timeline(&probed, true);
         // The container runs for 6 s, pauses for 1 s, runs for 6 s, pauses for 10 s, and so on.
         let states: Vec<_> = [1000, 6999, 7000, 8000, 14_000, 23_999, 24_000]
-            .map(|millis| state_at(&script, millis))
+            .map(|millis| state_at(&timeline, millis))
             .iter()
             .map(|run| (run.state, run.ready, run.restarts))
             .collect();
@@ -307,23 +310,25 @@ mod tests {
                 (State::Running, true, 2),
             ]
         );
-        let counted = |millis| {
-            let failures = script.failures(&state_at(&script, millis), after(Timestamp::UNIX_EPOCH, millis));
+        // Returns the number of probe failures and the number of kills up to a time.
+        let failures_and_kills = |millis| {
+            let failures =
+                timeline.failures(&state_at(&timeline, millis), after(Timestamp::UNIX_EPOCH, millis));
             (failures[0].count, failures[0].kills)
         };
         assert_eq!(
-            [1000, 2000, 7000, 8000, 9000, 14_000].map(counted),
+            [1000, 2000, 7000, 8000, 9000, 14_000].map(failures_and_kills),
             [(0, 0), (1, 0), (2, 1), (2, 1), (3, 1), (4, 2)]
         );
-        let again = state_at(&script, 24_000);
-        let (begun, ended) = script.previous_run(&again).unwrap();
+        let third_run = state_at(&timeline, 24_000);
+        let (begun, ended) = timeline.previous_run(&third_run).unwrap();
         assert_eq!((begun.as_millisecond(), ended.as_millisecond()), (8000, 14_000));
     }
 
     #[test]
     fn a_killed_container_without_restarts_stays_terminated() {
         let probed = json!({"livenessProbe": {"httpGet": {"path": "/fail"}, "periodSeconds": 5, "failureThreshold": 2}});
-        let ended = state_at(&script(&probed, false), 100_000);
+        let ended = state_at(&timeline(&probed, false), 100_000);
         assert_eq!((ended.state, ended.restarts, ended.next), (State::Ended, 0, None));
         assert_eq!(ended.ended.map(Timestamp::as_millisecond), Some(7000));
     }

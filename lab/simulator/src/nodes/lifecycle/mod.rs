@@ -14,7 +14,8 @@
 //! | `complete` | the containers run for this long, then exit with status 0 |
 //! | `ends-after` | how long the containers take to terminate once the pod is deleted, at most the grace period |
 //!
-//! `ends-after` defaults to a `preStop` hook's sleep plus agnhost's `--delay-shutdown`, or to 2s if the pod has neither.
+//! The default of `ends-after` is the time that a container's `preStop` hook sleeps, plus the value of `--delay-shutdown` if the container
+//! runs `agnhost`. If the pod has neither, the default is 2s.
 
 mod containers;
 mod observed;
@@ -30,14 +31,14 @@ use service_lab_apiserver::pod_annotations::{PREFIX, millis};
 use self::containers::State;
 use self::pod::PodContainers;
 use super::probes;
-use super::probing::Probing;
+use super::probing::ProbeTracker;
 use super::simulated_node::SimulatedNode;
 
 const START_AFTER: i64 = 1_000;
 const INIT_DURATION: i64 = 500;
 const ENDS_AFTER: i64 = 2_000;
 /// The kubelet's reason and message for a pod that exceeded `activeDeadlineSeconds`.
-const DEADLINE: (&str, &str) =
+const DEADLINE_EXCEEDED: (&str, &str) =
     ("DeadlineExceeded", "Pod was active on the node longer than the specified deadline");
 /// The status reason of a pod that was evicted for exceeding a limit.
 const EVICTED: &str = "Evicted";
@@ -48,8 +49,8 @@ pub(super) struct PodState {
     /// The status that the kubelet reports. Fields that it omits stay unchanged.
     pub status: Value,
     /// Whether the pod is being deleted and its containers have terminated, so that the object can be removed.
-    pub ended: bool,
-    /// The occurrences so far that need an Event.
+    pub can_be_removed: bool,
+    /// The Events that the pod should have by now.
     pub pod_events: Vec<PodEvent>,
     /// When the state changes next.
     pub next: Option<Timestamp>,
@@ -57,7 +58,7 @@ pub(super) struct PodState {
     pub running: Vec<(String, Timestamp)>,
 }
 
-/// Something that happened in a pod, perhaps several times.
+/// An Event of a pod, with the number of times that it has occurred.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PodEvent {
     /// `Normal` or `Warning`.
@@ -74,60 +75,59 @@ pub(super) struct PodEvent {
     pub count: i64,
 }
 
-/// Returns the state at `now` of a pod that got its addresses on this node at `start`. Probe results come from `probing`. If `probing` is
-/// `None`, the results are simulated from the elapsed time.
-pub(super) fn at(
+/// Returns a pod's state at `now`. `start` is when the pod got its addresses on the node. Probe results come from `probing`. If `probing`
+/// is `None`, the results are simulated from the elapsed time.
+pub(super) fn pod_state_at(
     pod: &Value,
     simulated: &SimulatedNode,
     (addresses, start): (&[IpAddr], Timestamp),
-    probing: Option<&Probing>,
+    probing: Option<&ProbeTracker>,
     now: Timestamp,
 ) -> PodState {
     let pod_containers = PodContainers::of(pod, start, probing, now);
-    let end = ends_at(pod);
+    let end = termination_time(pod);
     let next = [pod_containers.next, end].into_iter().flatten().filter(|next| *next > now).min();
     let pod_events = collect_events(&pod_containers, now);
-    let place = status::Place { simulated, addresses, start };
-    let runs = pod_containers.all.iter().filter(|container_info| container_info.run.state == State::Running);
-    let running =
-        runs.map(|container_info| (container_info.name().to_owned(), container_info.run.begun)).collect();
+    let placement = status::Placement { simulated, addresses, start };
+    let runs = pod_containers.all.iter().filter(|container| container.run.state == State::Running);
+    let running = runs.map(|container| (container.name().to_owned(), container.run.begun)).collect();
     PodState {
-        status: status::render(pod, &pod_containers, &place, now),
-        ended: end.is_some_and(|end| end <= now),
+        status: status::render(pod, &pod_containers, &placement, now),
+        can_be_removed: end.is_some_and(|end| end <= now),
         pod_events,
         next,
         running,
     }
 }
 
-/// Returns the Events for failed probes, for the kills that they caused, and for a deadline or eviction that terminated the pod.
+/// Returns the pod's Events. They report failed probes, containers killed by probes, and the pod's termination by a deadline or eviction.
 fn collect_events(pod_containers: &PodContainers<'_>, now: Timestamp) -> Vec<PodEvent> {
-    let mut out = Vec::new();
-    for container_info in &pod_containers.all {
-        for failures in container_info.failures(now) {
-            let path = probes::field_path(container_info.list, container_info.name());
+    let mut events = Vec::new();
+    for container in &pod_containers.all {
+        for failures in container.failures(now) {
+            let path = probes::field_path(container.list, container.name());
             let probe = failures.kind.name().to_lowercase();
-            out.push(PodEvent {
+            events.push(PodEvent {
                 kind: "Warning",
                 reason: "Unhealthy",
-                message: probes::failed(failures.kind, &failures.found),
-                key: format!("unhealthy.{probe}.{}", container_info.name()),
+                message: probes::event_message(failures.kind, &failures.message),
+                key: format!("unhealthy.{probe}.{}", container.name()),
                 path: path.clone(),
                 count: failures.count,
             });
-            let restarted = if container_info.script.restarts { ", will be restarted" } else { "" };
-            out.push(PodEvent {
+            let restarted = if container.timeline.restarts { ", will be restarted" } else { "" };
+            events.push(PodEvent {
                 kind: "Normal",
                 reason: "Killing",
-                message: format!("Container {} failed {probe} probe{restarted}", container_info.name()),
-                key: format!("killing.{probe}.{}", container_info.name()),
+                message: format!("Container {} failed {probe} probe{restarted}", container.name()),
+                key: format!("killing.{probe}.{}", container.name()),
                 path,
                 count: failures.kills,
             });
         }
     }
     if let Some((reason, message)) = &pod_containers.termination_reason {
-        out.push(PodEvent {
+        events.push(PodEvent {
             kind: "Warning",
             reason,
             message: message.clone(),
@@ -136,12 +136,12 @@ fn collect_events(pod_containers: &PodContainers<'_>, now: Timestamp) -> Vec<Pod
             count: 1,
         });
     }
-    out.retain(|event| event.count > 0);
-    out
+    events.retain(|event| event.count > 0);
+    events
 }
 
 /// Returns the time at which the containers of a deleted pod finish terminating.
-fn ends_at(pod: &Value) -> Option<Timestamp> {
+fn termination_time(pod: &Value) -> Option<Timestamp> {
     let grace_period_end: Timestamp = pod.pointer("/metadata/deletionTimestamp")?.as_str()?.parse().ok()?;
     let grace =
         pod.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64).unwrap_or_default()
@@ -151,7 +151,7 @@ fn ends_at(pod: &Value) -> Option<Timestamp> {
     Some(after(grace_period_end, shutdown_millis.min(grace) - grace))
 }
 
-/// Returns how many milliseconds the slowest container takes to terminate, or `None` if no container's spec specifies a delay.
+/// Returns how many milliseconds the slowest container takes to terminate, or `None` if no container has a shutdown delay.
 fn shutdown_time(pod: &Value) -> Option<i64> {
     let lists = ["containers", "initContainers"].into_iter().filter_map(|list| pod["spec"][list].as_array());
     let total = |container: &Value| {
@@ -179,8 +179,8 @@ fn pre_stop_sleep(container: &Value) -> Option<i64> {
 fn shutdown_delay(container: &Value) -> Option<i64> {
     let image = container.get("image")?.as_str()?.rsplit('/').next()?;
     let words: Vec<&str> = container.get("args")?.as_array()?.iter().filter_map(Value::as_str).collect();
-    let place = words.iter().position(|word| word.starts_with("--delay-shutdown"))?;
-    let text = words[place].strip_prefix("--delay-shutdown=").or_else(|| words.get(place + 1).copied());
+    let index = words.iter().position(|word| word.starts_with("--delay-shutdown"))?;
+    let text = words[index].strip_prefix("--delay-shutdown=").or_else(|| words.get(index + 1).copied());
     millis(text?).filter(|_| image.split([':', '@']).next() == Some("agnhost"))
 }
 
@@ -192,7 +192,7 @@ fn after(time: Timestamp, millis: i64) -> Timestamp {
     time.saturating_add(SignedDuration::from_millis(millis)).unwrap_or(time)
 }
 
-fn between(from: Timestamp, to: Timestamp) -> i64 {
+fn millis_between(from: Timestamp, to: Timestamp) -> i64 {
     to.as_millisecond().saturating_sub(from.as_millisecond())
 }
 

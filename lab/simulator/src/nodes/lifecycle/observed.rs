@@ -1,15 +1,16 @@
-//! The state of a container whose probes really run. The probe results override the simulated timeline. Pure.
+//! The state of a container whose probes are executed instead of simulated (`lab --network`). The probe results override the simulated
+//! timeline. The module does no I/O.
 
 use jiff::Timestamp;
 
 use super::super::probes::BACK_OFF;
 use super::super::probing::Observed;
-use super::between;
 use super::containers::{Failures, Run, State};
+use super::millis_between;
 
 impl Observed {
-    /// Returns the container's state at `now`, given its simulated state `run`.
-    pub(super) fn applied(&self, run: Run, now: Timestamp) -> Run {
+    /// Returns the container's state at `now`. `run` is the simulated state, which is corrected with the observed probe results and exits.
+    pub(super) fn apply_to(&self, run: Run, now: Timestamp) -> Run {
         let run = match self.stop {
             None => run,
             Some(stop) => {
@@ -21,19 +22,21 @@ impl Observed {
                     started: false,
                     ready: false,
                     since: stop.ended,
-                    next: stop.resumes,
+                    next: stop.restarts_at,
                 };
-                match stop.resumes {
+                match stop.restarts_at {
                     None => return ended,
-                    Some(resumes) if now < resumes => return Run { state: State::AwaitingRestart, ..ended },
-                    Some(resumes) => Run {
+                    Some(restarts_at) if now < restarts_at => {
+                        return Run { state: State::AwaitingRestart, ..ended };
+                    }
+                    Some(restarts_at) => Run {
                         state: State::Running,
-                        begun: resumes,
+                        begun: restarts_at,
                         ended: None,
                         restarts: self.stops,
                         started: true,
                         ready: true,
-                        since: resumes,
+                        since: restarts_at,
                         next: None,
                     },
                 }
@@ -50,15 +53,15 @@ impl Observed {
 
     /// Returns whether the pause before the container's next run is a restart backoff.
     pub(super) fn backs_off(&self) -> bool {
-        let pause = self.stop.and_then(|stop| Some(between(stop.ended, stop.resumes?)));
+        let pause = self.stop.and_then(|stop| Some(millis_between(stop.ended, stop.restarts_at?)));
         pause.is_some_and(|pause| pause >= BACK_OFF)
     }
 
     /// How often each of the container's probes failed.
-    pub(super) fn failed(&self) -> Vec<Failures> {
-        let to_failures = |(kind, count, kills, found): &(_, i64, i64, String)| Failures {
+    pub(super) fn probe_failures(&self) -> Vec<Failures> {
+        let to_failures = |(kind, count, kills, message): &(_, i64, i64, String)| Failures {
             kind: *kind,
-            found: found.clone(),
+            message: message.clone(),
             count: *count,
             kills: *kills,
             next: None,

@@ -1,15 +1,18 @@
-//! Combines the containers of a simulated pod: when each starts, which are ready, and how the pod terminates. Pure.
+//! Computes when each container of a simulated pod starts, which containers are ready, and how the pod terminates. The module does no I/O.
 //!
 //! Init containers run in sequence. A sidecar (an init container with `restartPolicy: Always`) lets the next container begin as soon as the
-//! sidecar has started. It then runs alongside the main containers until they terminate.
+//! sidecar has started. The sidecar then runs alongside the main containers until they terminate.
 
 use jiff::Timestamp;
 use serde_json::Value;
 
 use super::super::probes::KILLED_EXIT_CODE;
-use super::super::probing::{Observed, Probing};
-use super::containers::{Ending, Failures, Run, Script, State};
-use super::{DEADLINE, EVICTED, INIT_DURATION, START_AFTER, after, annotation, between, ends_at, millis};
+use super::super::probing::{Observed, ProbeTracker};
+use super::containers::{Failures, Run, RunEnd, State, Timeline};
+use super::{
+    DEADLINE_EXCEEDED, EVICTED, INIT_DURATION, START_AFTER, after, annotation, millis, millis_between,
+    termination_time,
+};
 
 /// The role of a container in its pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,11 +32,13 @@ pub(super) struct PodContainer<'a> {
     /// The list in the pod's spec that contains the container.
     pub list: &'static str,
     pub role: Role,
-    pub script: Script,
+    /// The container's predetermined behavior: when it starts, becomes ready and exits.
+    pub timeline: Timeline,
+    /// The container's current state.
     pub run: Run,
     /// The exit code of the latest run that ended.
     pub exit_code: i64,
-    /// The probe results, if the probes really run.
+    /// The probe results, or `None` if probes are simulated instead of executed.
     observed: Option<Observed>,
 }
 
@@ -49,8 +54,8 @@ impl PodContainer<'_> {
             Some(stop) if self.run.state == State::Running => Some((stop.begun, stop.ended, stop.exit_code)),
             Some(_) => None,
             None => {
-                let code = self.script.ending.map_or(0, |ending| ending.exit_code);
-                self.script.previous_run(&self.run).map(|(begun, ended)| (begun, ended, code))
+                let code = self.timeline.ending.map_or(0, |ending| ending.exit_code);
+                self.timeline.previous_run(&self.run).map(|(begun, ended)| (begun, ended, code))
             }
         }
     }
@@ -59,15 +64,15 @@ impl PodContainer<'_> {
     pub(super) fn backs_off(&self) -> bool {
         match &self.observed {
             Some(observed) if observed.stop.is_some() => observed.backs_off(),
-            _ => self.script.backs_off(&self.run),
+            _ => self.timeline.backs_off(&self.run),
         }
     }
 
     /// How often each of the container's probes failed up to `now`.
     pub(super) fn failures(&self, now: Timestamp) -> Vec<Failures> {
         match &self.observed {
-            Some(observed) => observed.failed(),
-            None => self.script.failures(&self.run, now),
+            Some(observed) => observed.probe_failures(),
+            None => self.timeline.failures(&self.run, now),
         }
     }
 }
@@ -120,30 +125,35 @@ pub(super) struct PodContainers<'a> {
 }
 
 impl<'a> PodContainers<'a> {
-    /// Returns the containers of a pod whose sandbox was created at `start`. `probing` has the probe results, if the probes really run.
-    pub(super) fn of(pod: &'a Value, start: Timestamp, probing: Option<&Probing>, now: Timestamp) -> Self {
-        let mut pod_containers = Self::scripted(pod, start, probing, now);
+    /// Returns the containers of a pod whose sandbox was created at `start`. `probing` has the probe results, if probes are executed.
+    pub(super) fn of(
+        pod: &'a Value,
+        start: Timestamp,
+        probing: Option<&ProbeTracker>,
+        now: Timestamp,
+    ) -> Self {
+        let mut pod_containers = Self::from_timelines(pod, start, probing, now);
         let deadline = pod
             .pointer("/spec/activeDeadlineSeconds")
             .and_then(Value::as_i64)
             .map(|seconds| after(start, seconds.saturating_mul(1000)));
-        let ends_pod_first =
+        let is_first_termination =
             |time: &Timestamp| *time <= now && pod_containers.outcome.time().is_none_or(|end| *time < end);
-        if let Some(deadline) = deadline.filter(ends_pod_first) {
-            let mut pod_containers = Self::scripted(pod, start, probing, deadline);
+        if let Some(deadline) = deadline.filter(is_first_termination) {
+            let mut pod_containers = Self::from_timelines(pod, start, probing, deadline);
             pod_containers.outcome = PodOutcome::DeadlineExceeded(deadline);
-            pod_containers.termination_reason = Some((DEADLINE.0, DEADLINE.1.to_owned()));
+            pod_containers.termination_reason = Some((DEADLINE_EXCEEDED.0, DEADLINE_EXCEEDED.1.to_owned()));
             pod_containers.stop(deadline, KILLED_EXIT_CODE);
             return pod_containers;
         }
-        let eviction = probing.and_then(Probing::eviction);
-        if let Some((time, why)) = eviction.filter(|(time, _)| ends_pod_first(time)) {
+        let eviction = probing.and_then(ProbeTracker::eviction);
+        if let Some((time, message)) = eviction.filter(|(time, _)| is_first_termination(time)) {
             pod_containers.outcome = PodOutcome::Evicted(*time);
-            pod_containers.termination_reason = Some((EVICTED, why.clone()));
+            pod_containers.termination_reason = Some((EVICTED, message.clone()));
             pod_containers.stop(*time, KILLED_EXIT_CODE);
             return pod_containers;
         }
-        if let Some(end) = ends_at(pod).filter(ends_pod_first) {
+        if let Some(end) = termination_time(pod).filter(is_first_termination) {
             pod_containers.outcome = PodOutcome::Succeeded(end);
         }
         if let Some(time) = pod_containers.outcome.time() {
@@ -152,22 +162,27 @@ impl<'a> PodContainers<'a> {
         }
         let flap = annotation(pod, "flap").and_then(millis).map(|time| time.max(1));
         let next_toggle = flap.and_then(|period| pod_containers.flap(period, now));
-        let runs = pod_containers.all.iter().filter_map(|container_info| container_info.run.next);
+        let runs = pod_containers.all.iter().filter_map(|container| container.run.next);
         let failures = pod_containers
             .all
             .iter()
-            .flat_map(|container_info| container_info.failures(now))
+            .flat_map(|container| container.failures(now))
             .filter_map(|failures| failures.next);
         pod_containers.next =
             runs.chain(failures).chain(next_toggle).chain(deadline).filter(|time| *time > now).min();
         pod_containers
     }
 
-    /// Returns the containers as their scripts specify, ignoring deadlines, eviction and deletion.
-    fn scripted(pod: &'a Value, start: Timestamp, probing: Option<&Probing>, now: Timestamp) -> Self {
-        let plan = ContainerBuilder { pod, probing, now };
-        let (mut all, initialized) = plan.init_containers(start);
-        all.extend(plan.main_containers(initialized));
+    /// Computes the state of each container from its timeline. Deadlines, eviction and deletion are ignored.
+    fn from_timelines(
+        pod: &'a Value,
+        start: Timestamp,
+        probing: Option<&ProbeTracker>,
+        now: Timestamp,
+    ) -> Self {
+        let builder = ContainerBuilder { pod, probing, now };
+        let (mut all, initialized) = builder.init_containers(start);
+        all.extend(builder.main_containers(initialized));
         let mut pod_containers = Self {
             all,
             initialized,
@@ -181,56 +196,54 @@ impl<'a> PodContainers<'a> {
 
     /// Returns the pod's outcome based only on its containers.
     fn outcome_from_containers(&self) -> PodOutcome {
-        let ended = |container_info: &PodContainer<'_>| {
-            container_info.run.ended.filter(|_| container_info.run.state == State::Ended)
+        let ended = |container: &PodContainer<'_>| {
+            container.run.ended.filter(|_| container.run.state == State::Ended)
         };
         let failed_init = self
             .all
             .iter()
-            .find(|container_info| container_info.role == Role::Init && container_info.exit_code != 0)
+            .find(|container| container.role == Role::Init && container.exit_code != 0)
             .and_then(ended);
         if let Some(time) = failed_init {
             return PodOutcome::Failed(time);
         }
-        let mains = || self.all.iter().filter(|container_info| container_info.role == Role::Main);
+        let mains = || self.all.iter().filter(|container| container.role == Role::Main);
         let times: Option<Vec<Timestamp>> = mains().map(ended).collect();
         match times.and_then(|times| times.into_iter().max()) {
             None => PodOutcome::NotTerminated,
-            Some(time) if mains().all(|container_info| container_info.exit_code == 0) => {
-                PodOutcome::Succeeded(time)
-            }
+            Some(time) if mains().all(|container| container.exit_code == 0) => PodOutcome::Succeeded(time),
             Some(time) => PodOutcome::Failed(time),
         }
     }
 
     /// Terminates the containers that are running or waiting to restart.
     fn stop(&mut self, time: Timestamp, exit_code: i64) {
-        for container_info in &mut self.all {
-            if matches!(container_info.run.state, State::Running | State::AwaitingRestart) {
-                if container_info.run.state == State::Running {
-                    container_info.exit_code = exit_code;
+        for container in &mut self.all {
+            if matches!(container.run.state, State::Running | State::AwaitingRestart) {
+                if container.run.state == State::Running {
+                    container.exit_code = exit_code;
                 }
-                let ended = container_info.run.ended.unwrap_or(time);
+                let ended = container.run.ended.unwrap_or(time);
                 let run = Run {
                     state: State::Ended,
                     ended: Some(ended),
                     ready: false,
                     started: false,
-                    ..container_info.run
+                    ..container.run
                 };
-                container_info.run = Run { since: time, next: None, ..run };
+                container.run = Run { since: time, next: None, ..run };
             }
         }
     }
 
     /// Returns whether all containers that affect the pod's readiness are ready.
     pub(super) fn ready(&self) -> bool {
-        self.readiness_containers().all(|container_info| container_info.run.ready)
+        self.readiness_containers().all(|container| container.run.ready)
     }
 
     /// The containers that the pod's readiness depends on.
     pub(super) fn readiness_containers(&self) -> impl Iterator<Item = &PodContainer<'a>> {
-        self.all.iter().filter(|container_info| container_info.role != Role::Init)
+        self.all.iter().filter(|container| container.role != Role::Init)
     }
 
     /// Toggles the readiness of the main containers periodically, once all are ready. Returns the time of the next change.
@@ -238,23 +251,21 @@ impl<'a> PodContainers<'a> {
         if !self.ready() {
             return None;
         }
-        let first = self.readiness_containers().map(|container_info| container_info.run.since).max()?;
-        let toggles = between(first, now) / period;
+        let first = self.readiness_containers().map(|container| container.run.since).max()?;
+        let toggles = millis_between(first, now) / period;
         let since = after(first, toggles * period);
-        for container_info in
-            self.all.iter_mut().filter(|container_info| container_info.role == Role::Main && toggles > 0)
-        {
-            container_info.run.ready = toggles % 2 == 0;
-            container_info.run.since = since;
+        for container in self.all.iter_mut().filter(|container| container.role == Role::Main && toggles > 0) {
+            container.run.ready = toggles % 2 == 0;
+            container.run.since = since;
         }
         Some(after(since, period))
     }
 }
 
-/// Builds the script and state of each container in a pod.
+/// Builds the timeline and state of each container in a pod.
 struct ContainerBuilder<'a, 'b> {
     pod: &'a Value,
-    probing: Option<&'b Probing>,
+    probing: Option<&'b ProbeTracker>,
     now: Timestamp,
 }
 
@@ -264,19 +275,19 @@ impl<'a> ContainerBuilder<'a, '_> {
         pod.get("spec").and_then(|spec| spec.get(list)).and_then(Value::as_array).into_iter().flatten()
     }
 
-    fn build_container(&self, spec: &'a Value, role: Role, script: Script) -> PodContainer<'a> {
-        let mut run = script.at(self.now);
+    fn build_container(&self, spec: &'a Value, role: Role, timeline: Timeline) -> PodContainer<'a> {
+        let mut run = timeline.at(self.now);
         let list = if role == Role::Main { "containers" } else { "initContainers" };
-        let mut exit_code = script.ending.map_or(0, |ending| ending.exit_code);
+        let mut exit_code = timeline.ending.map_or(0, |ending| ending.exit_code);
         let observed = self.probing.and_then(|probing| probing.observed(name_of(spec)));
         if let Some(observed) = &observed {
-            run = observed.applied(run, self.now);
+            run = observed.apply_to(run, self.now);
             exit_code = observed.stop.map_or(exit_code, |stop| stop.exit_code);
         }
-        PodContainer { spec, list, role, script, run, exit_code, observed }
+        PodContainer { spec, list, role, timeline, run, exit_code, observed }
     }
 
-    /// Returns the spec from which a container's probes are simulated. If the probes really run, it returns null, so that no probe is
+    /// Returns the spec from which a container's probes are simulated. If probes are executed, returns null, so that no probe is
     /// simulated.
     fn simulated_probe_spec(&self, spec: &'a Value) -> &'a Value {
         if self.probing.is_some() { &Value::Null } else { spec }
@@ -285,47 +296,48 @@ impl<'a> ContainerBuilder<'a, '_> {
     /// Returns the init containers, and the time at which the main containers can begin, or `None` if they never can.
     fn init_containers(&self, start: Timestamp) -> (Vec<PodContainer<'a>>, Option<Timestamp>) {
         let duration = |name: &str| annotation(self.pod, name).and_then(millis);
-        let takes = duration("init-takes").unwrap_or(INIT_DURATION);
+        let init_duration = duration("init-takes").unwrap_or(INIT_DURATION);
         let fails = annotation(self.pod, "init-fails") == Some("true");
         let policy = self.pod.pointer("/spec/restartPolicy").and_then(Value::as_str).unwrap_or("Always");
         let mut begins = Some(after(start, duration("start-after").unwrap_or(START_AFTER)));
-        let mut out = Vec::new();
+        let mut containers = Vec::new();
         for spec in self.containers("initContainers") {
             if spec["restartPolicy"] == "Always" {
-                let script = Script::of(self.simulated_probe_spec(spec), begins, None, true);
-                let started = script.started_after;
-                out.push(self.build_container(spec, Role::Sidecar, script));
+                let timeline = Timeline::of(self.simulated_probe_spec(spec), begins, None, true);
+                let started = timeline.started_after;
+                containers.push(self.build_container(spec, Role::Sidecar, timeline));
                 begins = begins.and_then(|time| Some(after(time, started?)));
             } else {
-                let ending = Ending { after: takes, exit_code: fails.into(), killed_by: None };
-                let script = Script::of(
+                let ending = RunEnd { after: init_duration, exit_code: fails.into(), killed_by: None };
+                let timeline = Timeline::of(
                     self.simulated_probe_spec(spec),
                     begins,
                     Some(ending),
                     fails && policy != "Never",
                 );
-                out.push(self.build_container(spec, Role::Init, script));
-                begins = begins.filter(|_| !fails).map(|time| after(time, takes));
+                containers.push(self.build_container(spec, Role::Init, timeline));
+                begins = begins.filter(|_| !fails).map(|time| after(time, init_duration));
             }
         }
-        (out, begins)
+        (containers, begins)
     }
 
     fn main_containers(&self, begins: Option<Timestamp>) -> Vec<PodContainer<'a>> {
         let duration = |name: &str| annotation(self.pod, name).and_then(millis);
-        let ending = |time: i64, exit_code| Ending { after: time.max(1), exit_code, killed_by: None };
-        let ends = duration("fail")
+        let ending = |time: i64, exit_code| RunEnd { after: time.max(1), exit_code, killed_by: None };
+        let run_end = duration("fail")
             .map(|time| ending(time, 1))
             .or_else(|| duration("complete").map(|time| ending(time, 0)));
         let policy = self.pod.pointer("/spec/restartPolicy").and_then(Value::as_str).unwrap_or("Always");
-        let never = annotation(self.pod, "never-ready") == Some("true");
+        let is_never_ready = annotation(self.pod, "never-ready") == Some("true");
         let delay = duration("ready-after").unwrap_or_default();
         let build = |spec| {
-            let mut script = Script::of(self.simulated_probe_spec(spec), begins, ends, true);
-            let failing = script.ending.is_some_and(|ending| ending.exit_code != 0);
-            script.restarts = policy == "Always" || (policy == "OnFailure" && failing);
-            script.ready_after = script.ready_after.filter(|_| !never).map(|time| time.saturating_add(delay));
-            self.build_container(spec, Role::Main, script)
+            let mut timeline = Timeline::of(self.simulated_probe_spec(spec), begins, run_end, true);
+            let failing = timeline.ending.is_some_and(|ending| ending.exit_code != 0);
+            timeline.restarts = policy == "Always" || (policy == "OnFailure" && failing);
+            timeline.ready_after =
+                timeline.ready_after.filter(|_| !is_never_ready).map(|time| time.saturating_add(delay));
+            self.build_container(spec, Role::Main, timeline)
         };
         self.containers("containers").map(build).collect()
     }

@@ -1,4 +1,4 @@
-//! Builds the status that a kubelet reports for a simulated pod. Pure.
+//! Builds the status that a kubelet reports for a simulated pod. The module does no I/O.
 
 use std::net::IpAddr;
 
@@ -11,9 +11,9 @@ use super::containers::State;
 use super::pod::{PodContainer, PodContainers, PodOutcome, Role};
 use super::time;
 
-/// Where a pod runs.
+/// A pod's node, addresses and start time.
 #[derive(Clone, Copy)]
-pub(super) struct Place<'a> {
+pub(super) struct Placement<'a> {
     pub simulated: &'a SimulatedNode,
     pub addresses: &'a [IpAddr],
     pub start: Timestamp,
@@ -23,23 +23,22 @@ pub(super) struct Place<'a> {
 pub(super) fn render(
     pod: &Value,
     pod_containers: &PodContainers<'_>,
-    place: &Place<'_>,
+    placement: &Placement<'_>,
     now: Timestamp,
 ) -> Value {
-    let host = &place.simulated.addresses;
-    let listed =
+    let host_ips = &placement.simulated.addresses;
+    let ip_list =
         |addresses: &[IpAddr]| -> Value { addresses.iter().map(|address| json!({"ip": address})).collect() };
     let statuses = |init: bool| -> Vec<Value> {
-        let all =
-            pod_containers.all.iter().filter(|container_info| (container_info.role != Role::Main) == init);
-        all.map(|container_info| container_status(pod, pod_containers, container_info, now)).collect()
+        let all = pod_containers.all.iter().filter(|container| (container.role != Role::Main) == init);
+        all.map(|container| container_status(pod, pod_containers, container, now)).collect()
     };
     let mut status = json!({
         "phase": phase(pod_containers, now),
-        "startTime": time(place.start),
-        "hostIP": host.first(), "hostIPs": listed(host),
-        "podIP": place.addresses.first(), "podIPs": listed(place.addresses),
-        "conditions": conditions(pod, pod_containers, place, now),
+        "startTime": time(placement.start),
+        "hostIP": host_ips.first(), "hostIPs": ip_list(host_ips),
+        "podIP": placement.addresses.first(), "podIPs": ip_list(placement.addresses),
+        "conditions": conditions(pod, pod_containers, placement, now),
         "containerStatuses": statuses(false),
     });
     let init = statuses(true);
@@ -77,25 +76,23 @@ struct FalseReason {
 fn conditions(
     pod: &Value,
     pod_containers: &PodContainers<'_>,
-    place: &Place<'_>,
+    placement: &Placement<'_>,
     now: Timestamp,
 ) -> Vec<Value> {
-    let ended = match pod_containers.outcome {
+    let terminal_reason = match pod_containers.outcome {
         PodOutcome::NotTerminated => None,
         PodOutcome::Succeeded(_) => Some("PodCompleted"),
         _ => Some("PodFailed"),
     };
-    let unready = pod_containers.readiness_containers().filter(|container_info| !container_info.run.ready);
+    let unready = pod_containers.readiness_containers().filter(|container| !container.run.ready);
     let since = match pod_containers.outcome.time() {
         Some(time) => time,
-        None if pod_containers.ready() => pod_containers
-            .readiness_containers()
-            .map(|container_info| container_info.run.since)
-            .max()
-            .unwrap_or(now),
-        None => unready.map(|container_info| container_info.run.since).min().unwrap_or(now),
+        None if pod_containers.ready() => {
+            pod_containers.readiness_containers().map(|container| container.run.since).max().unwrap_or(now)
+        }
+        None => unready.map(|container| container.run.since).min().unwrap_or(now),
     };
-    let containers_reason = match ended {
+    let containers_reason = match terminal_reason {
         Some(reason) => Some(FalseReason { reason, message: None }),
         None if pod_containers.ready() => None,
         None => {
@@ -104,33 +101,33 @@ fn conditions(
     };
     let gates = unmet_gates(pod);
     let gated = containers_reason.is_none() && !gates.is_empty();
-    let ready = if gated {
+    let gates_reason = if gated {
         Some(FalseReason { reason: "ReadinessGatesNotReady", message: Some(gates.join(", ")) })
     } else {
         None
     };
     let has_gates = pod.pointer("/spec/readinessGates").is_some_and(Value::is_array);
     let ready_since = if has_gates && containers_reason.is_none() { now } else { since };
-    let initialized = initialized(pod_containers, now, ended);
+    let init_reason = uninitialized_reason(pod_containers, now, terminal_reason);
     let init_since = pod_containers
         .initialized
         .filter(|time| *time <= now && pod_containers.has_init())
-        .unwrap_or(place.start);
+        .unwrap_or(placement.start);
     let mut all = vec![
         condition(
             "PodReadyToStartContainers",
-            ended.map(|_| FalseReason { reason: "", message: None }).as_ref(),
-            place.start,
+            terminal_reason.map(|_| FalseReason { reason: "", message: None }).as_ref(),
+            placement.start,
         ),
-        condition("Initialized", initialized.as_ref(), init_since),
-        condition("Ready", containers_reason.as_ref().or(ready.as_ref()), ready_since),
+        condition("Initialized", init_reason.as_ref(), init_since),
+        condition("Ready", containers_reason.as_ref().or(gates_reason.as_ref()), ready_since),
         condition("ContainersReady", containers_reason.as_ref(), since),
     ];
-    if let (PodOutcome::Evicted(at), Some((_, why))) =
+    if let (PodOutcome::Evicted(at), Some((_, message))) =
         (pod_containers.outcome, &pod_containers.termination_reason)
     {
         all.push(json!({"type": "DisruptionTarget", "status": "True", "lastProbeTime": null, "lastTransitionTime": time(at),
-            "reason": "TerminationByKubelet", "message": why}));
+            "reason": "TerminationByKubelet", "message": message}));
     }
     all
 }
@@ -154,34 +151,37 @@ fn condition(kind: &str, false_reason: Option<&FalseReason>, since: Timestamp) -
 fn unready_message(pod_containers: &PodContainers<'_>) -> String {
     let names: Vec<&str> = pod_containers
         .readiness_containers()
-        .filter(|container_info| !container_info.run.ready)
+        .filter(|container| !container.run.ready)
         .map(PodContainer::name)
         .collect();
     format!("containers with unready status: [{}]", names.join(" "))
 }
 
 /// Returns the reason why the pod is not initialized, or `None` if it is.
-fn initialized(
+fn uninitialized_reason(
     pod_containers: &PodContainers<'_>,
     now: Timestamp,
-    ended: Option<&'static str>,
+    terminal_reason: Option<&'static str>,
 ) -> Option<FalseReason> {
     if is_initialized(pod_containers, now) || !pod_containers.has_init() {
         return None;
     }
-    let done = |container_info: &&PodContainer<'_>| match container_info.role {
-        Role::Init => container_info.run.state == State::Ended && container_info.exit_code == 0,
-        Role::Sidecar => container_info.run.started,
+    let has_completed = |container: &&PodContainer<'_>| match container.role {
+        Role::Init => container.run.state == State::Ended && container.exit_code == 0,
+        Role::Sidecar => container.run.started,
         Role::Main => true,
     };
     let names: Vec<&str> = pod_containers
         .all
         .iter()
-        .filter(|container_info| !done(container_info))
+        .filter(|container| !has_completed(container))
         .map(PodContainer::name)
         .collect();
     let message = format!("containers with incomplete status: [{}]", names.join(" "));
-    Some(FalseReason { reason: ended.unwrap_or("ContainersNotInitialized"), message: Some(message) })
+    Some(FalseReason {
+        reason: terminal_reason.unwrap_or("ContainersNotInitialized"),
+        message: Some(message),
+    })
 }
 
 /// Returns the kubelet's message for each readiness gate whose condition is not `True`.
@@ -205,44 +205,44 @@ fn unmet_gates(pod: &Value) -> Vec<String> {
 fn container_status(
     pod: &Value,
     pod_containers: &PodContainers<'_>,
-    container_info: &PodContainer<'_>,
+    container: &PodContainer<'_>,
     now: Timestamp,
 ) -> Value {
     let uid = pod.pointer("/metadata/uid").and_then(Value::as_str).unwrap_or_default();
-    let run = &container_info.run;
-    let ended = |begun: Timestamp, at: Timestamp, code: i64| {
+    let run = &container.run;
+    let terminated_state = |begun: Timestamp, at: Timestamp, code: i64| {
         let reason = if code == 0 { "Completed" } else { "Error" };
         json!({"terminated": {
             "exitCode": code, "reason": reason, "startedAt": time(begun), "finishedAt": time(at),
         }})
     };
-    let latest_termination =
-        |run: &super::containers::Run| ended(run.begun, run.ended.unwrap_or(now), container_info.exit_code);
+    let latest_termination = |run: &super::containers::Run| {
+        terminated_state(run.begun, run.ended.unwrap_or(now), container.exit_code)
+    };
     let state = match run.state {
         State::Waiting if pod_containers.has_init() => json!({"waiting": {"reason": "PodInitializing"}}),
         State::Waiting => json!({"waiting": {"reason": "ContainerCreating"}}),
         State::Running => json!({"running": {"startedAt": time(run.begun)}}),
-        State::AwaitingRestart if container_info.backs_off() => {
+        State::AwaitingRestart if container.backs_off() => {
             json!({"waiting": {"reason": "CrashLoopBackOff",
             "message": format!("back-off {}s restarting failed container", BACK_OFF / 1000)}})
         }
         State::AwaitingRestart | State::Ended => latest_termination(run),
     };
-    let last = match (run.state, container_info.previous_run()) {
-        (State::AwaitingRestart, _) if container_info.backs_off() => latest_termination(run),
+    let last_state = match (run.state, container.previous_run()) {
+        (State::AwaitingRestart, _) if container.backs_off() => latest_termination(run),
         (State::Waiting, _) | (_, None) => json!({}),
-        (_, Some((begun, at, code))) => ended(begun, at, code),
+        (_, Some((begun, at, code))) => terminated_state(begun, at, code),
     };
     // An init container that has completed counts as ready.
-    let done =
-        container_info.role == Role::Init && run.state == State::Ended && container_info.exit_code == 0;
+    let has_completed = container.role == Role::Init && run.state == State::Ended && container.exit_code == 0;
     let mut out = json!({
-        "name": container_info.spec.get("name"), "image": container_info.spec.get("image"), "imageID": "",
-        "ready": run.ready && container_info.role != Role::Init || done, "restartCount": run.restarts,
-        "started": run.started && container_info.role != Role::Init, "state": state, "lastState": last,
+        "name": container.spec.get("name"), "image": container.spec.get("image"), "imageID": "",
+        "ready": run.ready && container.role != Role::Init || has_completed, "restartCount": run.restarts,
+        "started": run.started && container.role != Role::Init, "state": state, "lastState": last_state,
     });
     if run.state != State::Waiting {
-        out["containerID"] = json!(format!("simulated://{uid}/{}", container_info.name()));
+        out["containerID"] = json!(format!("simulated://{uid}/{}", container.name()));
     }
     out
 }
@@ -250,12 +250,12 @@ fn container_status(
 impl PodContainers<'_> {
     /// Returns whether the pod has init containers.
     fn has_init(&self) -> bool {
-        self.all.iter().any(|container_info| container_info.role != Role::Main)
+        self.all.iter().any(|container| container.role != Role::Main)
     }
 }
 
-/// Returns the status of an ephemeral container, which the lab never runs. The status reports a failed start, because `kubectl debug` waits
-/// until its container runs or has terminated.
+/// Returns the status of an ephemeral container, which the lab never runs. The status reports a failed start, because `kubectl debug` would
+/// otherwise wait forever for the container to run or terminate.
 fn ephemeral_status(container: &Value) -> Value {
     json!({
         "name": container["name"], "image": container["image"], "imageID": "", "ready": false, "restartCount": 0, "lastState": {},

@@ -5,7 +5,7 @@ use serde_json::json;
 use service_api::address::Family;
 
 use super::super::probes::ProbeKind;
-use super::super::probing::{Due, Found};
+use super::super::probing::{Found, ProbeAttempt};
 use super::super::simulated_node::{Settings, simulated_nodes};
 use super::*;
 
@@ -21,14 +21,14 @@ fn state_at(pod: &Value, millis: i64) -> PodState {
     let simulated =
         &simulated_nodes(&Settings { count: 1, ..Settings::default() }, &[Family::V4]).unwrap()[0];
     let start = Timestamp::UNIX_EPOCH;
-    at(pod, simulated, (&["10.244.1.2".parse().unwrap()], start), None, after(start, millis))
+    pod_state_at(pod, simulated, (&["10.244.1.2".parse().unwrap()], start), None, after(start, millis))
 }
 
-fn ready(pod_state: &PodState) -> bool {
+fn is_ready(pod_state: &PodState) -> bool {
     pod_state.status["conditions"][2]["status"] == "True"
 }
 
-fn next(pod_state: &PodState) -> Option<i64> {
+fn next_change_millis(pod_state: &PodState) -> Option<i64> {
     pod_state.next.map(Timestamp::as_millisecond)
 }
 
@@ -38,10 +38,10 @@ fn a_plain_pod_is_ready_as_soon_as_it_starts() {
     let creating = state_at(&plain, 0);
     assert_eq!(creating.status["phase"], json!("Pending"));
     assert_eq!(creating.status["podIPs"], json!([{"ip": "10.244.1.2"}]));
-    assert_eq!((ready(&creating), next(&creating)), (false, Some(1000)));
+    assert_eq!((is_ready(&creating), next_change_millis(&creating)), (false, Some(1000)));
     let running = state_at(&plain, 1000);
     assert_eq!(
-        (running.status["phase"].clone(), ready(&running), next(&running)),
+        (running.status["phase"].clone(), is_ready(&running), next_change_millis(&running)),
         (json!("Running"), true, None)
     );
     assert_eq!(running.status["conditions"][2]["lastTransitionTime"], json!("1970-01-01T00:00:01Z"));
@@ -54,26 +54,28 @@ fn a_plain_pod_is_ready_as_soon_as_it_starts() {
 fn annotations_and_probes_delay_readiness(
     #[case] annotations: &[(&str, &str)],
     #[case] container: Value,
-    #[case] when: i64,
+    #[case] ready_at: i64,
 ) {
     let pod = pod(annotations, container);
-    assert!(!ready(&state_at(&pod, when - 1)));
-    assert!(ready(&state_at(&pod, when)));
-    assert_eq!(state_at(&pod, when).status, state_at(&pod, when + 60_000).status);
+    assert!(!is_ready(&state_at(&pod, ready_at - 1)));
+    assert!(is_ready(&state_at(&pod, ready_at)));
+    assert_eq!(state_at(&pod, ready_at).status, state_at(&pod, ready_at + 60_000).status);
 }
 
-fn counts(pod_state: &PodState) -> Vec<(&str, i64)> {
+/// Returns the key and count of each of the pod's Events.
+fn event_counts(pod_state: &PodState) -> Vec<(&str, i64)> {
     pod_state.pod_events.iter().map(|event| (event.key.as_str(), event.count)).collect()
 }
 
 #[test]
 fn the_failures_of_a_probe_are_counted() {
     let pod = pod(&[], json!({"readinessProbe": {"periodSeconds": 5, "httpGet": {"path": "/nope"}}}));
-    for (millis, count, wake) in [(1000, 0, 2000), (2000, 1, 7000), (6999, 1, 7000), (7000, 2, 12_000)] {
+    for (millis, count, next_change) in [(1000, 0, 2000), (2000, 1, 7000), (6999, 1, 7000), (7000, 2, 12_000)]
+    {
         let pod_state = state_at(&pod, millis);
-        assert!(!ready(&pod_state));
+        assert!(!is_ready(&pod_state));
         let expected = if count == 0 { vec![] } else { vec![("unhealthy.readiness.c", count)] };
-        assert_eq!((counts(&pod_state), next(&pod_state)), (expected, Some(wake)));
+        assert_eq!((event_counts(&pod_state), next_change_millis(&pod_state)), (expected, Some(next_change)));
     }
     let event = &state_at(&pod, 2000).pod_events[0];
     assert_eq!(event.message, "Readiness probe failed: HTTP probe failed with statuscode: 404");
@@ -85,6 +87,7 @@ fn pod_with(spec: &Value, conditions: &Value) -> Value {
     json!({"metadata": {"name": "p", "uid": "u"}, "spec": spec, "status": {"conditions": conditions}})
 }
 
+/// Returns the status, reason and message of a condition.
 fn condition(pod_state: &PodState, kind: &str) -> (String, String, String) {
     let conditions = pod_state.status["conditions"].as_array().unwrap();
     let found = conditions.iter().find(|condition| condition["type"] == kind).unwrap();
@@ -174,7 +177,7 @@ fn a_container_that_never_starts_is_not_ready() {
         pod_state.pod_events[0].message,
         "Startup probe failed: HTTP probe failed with statuscode: 404"
     );
-    assert_eq!(counts(&pod_state), [("unhealthy.startup.c", 4)]);
+    assert_eq!(event_counts(&pod_state), [("unhealthy.startup.c", 4)]);
 }
 
 #[test]
@@ -184,17 +187,17 @@ fn a_liveness_probe_that_fails_restarts_its_container() {
         &json!({"containers": [{"name": "c", "livenessProbe": failing}, {"name": "d"}]}),
         &json!([]),
     );
-    assert!(ready(&state_at(&pod, 3999)));
+    assert!(is_ready(&state_at(&pod, 3999)));
     let killed = state_at(&pod, 4000);
-    assert!(!ready(&killed));
+    assert!(!is_ready(&killed));
     let status = &killed.status["containerStatuses"];
     assert_eq!(status[0]["state"]["terminated"]["exitCode"], json!(137));
     assert_eq!((&status[0]["ready"], &status[1]["ready"]), (&json!(false), &json!(true)));
-    assert_eq!(counts(&killed), [("unhealthy.liveness.c", 3), ("killing.liveness.c", 1)]);
+    assert_eq!(event_counts(&killed), [("unhealthy.liveness.c", 3), ("killing.liveness.c", 1)]);
     assert_eq!(killed.pod_events[1].message, "Container c failed liveness probe, will be restarted");
-    let again = state_at(&pod, 5000);
-    assert!(ready(&again));
-    let status = &again.status["containerStatuses"];
+    let restarted = state_at(&pod, 5000);
+    assert!(is_ready(&restarted));
+    let status = &restarted.status["containerStatuses"];
     assert_eq!((&status[0]["restartCount"], &status[1]["restartCount"]), (&json!(1), &json!(0)));
     assert_eq!(status[0]["lastState"]["terminated"]["exitCode"], json!(137));
     let backing_off = &state_at(&pod, 8000).status["containerStatuses"][0];
@@ -206,7 +209,7 @@ fn init_containers_run_one_after_another() {
     let spec = json!({"initContainers": [{"name": "one"}, {"name": "two"}], "containers": [{"name": "c"}]});
     let mut pod = pod_with(&spec, &json!([]));
     let first = state_at(&pod, 1000);
-    assert_eq!((first.status["phase"].clone(), next(&first)), (json!("Pending"), Some(1500)));
+    assert_eq!((first.status["phase"].clone(), next_change_millis(&first)), (json!("Pending"), Some(1500)));
     assert_eq!(
         condition(&first, "Initialized"),
         expected_condition(
@@ -219,7 +222,7 @@ fn init_containers_run_one_after_another() {
     let statuses = &second.status["initContainerStatuses"];
     assert_eq!(statuses[0]["state"]["terminated"]["reason"], json!("Completed"));
     assert_eq!((&statuses[0]["ready"], &statuses[1]["ready"]), (&json!(true), &json!(false)));
-    assert!(ready(&state_at(&pod, 2000)));
+    assert!(is_ready(&state_at(&pod, 2000)));
     pod["metadata"]["annotations"] = json!({"lab.service-controller-manager.io/init-fails": "true"});
     let failed = state_at(&pod, 2000);
     assert_eq!(failed.status["phase"], json!("Pending"));
@@ -227,7 +230,7 @@ fn init_containers_run_one_after_another() {
         failed.status["initContainerStatuses"][0]["state"]["waiting"]["reason"],
         json!("CrashLoopBackOff")
     );
-    assert!(!ready(&state_at(&pod, 60_000)));
+    assert!(!is_ready(&state_at(&pod, 60_000)));
     pod["spec"]["restartPolicy"] = json!("Never");
     assert_eq!(state_at(&pod, 2000).status["phase"], json!("Failed"));
 }
@@ -238,11 +241,11 @@ fn an_evicted_pod_fails_with_the_first_eviction_message() {
     let simulated =
         &simulated_nodes(&Settings { count: 1, ..Settings::default() }, &[Family::V4]).unwrap()[0];
     let start = Timestamp::UNIX_EPOCH;
-    let mut probing = Probing::of(&pod);
+    let mut probing = ProbeTracker::of(&pod);
     probing.evicted("used too much", after(start, 5000));
     probing.evicted("used still more", after(start, 6000));
-    let place: (&[IpAddr], _) = (&["10.244.1.2".parse().unwrap()], start);
-    let evicted = at(&pod, simulated, place, Some(&probing), after(start, 7000));
+    let addresses_and_start: (&[IpAddr], _) = (&["10.244.1.2".parse().unwrap()], start);
+    let evicted = pod_state_at(&pod, simulated, addresses_and_start, Some(&probing), after(start, 7000));
     let status = &evicted.status;
     assert_eq!(
         (&status["phase"], &status["reason"], &status["message"]),
@@ -256,10 +259,13 @@ fn an_evicted_pod_fails_with_the_first_eviction_message() {
 #[test]
 fn a_pod_fails_at_its_active_deadline() {
     let pod = pod_with(&json!({"activeDeadlineSeconds": 3, "containers": [{"name": "c"}]}), &json!([]));
-    assert_eq!((ready(&state_at(&pod, 2999)), next(&state_at(&pod, 2999))), (true, Some(3000)));
+    assert_eq!(
+        (is_ready(&state_at(&pod, 2999)), next_change_millis(&state_at(&pod, 2999))),
+        (true, Some(3000))
+    );
     let ended = state_at(&pod, 9000);
     assert_eq!(
-        (&ended.status["phase"], &ended.status["reason"], next(&ended)),
+        (&ended.status["phase"], &ended.status["reason"], next_change_millis(&ended)),
         (&json!("Failed"), &json!("DeadlineExceeded"), None)
     );
     assert_eq!(condition(&ended, "Ready"), expected_condition("False", "PodFailed", ""));
@@ -291,9 +297,9 @@ fn a_sidecar_terminates_with_the_main_containers() {
 fn a_flapping_pod_keeps_changing_its_readiness() {
     let pod = pod(&[("flap", "2s")], json!({}));
     let seen: Vec<bool> =
-        [1000, 2999, 3000, 4999, 5000].iter().map(|millis| ready(&state_at(&pod, *millis))).collect();
+        [1000, 2999, 3000, 4999, 5000].iter().map(|millis| is_ready(&state_at(&pod, *millis))).collect();
     assert_eq!(seen, [true, true, false, false, true]);
-    assert_eq!(next(&state_at(&pod, 3500)), Some(5000));
+    assert_eq!(next_change_millis(&state_at(&pod, 3500)), Some(5000));
 }
 
 #[test]
@@ -304,13 +310,13 @@ fn a_failed_container_follows_the_restart_policy() {
         crashed.status["containerStatuses"][0]["state"]["waiting"]["reason"],
         json!("CrashLoopBackOff")
     );
-    assert!(!ready(&crashed));
-    let again = state_at(&failing, 14_000);
-    assert_eq!(again.status["containerStatuses"][0]["restartCount"], json!(1));
-    assert!(ready(&again));
+    assert!(!is_ready(&crashed));
+    let restarted = state_at(&failing, 14_000);
+    assert_eq!(restarted.status["containerStatuses"][0]["restartCount"], json!(1));
+    assert!(is_ready(&restarted));
     failing["spec"]["restartPolicy"] = json!("Never");
     let failed = state_at(&failing, 4000);
-    assert_eq!((failed.status["phase"].clone(), next(&failed)), (json!("Failed"), None));
+    assert_eq!((failed.status["phase"].clone(), next_change_millis(&failed)), (json!("Failed"), None));
 }
 
 #[test]
@@ -330,15 +336,18 @@ fn a_pod_succeeds_when_its_containers_exit_with_status_0() {
 fn a_deleted_pod_stays_ready_until_it_terminates(
     #[case] annotations: &[(&str, &str)],
     #[case] grace: i64,
-    #[case] takes: i64,
+    #[case] shutdown_millis: i64,
 ) {
     let mut pod = pod(annotations, json!({}));
     let deleted = 10_000;
     pod["metadata"]["deletionGracePeriodSeconds"] = json!(grace);
     pod["metadata"]["deletionTimestamp"] = json!(time(after(Timestamp::UNIX_EPOCH, deleted + grace * 1000)));
-    let before = state_at(&pod, deleted + takes - 1);
-    assert_eq!((ready(&before), before.ended, next(&before)), (true, false, Some(deleted + takes)));
-    assert!(state_at(&pod, deleted + takes).ended);
+    let before = state_at(&pod, deleted + shutdown_millis - 1);
+    assert_eq!(
+        (is_ready(&before), before.can_be_removed, next_change_millis(&before)),
+        (true, false, Some(deleted + shutdown_millis))
+    );
+    assert!(state_at(&pod, deleted + shutdown_millis).can_be_removed);
 }
 
 #[rstest]
@@ -349,7 +358,7 @@ fn delay_shutdown_delays_the_termination_of_agnhost(#[case] args: Value) {
     let mut pod = pod(&[], container);
     pod["metadata"]["deletionGracePeriodSeconds"] = json!(60);
     pod["metadata"]["deletionTimestamp"] = json!(time(after(Timestamp::UNIX_EPOCH, 70_000)));
-    assert_eq!((state_at(&pod, 29_999).ended, state_at(&pod, 30_000).ended), (false, true));
+    assert_eq!((state_at(&pod, 29_999).can_be_removed, state_at(&pod, 30_000).can_be_removed), (false, true));
 }
 
 #[rstest]
@@ -360,12 +369,12 @@ fn delay_shutdown_delays_the_termination_of_agnhost(#[case] args: Value) {
 #[case(json!({"exec": {"command": ["sleep", "infinity"]}}), 120_000)]
 #[case(json!({"exec": {"command": ["sh", "-c", "sleep $DELAY"]}}), 2000)]
 #[case(json!({"httpGet": {"port": 80}}), 2000)]
-fn a_pod_serves_while_its_pre_stop_hook_sleeps(#[case] hook: Value, #[case] takes: i64) {
+fn a_pod_serves_while_its_pre_stop_hook_sleeps(#[case] hook: Value, #[case] shutdown_millis: i64) {
     let mut pod = pod(&[], json!({"lifecycle": {"preStop": hook}}));
     pod["metadata"]["deletionGracePeriodSeconds"] = json!(120);
     pod["metadata"]["deletionTimestamp"] = json!(time(after(Timestamp::UNIX_EPOCH, 130_000)));
-    assert!(ready(&state_at(&pod, 10_000 + takes - 1)));
-    assert!(state_at(&pod, 10_000 + takes).ended);
+    assert!(is_ready(&state_at(&pod, 10_000 + shutdown_millis - 1)));
+    assert!(state_at(&pod, 10_000 + shutdown_millis).can_be_removed);
 }
 
 #[test]
@@ -373,38 +382,51 @@ fn real_probe_results_override_the_simulation() {
     let container = json!({"readinessProbe": {"httpGet": {"path": "/nope"}, "periodSeconds": 1}, "livenessProbe": {"failureThreshold": 1}});
     let pod = pod(&[], container);
     let nodes = simulated_nodes(&Settings { count: 1, ..Settings::default() }, &[Family::V4]).unwrap();
-    let state_at = |probing: &Probing, millis: i64| {
+    let state_at = |probing: &ProbeTracker, millis: i64| {
         let start = Timestamp::UNIX_EPOCH;
-        at(&pod, &nodes[0], (&["10.244.1.2".parse().unwrap()], start), Some(probing), after(start, millis))
+        pod_state_at(
+            &pod,
+            &nodes[0],
+            (&["10.244.1.2".parse().unwrap()], start),
+            Some(probing),
+            after(start, millis),
+        )
     };
-    let mut probing = Probing::of(&pod);
+    let mut probing = ProbeTracker::of(&pod);
     let pod_state = state_at(&probing, 1000);
-    assert_eq!((ready(&pod_state), pod_state.running.len()), (false, 1));
-    let run = |probing: &mut Probing, pod_state: &PodState, now: i64| {
+    assert_eq!((is_ready(&pod_state), pod_state.running.len()), (false, 1));
+    let take_due_probes = |probing: &mut ProbeTracker, pod_state: &PodState, now: i64| {
         let running = pod_state.running.iter().map(|(name, begun)| (name.as_str(), *begun));
-        probing.run(running, false, after(Timestamp::UNIX_EPOCH, now));
-        probing.due(after(Timestamp::UNIX_EPOCH, now))
+        probing.record_running(running, false, after(Timestamp::UNIX_EPOCH, now));
+        probing.take_due(after(Timestamp::UNIX_EPOCH, now))
     };
-    let answer = |probing: &mut Probing, dues: &[Due], kind: ProbeKind, found: &Found, now: i64| {
-        let due = dues.iter().find(|due| due.kind == kind).unwrap();
-        probing.record_result(due, found, after(Timestamp::UNIX_EPOCH, now));
-    };
-    let dues = run(&mut probing, &pod_state, 1000);
-    answer(&mut probing, &dues, ProbeKind::Readiness, &Found::Passed, 1500);
-    assert!(ready(&state_at(&probing, 1500)));
-    answer(&mut probing, &dues, ProbeKind::Liveness, &Found::Failed("refused".to_owned()), 2000);
+    let record_probe_result =
+        |probing: &mut ProbeTracker, attempts: &[ProbeAttempt], kind: ProbeKind, found: &Found, now: i64| {
+            let due = attempts.iter().find(|due| due.kind == kind).unwrap();
+            probing.record_result(due, found, after(Timestamp::UNIX_EPOCH, now));
+        };
+    let attempts = take_due_probes(&mut probing, &pod_state, 1000);
+    record_probe_result(&mut probing, &attempts, ProbeKind::Readiness, &Found::Passed, 1500);
+    assert!(is_ready(&state_at(&probing, 1500)));
+    record_probe_result(
+        &mut probing,
+        &attempts,
+        ProbeKind::Liveness,
+        &Found::Failed("refused".to_owned()),
+        2000,
+    );
     let killed = state_at(&probing, 2000);
     let status = &killed.status["containerStatuses"][0];
-    assert_eq!((ready(&killed), &status["state"]["terminated"]["exitCode"]), (false, &json!(137)));
+    assert_eq!((is_ready(&killed), &status["state"]["terminated"]["exitCode"]), (false, &json!(137)));
     assert_eq!(killed.pod_events[0].message, "Liveness probe failed: refused");
-    assert_eq!(counts(&killed), [("unhealthy.liveness.c", 1), ("killing.liveness.c", 1)]);
-    let again = state_at(&probing, 3000);
-    let status = &again.status["containerStatuses"][0];
+    assert_eq!(event_counts(&killed), [("unhealthy.liveness.c", 1), ("killing.liveness.c", 1)]);
+    let restarted = state_at(&probing, 3000);
+    let status = &restarted.status["containerStatuses"][0];
     assert_eq!(
         (&status["restartCount"], &status["lastState"]["terminated"]["exitCode"]),
         (&json!(1), &json!(137))
     );
-    assert_eq!((ready(&again), again.running.len()), (false, 1));
+    assert_eq!((is_ready(&restarted), restarted.running.len()), (false, 1));
 }
 
 #[rstest]

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{
     Plan, REVISION_LABEL, count, elements, has_revision, is_available, is_terminating, new_pod, revision,
 };
-use crate::nodes::{selects, untolerated_taint};
+use crate::nodes::{matches_node_selection, untolerated_taint};
 use crate::registry::object::meta;
 use crate::workloads::replicas::{is_active, node};
 
@@ -28,26 +28,26 @@ pub(in crate::workloads) fn plan<'a>(set: &Value, pods: &'a [Value], nodes: &[Va
     for pod in pods {
         by_node.entry(node(pod)).or_default().push(pod);
     }
-    let (mut plan, mut desired, mut current) = (Plan::default(), 0, Vec::new());
-    for node in nodes.iter().filter(|node| selects(&template, node)) {
-        let mut present = by_node.remove(meta(node, "name")).unwrap_or_default();
+    let (mut plan, mut desired, mut scheduled_pods) = (Plan::default(), 0, Vec::new());
+    for node in nodes.iter().filter(|node| matches_node_selection(&template, node)) {
+        let mut pods_on_node = by_node.remove(meta(node, "name")).unwrap_or_default();
         // Here, a taint only prevents the creation of a new pod. Evicting an existing pod is the job of the taint eviction controller.
         let eligible = untolerated_taint(node, &template).is_none();
-        if eligible && present.is_empty() {
+        if eligible && pods_on_node.is_empty() {
             let mut pod = template.clone();
             pod["spec"]["nodeName"] = node["metadata"]["name"].clone();
             plan.create.push(pod);
         }
-        let kept = present.iter().position(|pod| is_active(pod)).map(|index| present.remove(index));
+        let kept = pods_on_node.iter().position(|pod| is_active(pod)).map(|index| pods_on_node.remove(index));
         desired += usize::from(eligible);
-        current.extend(kept.filter(|_| eligible));
-        plan.delete.extend(present);
+        scheduled_pods.extend(kept.filter(|_| eligible));
+        plan.delete.extend(pods_on_node);
     }
     plan.delete.extend(by_node.into_values().flatten());
     plan.delete.retain(|pod| !is_terminating(pod));
 
-    let ready = current.iter().filter(|pod| is_available(pod)).count();
-    let outdated = || current.iter().copied().filter(|pod| !has_revision(pod, &revision));
+    let ready = scheduled_pods.iter().filter(|pod| is_available(pod)).count();
+    let outdated = || scheduled_pods.iter().copied().filter(|pod| !has_revision(pod, &revision));
     let strategy = &set["spec"]["updateStrategy"];
     if strategy["type"] != "OnDelete" {
         let limit = &strategy["rollingUpdate"]["maxUnavailable"];
@@ -60,9 +60,9 @@ pub(in crate::workloads) fn plan<'a>(set: &Value, pods: &'a [Value], nodes: &[Va
     }
     plan.status = json!({
         "observedGeneration": set["metadata"]["generation"],
-        "desiredNumberScheduled": desired, "currentNumberScheduled": current.len(),
-        "updatedNumberScheduled": current.len() - outdated().count(),
-        "numberMisscheduled": pods.iter().filter(|pod| is_active(pod)).count() - current.len(),
+        "desiredNumberScheduled": desired, "currentNumberScheduled": scheduled_pods.len(),
+        "updatedNumberScheduled": scheduled_pods.len() - outdated().count(),
+        "numberMisscheduled": pods.iter().filter(|pod| is_active(pod)).count() - scheduled_pods.len(),
         "numberReady": ready, "numberAvailable": ready, "numberUnavailable": desired - ready,
     });
     plan

@@ -1,4 +1,5 @@
-//! Pure plans for the workloads that own their pods directly: StatefulSets, DaemonSets and Jobs.
+//! Decides which pods to create and delete for StatefulSets, DaemonSets and Jobs. These workloads own their pods directly, whereas a
+//! Deployment owns its pods through ReplicaSets. The module does no I/O.
 
 pub(super) mod daemon_set;
 pub(super) mod job;
@@ -14,8 +15,9 @@ use crate::registry::object::meta;
 /// The label that identifies the template from which a pod was created.
 const REVISION_LABEL: &str = "controller-revision-hash";
 /// The maximum number of pods that one reconcile creates. The watch events of those pods trigger the next reconcile.
-const BURST: usize = 500;
+const MAX_CREATES_PER_RECONCILE: usize = 500;
 
+/// The pods to create and delete in one reconcile, and the workload's new status.
 #[derive(Debug, Default)]
 pub(super) struct Plan<'a> {
     /// PersistentVolumeClaims that the new pods need. They may exist already.

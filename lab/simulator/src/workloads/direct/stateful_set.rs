@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{
-    BURST, Plan, REVISION_LABEL, count, elements, has_revision, is_available, is_terminating, new_pod,
-    revision,
+    MAX_CREATES_PER_RECONCILE, Plan, REVISION_LABEL, count, elements, has_revision, is_available,
+    is_terminating, new_pod, revision,
 };
 use crate::registry::object::meta;
 use crate::workloads::replicas::is_active;
@@ -14,7 +14,7 @@ use crate::workloads::replicas::is_active;
 /// The label with a pod's own name, for Services that select one replica.
 pub(in crate::workloads) const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 
-/// The ordinal of a pod, if its name makes it a member of the set.
+/// Returns the ordinal in a pod name of the form `<StatefulSet name>-<ordinal>`, or `None` for any other name.
 pub(in crate::workloads) fn ordinal(set: &Value, pod: &str) -> Option<usize> {
     pod.strip_prefix(meta(set, "name"))?.strip_prefix('-')?.parse().ok()
 }
@@ -25,32 +25,34 @@ pub(in crate::workloads) fn plan<'a>(set: &Value, pods: &'a [Value]) -> Plan<'a>
     let pods: BTreeMap<usize, &Value> =
         pods.iter().filter_map(|pod| Some((ordinal(set, meta(pod, "name"))?, pod))).collect();
     let first = count(&spec["ordinals"]["start"]);
-    let wanted = first..first + count(&spec["replicas"]);
+    let desired_ordinals = first..first + count(&spec["replicas"]);
     let ordered = spec["podManagementPolicy"] != "Parallel";
-    let at_a_time = if ordered { 1 } else { usize::MAX };
+    let batch_size = if ordered { 1 } else { usize::MAX };
     let mut plan = Plan { status: status(set, &pods, &revision), ..Plan::default() };
 
     let unavailable =
-        wanted.clone().filter(|ordinal| !pods.get(ordinal).is_some_and(|pod| is_available(pod)));
-    let mut settled = true;
-    for ordinal in unavailable.take(at_a_time) {
-        settled = false;
+        desired_ordinals.clone().filter(|ordinal| !pods.get(ordinal).is_some_and(|pod| is_available(pod)));
+    let mut all_available = true;
+    for ordinal in unavailable.take(batch_size) {
+        all_available = false;
         match pods.get(&ordinal) {
-            None if plan.create.len() == BURST => break,
+            None if plan.create.len() == MAX_CREATES_PER_RECONCILE => break,
             None => add_pod(&mut plan, set, ordinal, &revision),
             Some(pod) if !is_active(pod) => plan.delete.push(pod),
             Some(_) => {}
         }
     }
-    if settled || !ordered {
-        let surplus = pods.iter().rev().filter(|(ordinal, _)| !wanted.contains(*ordinal));
-        plan.delete.extend(surplus.take(at_a_time).map(|(_, pod)| *pod));
+    if all_available || !ordered {
+        let surplus = pods.iter().rev().filter(|(ordinal, _)| !desired_ordinals.contains(*ordinal));
+        plan.delete.extend(surplus.take(batch_size).map(|(_, pod)| *pod));
     }
-    if (!ordered || (settled && plan.delete.is_empty())) && spec["updateStrategy"]["type"] != "OnDelete" {
+    if (!ordered || (all_available && plan.delete.is_empty())) && spec["updateStrategy"]["type"] != "OnDelete"
+    {
         // Pods are updated from the highest ordinal down. Each pod waits until the pod with the next higher ordinal is updated and
         // available.
         let partition = first + count(&spec["updateStrategy"]["rollingUpdate"]["partition"]);
-        let mut updating = (partition..wanted.end).rev().map_while(|ordinal| pods.get(&ordinal).copied());
+        let mut updating =
+            (partition..desired_ordinals.end).rev().map_while(|ordinal| pods.get(&ordinal).copied());
         let next = updating.find(|pod| !has_revision(pod, &revision) || !is_available(pod));
         plan.delete.extend(next.filter(|pod| !has_revision(pod, &revision)));
     }

@@ -9,8 +9,8 @@ use service_controllers::explain::Reason;
 use service_controllers::explain::explanation::ServiceExplanation;
 use service_controllers::explain::finding::Finding;
 use service_controllers::explain::report::{
-    AddressFacts, Change, EndpointsFacts, EventFacts, FamilyVerdict, HintFacts, Many, NearMiss, PodState,
-    PodVerdict, PortFacts, Severity, SliceFacts, SliceState, Unknown, ZoneFacts,
+    AddressFacts, Change, EndpointsFacts, EventFacts, FamilyVerdict, HintFacts, Many as TruncatedList,
+    NearMiss, PodState, PodVerdict, PortFacts, Severity, SliceFacts, SliceState, Unknown, ZoneFacts,
 };
 use service_controllers::words::counted;
 
@@ -32,7 +32,8 @@ pub(super) fn service(
     }
     page.addresses_and_ports(explanation);
     page.pods(explanation);
-    // Near misses are hidden for a healthy Service, because the pods of the application's other components differ by one label on purpose.
+    // A near miss is a pod that almost matches the selector. Near misses are hidden for a healthy Service, because the pods of the
+    // application's other components differ by one label on purpose.
     if explanation.counts.ready < explanation.counts.selected.max(1) {
         page.near_misses(&explanation.near_misses);
     }
@@ -60,13 +61,13 @@ fn plain(text: impl Into<String>) -> (Style, String) {
     (Style::Plain, text.into())
 }
 
-/// The first names of a list, to append to a sentence.
-fn names_suffix(many: &Many<String>) -> String {
-    let more = many.count.saturating_sub(many.first.len());
-    match (many.first.is_empty(), more) {
+/// Formats the first names of a list as a suffix for a message, as in `: a, b and 3 more`.
+fn names_suffix(names: &TruncatedList<String>) -> String {
+    let more = names.count.saturating_sub(names.first.len());
+    match (names.first.is_empty(), more) {
         (true, _) => String::new(),
-        (false, 0) => format!(": {}", many.first.join(", ")),
-        (false, more) => format!(": {} and {more} more", many.first.join(", ")),
+        (false, 0) => format!(": {}", names.first.join(", ")),
+        (false, more) => format!(": {} and {more} more", names.first.join(", ")),
     }
 }
 
@@ -101,10 +102,10 @@ impl Page {
         }
     }
 
-    /// Prints how many of `all` rows are not shown.
-    fn note_omitted_rows(&mut self, all: usize) {
-        if let Some(more) = all.checked_sub(self.max_rows).filter(|more| *more > 0) {
-            self.line(Style::Faint, &format!("and {more} more; --show {all} shows all"));
+    /// Prints how many rows were omitted from a table of `total` rows.
+    fn note_omitted_rows(&mut self, total: usize) {
+        if let Some(more) = total.checked_sub(self.max_rows).filter(|more| *more > 0) {
+            self.line(Style::Faint, &format!("and {more} more; --show {total} shows all"));
         }
     }
 
@@ -220,6 +221,7 @@ impl Page {
         }
         self.heading(&format!("SLICES: {}", slices.len()));
         let mut shown: Vec<&SliceFacts> = slices.iter().collect();
+        // Slices that are up to date (`Right`) come last.
         shown.sort_by_key(|slice| slice.state == SliceState::Right);
         let rows: Vec<Row> =
             with_header(SLICE_COLUMNS, shown.iter().take(self.max_rows).map(|slice| slice_row(slice)));
@@ -253,6 +255,7 @@ impl Page {
             return;
         };
         self.heading("ENDPOINTS OBJECT");
+        // A state that starts with "To" means that a write is pending.
         let style = if summary.state.starts_with("To") { Style::Yellow } else { Style::Plain };
         self.line(style, &summary.message);
         if summary.only_in_slices.count > 0 {
@@ -316,12 +319,12 @@ impl Page {
 fn without_repeated_creations(changes: &[Change]) -> Vec<Change> {
     let mut rows = changes.to_vec();
     for created in changes.iter().filter(|change| change.operation == "Create") {
-        let is_creating = |row: &&mut Change| {
+        let is_first_write = |row: &&mut Change| {
             row.object == created.object
                 && row.time == created.time
                 && matches!(&*row.operation, "Update" | "Apply")
         };
-        if let Some(row) = rows.iter_mut().find(is_creating) {
+        if let Some(row) = rows.iter_mut().find(is_first_write) {
             row.operation.clone_from(&created.operation);
             rows.retain(|row| row.object != created.object || !row.manager.is_empty());
         }
@@ -350,7 +353,7 @@ fn verdict(explanation: &ServiceExplanation) -> (Style, String) {
     }
 }
 
-/// `rows` below a header, whose column names are separated by spaces.
+/// Puts a header row above `rows`. `names` has the column names, separated by spaces.
 fn with_header(names: &str, rows: impl IntoIterator<Item = Row>) -> Vec<Row> {
     std::iter::once(names.split(' ').map(|name| (Style::Faint, name.to_owned())).collect())
         .chain(rows)
@@ -365,15 +368,15 @@ fn pod_row(pod: &PodVerdict) -> Row {
         PodState::NotReady => Style::Yellow,
         PodState::LeftOut => Style::Red,
     };
-    let mut why = pod.message.clone();
+    let mut details = pod.message.clone();
     for family in pod.families.iter().filter(|family| family.state != pod.state) {
-        let _ = write!(why, "; in {} {:?}: {}", family.family, family.state, family.reason);
+        let _ = write!(details, "; in {} {:?}: {}", family.family, family.state, family.reason);
     }
     for pending in pod.families.iter().filter_map(|family| family.pending.as_ref()) {
-        let _ = write!(why, "; {pending}");
+        let _ = write!(details, "; {pending}");
     }
     if let Some(reason) = pod.not_in_endpoints {
-        let _ = write!(why, "; not in the Endpoints object: {reason}");
+        let _ = write!(details, "; not in the Endpoints object: {reason}");
     }
     let slices: Vec<String> = pod.families.iter().filter_map(slice_and_hints).collect();
     vec![
@@ -385,7 +388,7 @@ fn pod_row(pod: &PodVerdict) -> Row {
             || pod.node.clone().unwrap_or_default(),
             |zone| format!("{} in {zone}", pod.node.as_deref().unwrap_or_default()),
         )),
-        plain(why),
+        plain(details),
     ]
 }
 
@@ -408,7 +411,7 @@ fn slice_row(slice: &SliceFacts) -> Row {
         SliceState::ToDelete => (Style::Yellow, "ToDelete"),
     };
     let capacity_note = slice.capacity.map_or_else(String::new, |capacity| format!(" (max {capacity})"));
-    let by = match slice.state {
+    let manager_or_change = match slice.state {
         SliceState::NotOurs => {
             slice.managed_by.as_ref().map_or("managed manually".to_owned(), |by| format!("managed by {by}"))
         }
@@ -416,7 +419,7 @@ fn slice_row(slice: &SliceFacts) -> Row {
     };
     let triggered = slice.trigger_time.as_ref().map(|time| format!("triggered at {time}"));
     let summary: Vec<String> =
-        [Some(by).filter(|by| !by.is_empty()), triggered].into_iter().flatten().collect();
+        [Some(manager_or_change).filter(|text| !text.is_empty()), triggered].into_iter().flatten().collect();
     vec![
         plain(&slice.name),
         plain(&slice.family),

@@ -1,4 +1,7 @@
 //! Formats the explanations of pods, slices, addresses, node ports, ranges and pools as text.
+//!
+//! In an explanation, the field `holding` is the allocation state of an address or port. The field `frees` is advice on how to free or
+//! request that address or port, or on how to delete a ServiceCIDR.
 
 use service_controllers::explain::Kind;
 use service_controllers::explain::explanation::{PodExplanation, SliceExplanation};
@@ -73,13 +76,13 @@ pub(in super::super) fn slice(explanation: &SliceExplanation, paint: Paint, max_
                 let hints = endpoint.hints.iter().flat_map(|hints| hints.zones.iter().chain(&hints.nodes));
                 let hints: Vec<&str> = hints.map(String::as_str).collect();
                 let verdict = endpoint.verdict.as_ref();
-                let why = verdict.map(|verdict| format!("{}: {}", verdict.reason, verdict.message));
+                let details = verdict.map(|verdict| format!("{}: {}", verdict.reason, verdict.message));
                 vec![
                     plain(endpoint.addresses.join(" ")),
                     plain(endpoint.pod.clone().unwrap_or_default()),
                     plain(flags.into_iter().flatten().collect::<Vec<_>>().join(" ")),
                     plain(if hints.is_empty() { String::new() } else { format!("for {}", hints.join(",")) }),
-                    plain(why.unwrap_or_default()),
+                    plain(details.unwrap_or_default()),
                 ]
             })
             .collect();
@@ -162,9 +165,10 @@ pub(in super::super) fn cidr(explanation: &CidrExplanation, paint: Paint, max_ro
         })
         .collect();
     page.table(&with_header("CIDR LOWER-BAND UPPER-BAND", rows));
-    for clash in explanation.parts.iter().flat_map(|part| part.clashes.iter().map(move |clash| (part, clash)))
-    {
-        page.line(Style::Yellow, &format!("{} {}", clash.0.cidr, clash.1));
+    for part in &explanation.parts {
+        for clash in &part.clashes {
+            page.line(Style::Yellow, &format!("{} {clash}", part.cidr));
+        }
     }
     page.line(Style::Plain, &format!("{}{}", explanation.frees, names_suffix(&explanation.blockers)));
     page.history(&explanation.changes, &explanation.events, &explanation.unknown);
@@ -181,14 +185,14 @@ pub(in super::super) fn range(
     let mut page = Page::new(paint, max_rows);
     page.title(&format!("{} {}", kind.name(), explanation.name), "");
     page.findings(&explanation.findings);
-    // Entries with nothing free were already printed as findings.
+    // An entry without free addresses or ports is skipped, because it was already printed as a finding.
     for usage in explanation.usage.iter().filter(|usage| usage.free > 0) {
         page.line(Style::Green, &usage.message);
     }
     if explanation.usage.is_empty() {
         page.line(
             Style::Yellow,
-            "No value is known to be usable: each is excluded, outside the ranges, or not in the input.",
+            "No address or port is known to be usable: each is excluded, outside the ranges, or not in the input.",
         );
     }
     page.history(&[], &[], &explanation.unknown);

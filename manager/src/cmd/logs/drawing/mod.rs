@@ -15,13 +15,13 @@ use crate::{
 
 const WIDTH: usize = 80;
 /// The width of the rows' labels.
-const LABEL: usize = 24;
+const LABEL_WIDTH: usize = 24;
 /// The number of columns of the chart. The last one shows the state at the end.
-const COLUMNS: usize = WIDTH - LABEL - 1;
+const COLUMNS: usize = WIDTH - LABEL_WIDTH - 1;
 /// The maximum number of endpoint rows in the chart, and of entries in each list. Neither limit applies with `-o wide`.
 const MAX_ROWS: usize = 16;
 const MAX_ENTRIES: usize = 10;
-/// A ready count that needs more than one digit is drawn as a share of the highest count.
+/// If the highest ready count needs more than one digit, counts are drawn as bars whose height is relative to the highest count.
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const UNKNOWN: char = '?';
 const SECOND: Millis = 1000;
@@ -37,13 +37,13 @@ struct Cell {
 }
 
 const EMPTY: Cell = Cell { rank: u64::MAX, symbol: ' ', style: Style::Plain };
-/// The cell for a time between two spans, when the endpoint or the count did not exist. It is drawn in preference to any ready cell.
+/// The blank cell for a time when an endpoint or a Service did not exist. If it shares a column with a ready cell, the blank is drawn.
 const ABSENT: Cell = Cell { rank: 1, ..EMPTY };
 
-/// Draws the chart with its heading and its lists. Unless `is_complete`, rows are grouped and lists are shortened.
-pub(super) fn draw(service: &str, timeline: Timeline, is_complete: bool, paint: Paint) -> String {
+/// Draws the chart with its heading and its lists. Rows are grouped and lists are shortened, unless `is_wide` is set (`-o wide`).
+pub(super) fn draw(service: &str, timeline: Timeline, is_wide: bool, paint: Paint) -> String {
     let (timeline, limit) =
-        if is_complete { (timeline, usize::MAX) } else { (timeline.grouped(MAX_ROWS), MAX_ENTRIES) };
+        if is_wide { (timeline, usize::MAX) } else { (timeline.grouped(MAX_ROWS), MAX_ENTRIES) };
     let (start, length) = (date_and_time(timeline.start), describe_length(timeline.end - timeline.start));
     let heading = format!("{service}: {length} from {start} UTC");
     let mut sections = vec![paragraph(&heading, Style::Bold, paint), chart(&timeline, paint)];
@@ -52,9 +52,9 @@ pub(super) fn draw(service: &str, timeline: Timeline, is_complete: bool, paint: 
     sections.join("\n")
 }
 
-/// Draws the time axis, the ready counts, the marks, the endpoints and the legend.
+/// Draws the time axis, the number of ready endpoints, a row that marks changes, the endpoints and the legend.
 pub(in crate::cmd) fn chart(timeline: &Timeline, paint: Paint) -> String {
-    let mut out = format!("{:LABEL$} {}\n", "", paint.text(Style::Faint, &axis(timeline)));
+    let mut out = format!("{:LABEL_WIDTH$} {}\n", "", paint.text(Style::Faint, &axis(timeline)));
     let mut legend = "█ ready  ░ not ready  ▒ terminating  ? unknown".to_owned();
     for counts in &timeline.ready {
         let highest = counts.spans.iter().filter_map(|span| span.value).map(|count| count.ready).max();
@@ -78,7 +78,7 @@ pub(in crate::cmd) fn chart(timeline: &Timeline, paint: Paint) -> String {
         out += &row(&endpoint.name, &cells, paint);
     }
     for line in legend.lines() {
-        let _ = writeln!(out, "{:LABEL$} {}", "", paint.text(Style::Faint, line));
+        let _ = writeln!(out, "{:LABEL_WIDTH$} {}", "", paint.text(Style::Faint, line));
     }
     out
 }
@@ -135,7 +135,7 @@ fn count_cell(count: Option<Count>, highest: u32) -> Cell {
         Some(0) => Cell { rank: 0, symbol: '0', style: Style::Red },
         None => Cell { rank: 1, symbol: UNKNOWN, style: Style::Faint },
         Some(ready) => {
-            // Rounding down keeps the full bar for the highest count.
+            // The division rounds down, so only the highest count gets the full bar.
             let bar = usize::try_from(u64::from(ready) * 7 / u64::from(highest)).unwrap_or_default();
             let digit = char::from_digit(ready, 10).filter(|_| highest < 10);
             Cell { rank: 1 + u64::from(ready), symbol: digit.unwrap_or(BARS[bar]), style: Style::Plain }
@@ -170,20 +170,20 @@ fn count_label(counts: &ReadyCount, highest: u32) -> String {
 }
 
 fn row(label: &str, cells: &[Cell], paint: Paint) -> String {
-    let mut out = format!("{:LABEL$} ", shorten(label));
+    let mut out = format!("{:LABEL_WIDTH$} ", shorten(label));
     for run in cells.chunk_by(|left, right| left.style == right.style) {
         out += &paint.text(run[0].style, &run.iter().map(|cell| cell.symbol).collect::<String>());
     }
     format!("{}\n", out.trim_end())
 }
 
-/// Shortens a label in the middle, because the names of pods and their addresses differ at the end.
+/// Shortens a label by cutting out its middle. The end is kept, because that is where pod names and addresses differ.
 fn shorten(label: &str) -> String {
     let characters: Vec<char> = printable(label).chars().collect();
-    if characters.len() <= LABEL {
+    if characters.len() <= LABEL_WIDTH {
         return characters.into_iter().collect();
     }
-    let (head, tail) = (LABEL / 2, LABEL - LABEL / 2 - 1);
+    let (head, tail) = (LABEL_WIDTH / 2, LABEL_WIDTH - LABEL_WIDTH / 2 - 1);
     characters[..head].iter().chain(&['…']).chain(&characters[characters.len() - tail..]).collect()
 }
 
@@ -205,7 +205,7 @@ fn lists(timeline: &Timeline, limit: usize, paint: Paint) -> [String; 4] {
     let gap = |gap: &Period| {
         period(gap.start, gap.end, &format!("not covered by the log for {}", describe_length(gap.length())))
     };
-    // A row still has its failure reason even if `--since` or `--until` has excluded the failure. Such a reason is not listed.
+    // A row may carry the reason for a failure outside the period of `--since` and `--until`. To hide it, skip the rows that stay ready.
     let stays_ready = |row: &Row| {
         row.spans.last().is_some_and(|span| span.end >= timeline.end)
             && row.spans.iter().all(|span| matches!(span.value, State::Ready | State::Unknown))
@@ -226,7 +226,7 @@ fn lists(timeline: &Timeline, limit: usize, paint: Paint) -> [String; 4] {
     ]
 }
 
-/// Says that the log shows no outage. The wording does not rule out an outage at times when the ready count is unknown.
+/// Returns the message for a timeline without outages. If the ready count is sometimes unknown, the message says so.
 fn describe_no_outage(timeline: &Timeline) -> &'static str {
     let is_always_known = |counts: &ReadyCount| {
         let ends = counts.spans.iter().skip(1).map(|next| next.start).chain([timeline.end]);
@@ -237,15 +237,16 @@ fn describe_no_outage(timeline: &Timeline) -> &'static str {
     } else if timeline.ready.iter().any(is_always_known) {
         "The log shows no period without a ready endpoint."
     } else {
-        "The log shows no period without a ready endpoint; part of the time has no count."
+        "The log shows no period without a ready endpoint; the ready count is sometimes unknown."
     }
 }
 
-/// Formats the `limit` entries with the highest weights in their original order, and counts the others.
+/// Formats the `limit` entries with the highest priority, in their original order. Each entry is a priority and a text. A last line counts
+/// the omitted entries, with `others` as its label.
 fn list(entries: Vec<(i64, String)>, limit: usize, others: &str, style: Style, paint: Paint) -> String {
     let omitted = entries.len().saturating_sub(limit);
     let mut entries: Vec<_> = entries.into_iter().enumerate().collect();
-    entries.sort_by_key(|(_, (weight, _))| std::cmp::Reverse(*weight));
+    entries.sort_by_key(|(_, (priority, _))| std::cmp::Reverse(*priority));
     entries.truncate(limit);
     entries.sort_by_key(|(index, _)| *index);
     let mut out: String = entries.iter().map(|(_, (_, text))| paragraph(text, style, paint)).collect();

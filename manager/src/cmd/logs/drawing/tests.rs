@@ -5,7 +5,8 @@ use tracing::Level;
 use super::*;
 use crate::{cmd::logs::history::log_line, logs::Line};
 
-/// A write of the Service `shop/web` that changes one pod and leaves `ready` endpoints ready.
+/// Builds the log line for an EndpointSlice write that changes one pod of the Service `shop/web`. `list` is the log field that names the
+/// pod: either `joined` or `left`. After the write, the Service has `total` endpoints, and `ready` is the number that are ready.
 fn slice_write(at: Millis, list: &str, pod: &str, ready: usize, total: usize) -> Line {
     let name = pod.split(' ').next().unwrap();
     let transition = match list {
@@ -37,12 +38,12 @@ fn deletion(at: Millis) -> Line {
 }
 
 /// Draws the lines up to `end`, and checks that the result fits a terminal.
-fn drawn(lines: &[Line], end: Millis, is_complete: bool) -> String {
+fn draw_lines(lines: &[Line], end: Millis, is_wide: bool) -> String {
     let mut builder = Builder::new("shop", "web");
     for line in lines {
         builder.push(&log_line(line, 0));
     }
-    let text = draw("shop/web", builder.build(Some(end)), is_complete, Paint::plain());
+    let text = draw("shop/web", builder.build(Some(end)), is_wide, Paint::plain());
     assert!(
         text.lines().all(|line| line.chars().count() <= WIDTH && !line.contains(char::is_control)),
         "{text}"
@@ -65,7 +66,7 @@ fn an_outage_of_a_millisecond_is_drawn_at_any_scale(#[case] end: Millis) {
             slice_write(start, "left", "web-1 (not ready: OOMKilled)", 0, 1),
             slice_write(start + 1, "joined", "web-1", 1, 1),
         ];
-        let text = drawn(&lines, end, false);
+        let text = draw_lines(&lines, end, false);
         let (ready, pod) = (row_of(&text, "ready"), row_of(&text, "web-1"));
         assert!(ready.len() == COLUMNS && ready.contains('0') && ready.ends_with('1'), "{text}");
         assert_eq!(pod, ready.replace('0', "░").replace('1', "█"), "{text}");
@@ -78,14 +79,14 @@ fn a_service_that_is_deleted_for_a_millisecond_leaves_a_gap() {
     let created = slice_write(0, "joined", "web-1", 1, 1);
     let mut created_again = Line { time: Timestamp::from_millisecond(501).unwrap(), ..created.clone() };
     created_again.fields.push(("trigger".to_owned(), "service added".to_owned()));
-    let text = drawn(&[created, deletion(500), created_again], 1000, false);
+    let text = draw_lines(&[created, deletion(500), created_again], 1000, false);
     assert!(row_of(&text, "ready").contains("1 1") && row_of(&text, "web-1").contains("█ █"), "{text}");
 }
 
 #[test]
 fn a_single_line_is_drawn() {
     assert_eq!(
-        row_of(&drawn(&[slice_write(0, "joined", "web-1", 1, 1)], 0, false), "ready").chars().next(),
+        row_of(&draw_lines(&[slice_write(0, "joined", "web-1", 1, 1)], 0, false), "ready").chars().next(),
         Some('1')
     );
 }
@@ -93,8 +94,10 @@ fn a_single_line_is_drawn() {
 #[test]
 fn the_no_outage_message_mentions_periods_with_an_unknown_ready_count() {
     let created = slice_write(0, "joined", "web-1", 1, 1);
-    assert!(drawn(std::slice::from_ref(&created), 10, false).contains("no period without a ready endpoint."));
-    assert!(drawn(&[created, deletion(5)], 10, false).contains("part of the time has no count"));
+    assert!(
+        draw_lines(std::slice::from_ref(&created), 10, false).contains("no period without a ready endpoint.")
+    );
+    assert!(draw_lines(&[created, deletion(5)], 10, false).contains("the ready count is sometimes unknown"));
 }
 
 #[test]
@@ -104,18 +107,18 @@ fn long_names_and_control_characters_stay_within_their_row() {
         slice_write(0, "joined", &name, 1, 1),
         slice_write(5, "left", &format!("{name} (not ready: a\n\u{1b}[2J)"), 0, 1),
     ];
-    assert!(drawn(&lines, 10, false).contains("-end █"));
+    assert!(draw_lines(&lines, 10, false).contains("-end █"));
 }
 
 #[test]
-fn hundreds_of_pods_are_grouped_around_the_unusual_one() {
+fn healthy_pods_are_grouped_and_a_failed_pod_keeps_its_own_row() {
     let mut lines: Vec<Line> =
         (1..=300).map(|pod| slice_write(0, "joined", &format!("web-{pod}"), pod, pod)).collect();
     lines.push(slice_write(500, "left", "web-150 (not ready: OOMKilled)", 299, 300));
-    let text = drawn(&lines, 1000, false);
+    let text = draw_lines(&lines, 1000, false);
     assert!(text.lines().count() <= 26 && row_of(&text, "web-150").ends_with('░'), "{text}");
     assert!(row_of(&text, "ready (█ = 300)").ends_with('▇'), "{text}");
-    assert!(drawn(&lines, 1000, true).lines().count() > 300);
+    assert!(draw_lines(&lines, 1000, true).lines().count() > 300);
 }
 
 #[test]
@@ -129,7 +132,7 @@ fn a_long_list_keeps_the_longest_outages() {
     };
     let lines: Vec<Line> =
         [slice_write(0, "joined", "web-1", 1, 1)].into_iter().chain((1..=30).flat_map(outage)).collect();
-    let text = drawn(&lines, 4000, false);
+    let text = draw_lines(&lines, 4000, false);
     assert!(
         text.contains(" 30 ms") && !text.contains(" 20 ms") && text.contains("shorter outages: 20"),
         "{text}"

@@ -1,4 +1,7 @@
 //! The steps that allocate and release cluster IPs and node ports.
+//!
+//! A value is a cluster IP or a node port. A value's record is the IPAddress or NodePort object that shows which Service holds
+//! the value. Each range is split into a lower and an upper band, and automatic allocation uses the upper band first.
 
 use std::collections::BTreeSet;
 
@@ -16,11 +19,11 @@ use crate::cmd::verify::survey::Survey;
 
 /// The number of Services that are created concurrently.
 pub(super) const CONCURRENT: u8 = 4;
-/// How many values a step requests before it gives up, because other clients may have taken some since the survey.
+/// A step tries up to this many values. A value that was free at the start of the run may since have been taken by another client.
 const ATTEMPTS: usize = 5;
 /// No controller implements this class, and cloud providers ignore a Service that has a class.
 const UNIMPLEMENTED_CLASS: &str = "verify.service-control-plane.io/none";
-/// The reasons of the Events with which the allocation controller reports that it cannot allocate.
+/// When the allocation controller cannot allocate, it emits an Event with one of these reasons.
 const FAILURE_REASONS: [&str; 3] = ["ServiceCIDRFull", "PortRangeFull", "AllocationFailed"];
 
 pub(super) async fn upper_band(run: &Context<'_>) -> Outcome {
@@ -28,13 +31,15 @@ pub(super) async fn upper_band(run: &Context<'_>) -> Outcome {
     let spec = survey.spec_needing_every_kind();
     let chosen = create_concurrently(run, "upper-band", &spec).await?;
     for value in &chosen {
-        let expected =
-            format!("a value in the upper band of {}", comma_separated(survey.bands.ranges(value.kind())));
+        let expected = format!(
+            "an address or port in the upper band of {}",
+            comma_separated(survey.bands.ranges(value.kind()))
+        );
         ensure(survey.bands.may_be_auto_allocated(*value), expected, value.to_string())?;
     }
     Ok(run.note_untested_node_ports(
         survey,
-        format!("{CONCURRENT} concurrent Services got {} distinct values", chosen.len()),
+        format!("{CONCURRENT} concurrent Services got {} distinct addresses and ports", chosen.len()),
     ))
 }
 
@@ -104,7 +109,10 @@ pub(super) async fn type_changes(run: &Context<'_>) -> Outcome {
     wait_for_release(run, survey, name, &held).await?;
     run.services.patch(name, json!({"type": "ClusterIP", "externalName": null})).await?;
     ensure_released(run, name, &held).await?;
-    Ok(run.note_untested_node_ports(survey, "values followed each change of a Service's type".to_owned()))
+    Ok(run.note_untested_node_ports(
+        survey,
+        "each change of a Service's type updated its addresses and ports".to_owned(),
+    ))
 }
 
 pub(super) async fn health_check_port(run: &Context<'_>) -> Outcome {
@@ -171,7 +179,7 @@ fn name_for(prefix: &str, kind: Kind) -> String {
     format!("{prefix}-{}", kind.name().to_lowercase())
 }
 
-/// Returns the values of the new Services, which must all differ.
+/// Creates several Services concurrently, and returns their values. Fails if a value occurs twice.
 pub(super) async fn create_concurrently(
     run: &Context<'_>,
     prefix: &str,
@@ -181,7 +189,11 @@ pub(super) async fn create_concurrently(
     let mut chosen = BTreeSet::new();
     for service in join_all((0..CONCURRENT).map(create)).await {
         for value in values(&service?) {
-            ensure(chosen.insert(value), "different values for each Service", format!("{value} twice"))?;
+            ensure(
+                chosen.insert(value),
+                "different addresses and ports for each Service",
+                format!("{value} twice"),
+            )?;
         }
     }
     Ok(chosen)
@@ -214,7 +226,8 @@ pub(super) async fn allocation_failure(
     run.controllers.wait_for(Controller::ServiceAllocation, check).await
 }
 
-/// Creates a Service with the first of the candidates that is still free. Returns nothing if there are no candidates.
+/// Tries the candidates in order until a Service can be created with one of them, and returns that value. Returns `None` if there are no
+/// candidates.
 async fn request_one_of(
     run: &Context<'_>,
     name: &str,
@@ -257,18 +270,18 @@ async fn ensure_duplicate_rejected(run: &Context<'_>, name: &str, value: Value) 
     }
 }
 
-/// Deletes a Service, and checks that each of its former values can be requested again. The new Service has the same name, because during a
-/// cool-down no other Service may have the value.
-async fn ensure_released(run: &Context<'_>, name: &str, former: &[Value]) -> Outcome<()> {
-    for value in former {
+/// Deletes a Service, and checks that each of its former values can be requested again. The new Service has the same name, because during
+/// a pool's cool-down only the previous holder may request a released value.
+async fn ensure_released(run: &Context<'_>, name: &str, former_values: &[Value]) -> Outcome<()> {
+    for value in former_values {
         run.services.delete(name).await?;
         let request = async || {
             let response = run.services.try_create(name, spec_requesting(*value)).await?;
             response
                 .map_err(|rejection| Stop::fail(format!("{value} to be free again"), rejection.to_string()))
         };
-        // If another client's Service holds the value, the value must have been released. Finding that out lists all Services, so it is not
-        // repeated on every attempt.
+        // If another client's Service now holds the value, that also proves that the value was released. Finding this out requires a list
+        // of all Services, so it is done only after the first and the last attempt.
         let accept_if_held_elsewhere = async |outcome: Outcome<Json>| match outcome {
             Err(Stop::Fail { .. }) if run.services.is_held_elsewhere(*value).await? => Ok(()),
             outcome => outcome.map(drop),
@@ -281,14 +294,14 @@ async fn ensure_released(run: &Context<'_>, name: &str, former: &[Value]) -> Out
     Ok(())
 }
 
-/// Checks that each value's record names the Service until the Service is deleted.
+/// Checks that each value has a record that names the Service. Then deletes the Service, and checks that the records are removed.
 async fn ensure_recorded(run: &Context<'_>, name: &str, held: &[Value]) -> Outcome<()> {
     run.api.eventually(async || check_records(run, name, held, true).await).await?;
     run.services.delete(name).await?;
     run.api.eventually(async || check_records(run, name, held, false).await).await
 }
 
-/// Waits for the record of a requested value, which the allocation controller creates only after the API server has stored the Service.
+/// Waits for the record of a requested value. The allocation controller creates the record only after the Service is stored.
 pub(super) async fn wait_for_record(
     run: &Context<'_>,
     survey: &Survey,
@@ -304,11 +317,16 @@ pub(super) async fn wait_for_record(
 
 /// Waits until the allocation controller has released the values that an update removed from the Service. Call this before deleting the
 /// Service, because the deletion would hide a failure to release them.
-async fn wait_for_release(run: &Context<'_>, survey: &Survey, name: &str, former: &[Value]) -> Outcome<()> {
+async fn wait_for_release(
+    run: &Context<'_>,
+    survey: &Survey,
+    name: &str,
+    former_values: &[Value],
+) -> Outcome<()> {
     if !survey.allocates_asynchronously {
         return Ok(());
     }
-    run.api.eventually(async || check_records(run, name, former, false).await).await
+    run.api.eventually(async || check_records(run, name, former_values, false).await).await
 }
 
 async fn check_records(run: &Context<'_>, name: &str, values: &[Value], should_exist: bool) -> Outcome<()> {

@@ -1,4 +1,6 @@
-//! The steps that create an object outside the scratch namespace.
+//! The steps that create an object outside the scratch namespace: a ServicePool or a ServiceCIDR.
+//!
+//! A value is a cluster IP or a node port.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -29,7 +31,8 @@ pub(super) async fn pool(run: &Context<'_>) -> Outcome {
     let kind = if survey.uses_node_ports() {
         Kind::Port
     } else if survey.service_cidrs.len() > 1 {
-        // With several ServiceCIDRs, a dry run returns a placeholder address, so it cannot show when the webhook has seen the pool.
+        // This step uses dry runs to detect that the webhook applies the new pool. With several ServiceCIDRs, that works only for node
+        // ports, because a dry run then returns a placeholder address.
         return Err(match &survey.node_port_restriction {
             Some(shortage @ Stop::Blocked(_)) => shortage.clone(),
             _ => Stop::skip("with several ServiceCIDRs, this step needs node ports"),
@@ -55,7 +58,7 @@ pub(super) async fn pool(run: &Context<'_>) -> Outcome {
 
     let expected = "the full pool to reject another Service";
     let failure = allocation_failure(run, survey, "pool-surplus", spec_needing(kind)).await?;
-    let failure = failure.ok_or_else(|| Stop::fail(expected, "that the Service got its values"))?;
+    let failure = failure.ok_or_else(|| Stop::fail(expected, "that the allocation succeeded"))?;
     ensure(failure.contains(&format!("ServicePool {name}")), expected, failure)?;
     if run.installed.has_ledger {
         let path = format!("{SERVICE_POOLS}/{name}");

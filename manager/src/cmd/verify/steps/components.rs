@@ -18,8 +18,8 @@ use crate::cmd::verify::outcome::{Outcome, Stop, ensure};
 use crate::cmd::verify::services::{headless_spec, values};
 use crate::cmd::verify::{installed, workload};
 
-/// The number of concurrent admission requests, which are meant to reach several webhook replicas. The API server prefers its open
-/// connections, so the requests may not reach every replica.
+/// This many requests are sent concurrently, in order to reach several replicas of the webhook. Some replicas may still be missed, because
+/// the API server reuses its open connections.
 pub(super) const WEBHOOK_CALLS: usize = 8;
 const MARKED_PORT: u16 = 999;
 
@@ -73,10 +73,10 @@ pub(super) async fn call_webhook(run: &Context<'_>) -> Outcome<()> {
     ensure_marked_port_removed("a create", run.services.try_dry_run(&service).await?)
 }
 
-/// Adds a node port to a Service, and marks the port as an earlier choice of the webhook.
+/// Adds a node port to a Service, and marks the port as if the webhook had chosen it earlier.
 ///
-/// The webhook fails open, and changes nothing while no rule applies, so an ordinary request does not show whether it was called. But the
-/// webhook always removes a value that has this mark, so a dry run of the marked Service does show it.
+/// The webhook always removes a port that has this mark. So if the port is missing after a dry run, the webhook was called. An ordinary
+/// request cannot show this, because the webhook fails open and changes a Service only if a rule applies.
 fn with_marked_port(mut service: Json) -> Json {
     service["spec"]["ports"] = json!([{"port": 80, "nodePort": MARKED_PORT}]);
     service["status"] = status_with("service-control-plane.io/Chosen", &MARKED_PORT.to_string());
@@ -92,18 +92,18 @@ fn ensure_marked_port_removed(operation: &str, response: Response) -> Outcome<()
     ensure(
         is_port_removed,
         "a response from the webhook",
-        format!("that the API server handled {operation} without one"),
+        format!("that the API server handled {operation} without the webhook"),
     )
 }
 
-/// Skips the step of a component that was not found. A lab gets a different reason, because it runs its controllers in its own process, so
-/// no workload shows which of them are enabled.
+/// Skips a step because its component was not found. In the lab (this project's embedded API server), another message replaces `reason`.
+/// The lab's controllers do not run as pods, so they cannot be detected.
 fn skip_absent(run: &Context<'_>, reason: &str) -> Stop {
     Stop::skip(if run.installed.is_lab { "the lab does not report its optional controllers" } else { reason })
 }
 
-/// Checks that load-balancer-controller removes a stale condition. The test Service does not have the type LoadBalancer, because a cloud
-/// provider could provision a load balancer for such a Service if it has no class.
+/// Checks that load-balancer-controller removes a stale condition. The test Service is headless, because the type LoadBalancer could make
+/// a cloud provider provision a load balancer.
 pub(super) async fn load_balancer(run: &Context<'_>) -> Outcome {
     if !run.installed.has_load_balancer() {
         return Err(skip_absent(run, "the load balancer is not installed"));

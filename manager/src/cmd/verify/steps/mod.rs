@@ -1,4 +1,4 @@
-//! The table of steps. Each step creates its own objects, so any selection of them can run.
+//! The table of the steps of `verify`. Each step creates its own objects, so any selection of them can run.
 
 mod allocation;
 mod cluster_scoped;
@@ -92,7 +92,7 @@ pub(super) const STEPS: &[Step] = &[
     .opt_in(|args| {
         (!args.service_cidrs).then_some("needs --service-cidrs, because it creates a ServiceCIDR")
     }),
-    // This step is last, because its pool applies to the namespace until the webhook has seen the deletion.
+    // This step is last, because its pool keeps applying to the namespace until the webhook has seen the pool's deletion.
     Step::new("pool", |run| Box::pin(cluster_scoped::pool(run)), SHOW_ALLOCATORS)
         .with_lab_command(SHOW_RANGES)
         .needs(&[(&["create", "get", "delete"], "servicepools.service-control-plane.io")])
@@ -107,11 +107,11 @@ pub(super) struct Step {
     pub(super) run: Run,
     /// The command that is suggested to the user after a failure. It cannot use the scratch namespace, which is gone by then.
     next_command: &'static str,
-    /// The command that is suggested instead in a lab, whose components are not pods.
+    /// The command that is suggested if the cluster is a lab (this project's embedded API server). A lab's components do not run as pods.
     next_command_in_lab: &'static str,
     /// The permissions that the step needs in addition to the permissions that every run needs.
     pub(super) permissions: &'static [Permission],
-    /// Returns the reason to skip the step, if the user has to opt in and has not.
+    /// If the step needs a flag that the user did not pass, returns a message that names the flag.
     pub(super) missing_flag: MissingFlag,
 }
 

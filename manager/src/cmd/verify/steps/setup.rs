@@ -1,4 +1,6 @@
 //! The steps that check the API server's ranges, and compare the components' settings with them.
+//!
+//! A value is a cluster IP or a node port. The ledger is the component that audits their allocation.
 
 use service_allocators::pools::Kind;
 use service_allocators::port::DEFAULT_RANGE;
@@ -22,7 +24,7 @@ pub(super) async fn ranges(run: &Context<'_>) -> Outcome {
         if let Some(pool) = survey.bands.unusable_pool(kind) {
             return Err(unusable_pool(survey, pool, kind));
         }
-        // Only a Service that gets its values shows that the allocation controller is running.
+        // The only way to see that the allocation controller is running is to let it allocate for a Service.
         let tests_controller = survey.allocates_asynchronously && survey.bands.shortage(kind).is_none();
         if tests_controller || survey.bands.is_full(kind) {
             ensure_allocatable(run, survey, kind).await?;
@@ -79,7 +81,7 @@ fn allocator(run: &Context<'_>, survey: &Survey, kind: Kind, webhook_responds: b
     } else if webhook_responds && bands.selected_pool(kind).is_some() {
         "the webhook"
     } else if webhook_responds && !(bands.pools.is_empty() && bands.port_ranges.is_empty()) {
-        "kube-apiserver, or by the webhook where a pool or range restricts them"
+        "kube-apiserver, or by the webhook if a ServicePool or NodePortRange applies"
     } else {
         "kube-apiserver"
     }
@@ -129,7 +131,7 @@ pub(super) async fn node_port_range(run: &Context<'_>) -> Outcome {
     ))
 }
 
-/// Checks that the default ServiceCIDR has the API server's IP families, because the components take the cluster's families from it.
+/// Checks that the default ServiceCIDR has the same IP families as the API server. The components read the families from that ServiceCIDR.
 pub(super) async fn ip_families(run: &Context<'_>) -> Outcome {
     require_allocation_component(run)?;
     let survey = run.survey().await?;
@@ -137,9 +139,9 @@ pub(super) async fn ip_families(run: &Context<'_>) -> Outcome {
     let default = survey.service_cidrs.iter().filter(|cidr| name_of(cidr) == "kubernetes");
     let cidrs: Vec<_> = default.flat_map(prefixes).collect();
     let families = comma_separated(survey.families.iter().map(|kind| kind.noun()));
-    let agree = cidrs.iter().map(|cidr| Kind::of(cidr.family())).eq(survey.families.iter().copied());
+    let families_match = cidrs.iter().map(|cidr| Kind::of(cidr.family())).eq(survey.families.iter().copied());
     ensure(
-        agree,
+        families_match,
         format!("ServiceCIDR kubernetes to have the API server's families: {families}"),
         comma_separated(cidrs),
     )?;

@@ -15,11 +15,11 @@ use crate::cmd::verify::outcome::{Outcome, Stop, comma_separated, ensure};
 use crate::cmd::verify::services::{STEP_LABEL, headless_spec};
 
 const PORT: u16 = 8080;
-/// The number of Services that are created to detect a second controller. If two controllers run, either may write first for a single
-/// Service, but the same controller is unlikely to be first for this many.
+/// This many Services are created to detect whether two controllers write the same kind of object. For each Service, either controller may
+/// write first, but it is unlikely that the same controller wins every time.
 const WRITER_SAMPLES: usize = 32;
-/// The number of Services that are created so that at least one is likely to reach the EndpointSlice controller before the allocation
-/// controller has given it a cluster IP. That happens to about half of all new Services, or more.
+/// The number of Services that the step `slice-labels` creates if a controller allocates cluster IPs. The step tests what the EndpointSlice
+/// controller does with a Service that has no cluster IP yet. The controller sees roughly half of all new Services in that state, or more.
 const PENDING_SAMPLES: usize = 12;
 /// Proxies do not watch slices that have one of these labels.
 const IGNORED_LABELS: [&str; 2] = [HEADLESS, "service.kubernetes.io/service-proxy-name"];
@@ -60,7 +60,7 @@ async fn find_writers(
             Ok(objects)
         };
         written.extend(run.controllers.wait_for(controller, check).await?);
-        // If kube-controller-manager still ran this controller, every step would pass even if the installed replacement did not work.
+        // kube-controller-manager must no longer run this controller. Otherwise every step would pass, even with a broken replacement.
         ensure(
             !(is_replaced && managers(&written).contains("kube-controller-manager")),
             format!("only the installed {CONTROLLERS} to run {name}"),
@@ -82,7 +82,7 @@ pub(super) async fn slice_labels(run: &Context<'_>) -> Outcome {
     for index in 0..samples {
         let spec = json!({"ipFamilyPolicy": "PreferDualStack", "selector": {STEP_LABEL: step}});
         let service = run.services.create(&format!("{step}-{index}"), spec).await?;
-        let describe = |slice: &Json, endpoint: &Json| match label_that_hides(slice, &service) {
+        let describe = |slice: &Json, endpoint: &Json| match label_that_proxies_ignore(slice, &service) {
             Some(label) => format!("in a slice that proxies ignore, because it has the label {label}"),
             None => format!("ready={}", endpoint["conditions"]["ready"]),
         };
@@ -92,9 +92,9 @@ pub(super) async fn slice_labels(run: &Context<'_>) -> Outcome {
     Ok("a new Service with a cluster IP has its ready pod in a slice that proxies watch".to_owned())
 }
 
-/// Returns a label that makes proxies ignore the slice. A label that the Service has too is intended and is not returned, because a slice
-/// inherits the labels of its Service.
-fn label_that_hides(slice: &Json, service: &Json) -> Option<&'static str> {
+/// Returns a label that makes proxies ignore the slice. A slice is meant to inherit the labels of its Service, so a label that the
+/// Service also has is not returned.
+fn label_that_proxies_ignore(slice: &Json, service: &Json) -> Option<&'static str> {
     let has = |object: &Json, label: &str| !object["metadata"]["labels"][label].is_null();
     IGNORED_LABELS.into_iter().find(|label| has(slice, label) && !has(service, label))
 }
@@ -120,7 +120,10 @@ pub(super) async fn conditions(run: &Context<'_>) -> Outcome {
     run.api.delete(&format!("{path}?gracePeriodSeconds=0")).await?;
     let slices = terminating?;
     expect_endpoints(run, &service, Vec::new(), describe).await?;
-    Ok(format!("{} followed a ready, unready, terminating and deleted pod", writers(&slices)))
+    Ok(format!(
+        "{} updated the slice as a pod became ready, unready, terminating and deleted",
+        writers(&slices)
+    ))
 }
 
 pub(super) async fn named_ports(run: &Context<'_>) -> Outcome {
@@ -215,8 +218,8 @@ async fn wait_for_a_slice(run: &Context<'_>, service: &Json) -> Outcome<()> {
     run.controllers.wait_for(controller, check).await
 }
 
-/// Waits until the Service has exactly these endpoints, and returns its slices. An endpoint is written as its address, followed
-/// by what `describe` returns for its slice and itself.
+/// Waits until the Service has exactly these endpoints, and returns its slices. Each string in `expected` is an endpoint's address,
+/// followed by the result of `describe(slice, endpoint)`.
 async fn expect_endpoints(
     run: &Context<'_>,
     service: &Json,

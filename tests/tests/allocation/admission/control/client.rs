@@ -1,4 +1,8 @@
-//! Sends the requests of a seed, and records what each of them did.
+//! Sends the requests that a random seed generates, and records what each request did.
+//!
+//! The requests run twice: on a kube-apiserver with our webhook and ledger, and then on a *bare* server without them. A *value* is a
+//! cluster IP or a node port. An *attempt* is one pass of a request through admission. The *witness* is a test webhook that records the
+//! attempts. The *ledger* is our set of controllers that audit allocations.
 
 use std::fmt;
 use std::ops::Range;
@@ -12,24 +16,27 @@ use service_tests::servers::lab::service;
 
 use super::script::{Script, Sequence, Step, Variation, Verb};
 use super::witness::{Attempt, Observation, Values, Witness, revision_of, values_in};
-use crate::admission::{send, services};
+use crate::admission::{send, services_path};
 
 /// One request and its outcome.
 pub(super) struct Record<'a> {
     pub(super) script: &'a Script,
     pub(super) sequence: &'a Sequence,
+    /// The index of the request in `sequence`.
     pub(super) number: usize,
     pub(super) step: Step,
     /// The start and the end of the request, measured from the start of the run.
     pub(super) time: Range<Duration>,
     pub(super) code: u16,
-    /// Whether a webhook warned. kube-apiserver's own warnings start with a field path.
+    /// Whether a webhook added a warning. kube-apiserver's own warnings, which start with a field path, do not count.
     pub(super) has_warning: bool,
     /// The message of the rejection, if any, followed by the warnings.
     message: String,
     /// The resource version of the request's write, if it wrote anything.
     pub(super) revision: Option<u64>,
+    /// The Service's values before the request.
     pub(super) before: Values,
+    /// The Service's values after the request.
     pub(super) after: Values,
     pub(super) observation: Observation,
 }
@@ -57,8 +64,8 @@ impl Record<'_> {
 
     /// Returns the *lost attempts*: attempts whose allocations kube-apiserver committed, but whose Service it then failed to store.
     ///
-    /// kube-apiserver does not undo those allocations. A `Variation` can cause a lost attempt. So can kube-apiserver's own cache, if an
-    /// update starts from an outdated Service.
+    /// kube-apiserver does not undo those allocations. An attempt is lost because of the request's `Variation`, or because an update
+    /// starts from an outdated Service in kube-apiserver's cache.
     pub(super) fn lost_attempts(&self) -> &[Attempt] {
         let attempts = &self.observation.attempts;
         match self.step.variation {
@@ -89,7 +96,7 @@ impl fmt::Display for Record<'_> {
 pub(super) struct Clients<'a, 'b> {
     pub(super) witness: Witness,
     pub(super) started: Instant,
-    /// In the run on the bare server, the records of the earlier run with our components. Empty in that earlier run.
+    /// The records of the first run, which has our components. Empty during that run.
     ///
     /// A request that was rejected with our components is sent to the bare server as a dry run. The dry run shows whether the bare server
     /// accepts the request, and it keeps the Services of both runs alike.
@@ -127,8 +134,8 @@ impl<'a> Clients<'a, '_> {
         let mut step = sequence.steps.get(number).copied().unwrap_or(Step::DELETE);
         let counterpart =
             self.earlier_records.iter().find(|other| other.is_for(sequence) && other.number == number);
-        let rejected = counterpart.filter(|other| other.failed_unexpectedly());
-        if rejected.is_some() {
+        let earlier_rejection = counterpart.filter(|other| other.failed_unexpectedly());
+        if earlier_rejection.is_some() {
             step.variation = Variation::DryRun;
         }
         if step.verb == Verb::Apply {
@@ -139,7 +146,7 @@ impl<'a> Clients<'a, '_> {
         if sequence.is_member {
             body["metadata"]["labels"] = json!({"pool": script.namespace});
         }
-        let path = format!("{}/{}", services(&script.namespace), sequence.name);
+        let path = format!("{}/{}", services_path(&script.namespace), sequence.name);
 
         tokio::time::sleep(step.pause).await;
         self.witness.begin(&path, step.variation);
@@ -147,8 +154,8 @@ impl<'a> Clients<'a, '_> {
         let reply = send_step(client, &step, &path, &body).await;
         let time = start..self.started.elapsed();
         let mut observation = self.witness.end(&path);
-        if rejected.is_some_and(|other| other.observation.deleted_at.is_some()) {
-            // A dry run does not trigger the other client's delete, so that delete is sent here.
+        if earlier_rejection.is_some_and(|other| other.observation.deleted_at.is_some()) {
+            // In the earlier run, the witness deleted the Service during this request. The witness ignores dry runs, so delete it here.
             observation.deleted_at = revision_of(&send(client, "DELETE", &path, &json!({})).await.json());
         }
 

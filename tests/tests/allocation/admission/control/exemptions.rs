@@ -1,7 +1,12 @@
-//! Counts the *exemptions*: differences from a bare kube-apiserver that the module `oracle` accepts. Their number is limited, so that a
-//! regression cannot hide among them.
+//! Counts the *exemptions*: accepted differences between a kube-apiserver with our webhook and a *bare* kube-apiserver without it. The
+//! number of exemptions is limited, so that a regression cannot hide among them.
+//!
+//! A *value* is a cluster IP or a node port. A value has *leaked* if it is allocated but no Service has it.
 
-/// Why a request may fail although the bare server accepts it, or get a value on the wrong side of a pool's boundary.
+/// A reason to accept one of two outcomes:
+///
+/// - A request fails although the bare server accepts it.
+/// - A member of a pool gets a value outside the pool, or another Service gets a value inside the pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exemption {
     /// The pool may have been full, and it forbids fallback.
@@ -9,32 +14,32 @@ pub(super) enum Exemption {
     /// The pool may have been full, and it allows fallback.
     FallbackFromFullPool,
     /// kube-apiserver had leaked the Service's reserved value.
-    LostReservation,
-    /// A replica was killed, so kube-apiserver chose the value itself, and our validating webhook rejected that value.
+    LeakedReservation,
+    /// A webhook replica was killed, so kube-apiserver chose the value itself, and our validating webhook rejected that value.
     RejectedInOutage,
     /// A replica was killed, so kube-apiserver chose the value itself, and that value was stored.
     MisplacedInOutage,
     /// kube-apiserver took over a second to free one of the pool's last ports.
     SlowRelease,
-    /// A replica died while it rejected an update, and the leaked value was chosen again.
-    LostRejection,
-    /// A replica died before it responded, and the values that it had claimed looked leaked.
-    LostChoice,
+    /// A replica died while it rejected an update. The update's value leaked, and the webhook later chose that value again.
+    InterruptedRejection,
+    /// A replica died before it responded, so the other replicas treated the values that it had chosen as leaked.
+    InterruptedChoice,
 }
 
 /// How many requests may need each exemption in 100 seeds.
 ///
-/// The counts vary with the timing, so the first five ceilings are about twice the measured counts. The last three exemptions are faults of
-/// the webhook that rarely occur in a run.
+/// The counts vary with the timing, so the first five ceilings are about twice the measured counts. The last three ceilings are low,
+/// because their exemptions cover rare failures of the webhook.
 const CEILINGS: [(Exemption, usize); 8] = [
     (Exemption::RejectedByFullPool, 30),
     (Exemption::FallbackFromFullPool, 100),
-    (Exemption::LostReservation, 45),
+    (Exemption::LeakedReservation, 45),
     (Exemption::RejectedInOutage, 40),
     (Exemption::MisplacedInOutage, 60),
     (Exemption::SlowRelease, 2),
-    (Exemption::LostRejection, 2),
-    (Exemption::LostChoice, 2),
+    (Exemption::InterruptedRejection, 2),
+    (Exemption::InterruptedChoice, 2),
 ];
 
 /// Prints how often each exemption was used, and returns a fault for each exemption that exceeds its ceiling.

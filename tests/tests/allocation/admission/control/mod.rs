@@ -7,13 +7,20 @@
 //!                       +-------- remains -------------+--> oracle
 //! ```
 //!
+//! The diagram names the modules. `remains` reads the allocations and Events that are left at the end, and `oracle` finds the faults.
+//!
 //! `CONTROL_SEEDS` selects the random seeds, as a count or a range. A seed fixes the requests and their conflicts, but not the timing
 //! between Services.
 //!
-//! A *value* is a cluster IP or a node port. The test fails if two Services hold the same value, if a value leaks and kube-apiserver did
-//! not cause the leak, or if the ledger emits an unfounded warning. It also fails if a status code differs from the bare server's code, or
-//! if a value is on the wrong side of a pool's boundary. These last two checks have exemptions, such as a full pool or a killed replica,
-//! which the test counts and limits.
+//! A *value* is a cluster IP or a node port. The test fails in these cases:
+//!
+//! - Two Services have the same value.
+//! - A value stays allocated without a Service, and kube-apiserver did not cause this leak.
+//! - The ledger (our controllers that audit allocations) emits an unfounded warning.
+//! - A status code differs from the bare server's code.
+//! - A member of a pool gets a value outside the pool, or another Service gets a value inside the pool.
+//!
+//! The last two checks have exemptions, such as a full pool or a killed webhook replica. The test counts and limits the exemptions.
 
 mod client;
 mod exemptions;
@@ -32,7 +39,7 @@ use service_tests::servers::lab::SERVICE_CIDRS;
 use tokio::time::sleep;
 
 use self::client::{Clients, Record};
-use self::oracle::{Run, SETTLE};
+use self::oracle::{REPORT_DELAY, Run};
 use self::script::{ADDED_CIDR, SEEDS_PER_SERVER, Script};
 use self::witness::Witness;
 use super::*;
@@ -41,7 +48,7 @@ use super::*;
 const DEFAULT_SEEDS: u64 = 4;
 const CONCURRENT_SEEDS: usize = 4;
 /// How long kube-apiserver may take to notice that a connection to a replica is closed.
-const RECONNECT: Duration = Duration::from_millis(500);
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// Creates the ServiceCIDR, the namespaces and the second webhook, which both runs need.
 async fn prepare<'a, 'b>(
@@ -50,9 +57,9 @@ async fn prepare<'a, 'b>(
     earlier_records: &'b [Record<'a>],
 ) -> Clients<'a, 'b> {
     let range = json!({"metadata": {"name": "added"}, "spec": {"cidrs": [ADDED_CIDR]}});
-    succeed(&server.client, "POST", SERVICE_CIDRS, &range).await;
+    call_ok(&server.client, "POST", SERVICE_CIDRS, &range).await;
     for script in scripts {
-        namespace(&server.client, &script.namespace, "control").await;
+        create_namespace(&server.client, &script.namespace, "control").await;
     }
     Clients { witness: Witness::install(server).await, started: Instant::now(), earlier_records }
 }
@@ -61,10 +68,10 @@ async fn run_with_components<'a>(variable: &str, scripts: &'a [Script]) -> Run<'
     let mut cluster = Cluster::start(variable, 2).await;
     let clients = prepare(&cluster.server, scripts, &[]).await;
     for Script { namespace, pool, .. } in scripts {
-        define(&cluster.server.client, "ServicePool", namespace, pool.spec(namespace)).await;
+        create_object(&cluster.server.client, "ServicePool", namespace, pool.spec(namespace)).await;
     }
-    let mut ledger = cluster.ledger(&[]).await;
-    cluster.synced().await;
+    let mut ledger = cluster.start_ledger(&[]).await;
+    cluster.wait_until_synced().await;
 
     let mut run = Run::default();
     for batch in scripts.chunks(CONCURRENT_SEEDS) {
@@ -73,7 +80,7 @@ async fn run_with_components<'a>(variable: &str, scripts: &'a [Script]) -> Run<'
         run.records.extend(records.into_iter().flatten());
         run.outages.extend(outages);
         // Wait for a fixed time, because there is no signal that the ledger has finished its repairs and emitted all its Events.
-        sleep(SETTLE + Duration::from_secs(1)).await;
+        sleep(REPORT_DELAY + Duration::from_secs(1)).await;
         let is_empty = |list: &Value| list["items"] == json!([]);
         cluster
             .server
@@ -98,7 +105,7 @@ async fn kill_replicas(cluster: &Cluster, scripts: &[Script], started: Instant) 
         sleep(delay).await;
         let start = started.elapsed();
         cluster.remove_replica().kill().await.unwrap();
-        outages.push(start..started.elapsed() + RECONNECT);
+        outages.push(start..started.elapsed() + RECONNECT_DELAY);
         cluster.add_replica().await;
     }
     outages
@@ -120,7 +127,7 @@ async fn run_bare<'a>(variable: &str, scripts: &'a [Script], earlier_records: &[
     run
 }
 
-/// Prints the requests of each seed that a fault names.
+/// Prints the requests of each seed that is mentioned in `faults`.
 fn print_traces(run: &Run<'_>, scripts: &[Script], faults: &[String]) {
     for Script { namespace, pool, .. } in scripts {
         if !faults.iter().any(|fault| fault.contains(&format!("{namespace}/"))) {
@@ -149,7 +156,7 @@ async fn our_components_differ_from_a_bare_server_only_by_counted_exemptions(#[c
     for scripts in scripts.chunks(SEEDS_PER_SERVER.into()) {
         let ours = Box::pin(run_with_components(variable, scripts)).await;
         let bare = Box::pin(run_bare(variable, scripts, &ours.records)).await;
-        faults.extend(ours.faults_beyond(&bare));
+        faults.extend(ours.faults_not_explained_by(&bare));
         used_exemptions.extend(ours.exemptions(&bare));
         // The run on the bare server also tests the oracle, which must explain every value that kube-apiserver leaks without our
         // components.

@@ -1,5 +1,11 @@
-//! Decides whether a run had faults. It relies on the recorded requests, the second webhook's observations and kube-apiserver's Events, and
+//! Decides whether a run had faults. It relies on the recorded requests, a test webhook's observations and kube-apiserver's Events, and
 //! never on the reasons that our own components give.
+//!
+//! - The *bare* server is a kube-apiserver without our components that gets the same requests.
+//! - A *value* is a cluster IP or a node port. A value has *leaked* if it is allocated but no Service has it.
+//! - A *member* is a Service that the pool selects. The *ledger* is our set of controllers that audit allocations.
+//! - Our webhook *claims* the values that it chooses for a request, so that other requests avoid them.
+//! - A *lost attempt* is a pass through admission after which kube-apiserver kept the allocations but did not store the Service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,11 +21,11 @@ use super::witness::Values;
 
 /// According to the manual, a failed request may keep its values claimed for this long.
 const CLAIM_LIFETIME: Duration = Duration::from_secs(5);
-/// According to the manual, a released value stays unused for this long. Cool-downs are counted in whole seconds, so a cool-down can add
-/// the same time again.
+/// According to the manual, a released value stays unused for this long. A pool's cool-down is counted in whole seconds, so rounding can
+/// add one more second.
 const RELEASE_DELAY: Duration = Duration::from_secs(1);
 /// The ledger reports an inconsistency that has lasted this long.
-pub(super) const SETTLE: Duration = Duration::from_secs(2);
+pub(super) const REPORT_DELAY: Duration = Duration::from_secs(2);
 const KINDS: [Kind; 3] = [Kind::V4, Kind::V6, Kind::Port];
 
 /// Everything that was observed on one server.
@@ -38,19 +44,19 @@ fn overlap(a: &Range<Duration>, b: &Range<Duration>) -> bool {
 }
 
 impl<'a> Run<'a> {
-    /// Returns the faults of this run, except those that `bare`, the run on the bare server, explains.
-    pub(super) fn faults_beyond(&self, bare: &Self) -> Vec<String> {
+    /// Returns the faults of this run. A failed request is not a fault if it has the same status code in `bare`, the bare server's run.
+    pub(super) fn faults_not_explained_by(&self, bare: &Self) -> Vec<String> {
         [
             self.duplicates(),
             self.unexplained_leaks(),
-            self.false_events(),
+            self.unjustified_events(),
             self.differences(bare),
             self.misplacements(),
         ]
         .concat()
     }
 
-    /// Returns an exemption for each request that would count as a fault if it were not exempt.
+    /// Returns the exemptions (accepted differences from the bare server) that the requests of this run needed.
     pub(super) fn exemptions(&self, bare: &Self) -> Vec<Exemption> {
         let outcomes =
             self.records_with_different_codes(bare).filter_map(|(ours, _)| self.exemption_for_outcome(ours));
@@ -81,8 +87,8 @@ impl<'a> Run<'a> {
         faults
     }
 
-    /// Returns the leaks that kube-apiserver did not cause. kube-apiserver itself leaks the values of a lost attempt, and the values that
-    /// its repair loop allocates again because its cache is outdated.
+    /// Returns the leaks that kube-apiserver did not cause. kube-apiserver causes a leak in two cases: an attempt is lost, or its repair
+    /// loop reads an outdated cache and allocates a released value again.
     pub(super) fn unexplained_leaks(&self) -> Vec<String> {
         let by_server = self.leaked_by_server(Duration::MAX);
         let unexplained = self.leaks.iter().filter(|leak| leak.is_ours || !by_server.contains(&leak.value));
@@ -95,7 +101,7 @@ impl<'a> Run<'a> {
         lost.copied().chain(self.repaired_by_server(&["ClusterIPNotAllocated", "PortNotAllocated"])).collect()
     }
 
-    /// Returns the values that kube-apiserver's Events with these reasons refer to.
+    /// Returns the values that kube-apiserver has repaired, according to its Events with one of the given `reasons`.
     ///
     /// kube-apiserver merges the Events about one revision of a Service. So an Event that names one address stands for all addresses of
     /// that revision, and an Event that names one port stands for all of its ports.
@@ -122,7 +128,7 @@ impl<'a> Run<'a> {
         last.map(|record| format!("\n    last held until {record}")).unwrap_or_default()
     }
 
-    fn false_events(&self) -> Vec<String> {
+    fn unjustified_events(&self) -> Vec<String> {
         let unjustified =
             self.warnings.iter().filter(|warning| warning.is_ours && !self.is_justified(warning));
         unjustified
@@ -150,7 +156,7 @@ impl<'a> Run<'a> {
         let mut values = self.repaired_by_server(&["IPAddressWrongReference"]);
         for record in &self.records {
             values.extend(record.lost_attempts().iter().flat_map(|attempt| &attempt.released));
-            if record.time.start + SETTLE <= record.time.end {
+            if record.time.start + REPORT_DELAY <= record.time.end {
                 values.extend(&record.before - &record.after);
             }
         }
@@ -185,25 +191,27 @@ impl<'a> Run<'a> {
         let is_full = must_use_pool && KINDS.into_iter().any(|kind| self.demand_exceeds_pool(record, kind));
         // The webhook cannot know whether a value has leaked, so it may choose such a value, add a warning, and leave the rejection to
         // kube-apiserver.
-        let gives_reason = record.code == 403 || (!record.succeeded() && record.has_warning);
+        let webhook_explained_failure = record.code == 403 || (!record.succeeded() && record.has_warning);
         // If the call to our mutating webhook fails, kube-apiserver chooses the values itself, and our validating webhook may have to
         // reject them.
-        let was_allocated =
+        let reached_allocation =
             !record.observation.attempts.is_empty() || record.step.variation == Variation::DryRun;
-        if gives_reason && self.lost_its_reservation(record) {
-            Some(Exemption::LostReservation)
-        } else if gives_reason && is_full {
+        if webhook_explained_failure && self.reservation_was_leaked(record) {
+            Some(Exemption::LeakedReservation)
+        } else if webhook_explained_failure && is_full {
             Some(Exemption::RejectedByFullPool)
-        } else if record.code == 403 && was_allocated && self.overlaps_outage(record) {
+        } else if record.code == 403 && reached_allocation && self.overlaps_outage(record) {
             Some(Exemption::RejectedInOutage)
         } else if self.failed_on_slow_release(record) {
             Some(Exemption::SlowRelease)
         } else {
-            self.failed_on_lost_rejection(record).then_some(Exemption::LostRejection)
+            self.failed_on_interrupted_rejection(record).then_some(Exemption::InterruptedRejection)
         }
     }
 
-    /// A documented limit: no watch shows when a port is freed, so an overloaded server can reject one of a pool's last ports.
+    /// Whether the request failed because kube-apiserver was slow to free a port.
+    ///
+    /// This is a documented limit. No watch shows when a port is freed, so an overloaded server can reject one of a pool's last ports.
     fn failed_on_slow_release(&self, request: &Record<'_>) -> bool {
         let is_pool_port = |value: &Value| value.kind() == Kind::Port && request.script.pool.contains(*value);
         let is_slow_release = |other: &Record<'_>| {
@@ -216,9 +224,11 @@ impl<'a> Run<'a> {
             && self.records.iter().any(is_slow_release)
     }
 
-    /// A documented limit: if a replica dies while it rejects an update, the values leak although the webhook's Lease records them as free.
-    /// The webhook may choose such a value again only if it is in a pool.
-    fn failed_on_lost_rejection(&self, request: &Record<'_>) -> bool {
+    /// Whether the request failed on a value that leaked when a replica was killed.
+    ///
+    /// This is a documented limit. If a replica dies while it rejects an update, the values leak although the webhook's Lease records them
+    /// as free. The webhook may choose such a value again only if the value is in a pool.
+    fn failed_on_interrupted_rejection(&self, request: &Record<'_>) -> bool {
         let pool = &request.script.pool;
         let interrupted = self
             .records
@@ -230,17 +240,20 @@ impl<'a> Run<'a> {
 
     /// Whether kube-apiserver had leaked a value that is reserved for the request's Service. Such a Service is rejected instead of getting
     /// another value.
-    fn lost_its_reservation(&self, record: &Record<'_>) -> bool {
+    fn reservation_was_leaked(&self, record: &Record<'_>) -> bool {
         let leaked = self.leaked_by_server(record.time.end);
-        let is_lost = |value: &Value| leaked.contains(value) && record.step.needs(value.kind()) > 0;
-        record.sequence.name == Pool::OWNER && record.script.pool.reserved.iter().any(is_lost)
+        let is_leaked_and_needed =
+            |value: &Value| leaked.contains(value) && record.step.needs(value.kind()) > 0;
+        record.sequence.name == Pool::RESERVATION_OWNER
+            && record.script.pool.reserved.iter().any(is_leaked_and_needed)
     }
 
     fn overlaps_outage(&self, record: &Record<'_>) -> bool {
         self.outages.iter().any(|outage| overlap(outage, &record.time))
     }
 
-    /// The values on the wrong side of a pool's boundary. Without this check, a webhook that does nothing would pass.
+    /// Returns a fault for each request that has [`misplaced`] values and no exemption. Without this check, a webhook that does nothing
+    /// would pass.
     fn misplacements(&self) -> Vec<String> {
         let faults = self
             .records_with_misplaced_values()
@@ -256,7 +269,7 @@ impl<'a> Run<'a> {
         let may_fall_back = record.sequence.is_member && record.script.pool.allows_fallback;
         let kinds = || misplaced(record).into_iter().map(Value::kind);
         let looks_full = |kind: Kind| {
-            let demand = self.demand(record, kind) + self.lost_choices(record, kind);
+            let demand = self.demand(record, kind) + self.interrupted_choices(record, kind);
             record.step.needs(kind) > 0 && demand > record.script.pool.size(kind)
         };
         if may_fall_back && kinds().all(|kind| self.demand_exceeds_pool(record, kind)) {
@@ -264,15 +277,16 @@ impl<'a> Run<'a> {
         } else if self.overlaps_outage(record) {
             Some(Exemption::MisplacedInOutage)
         } else {
-            (may_fall_back && kinds().all(looks_full)).then_some(Exemption::LostChoice)
+            (may_fall_back && kinds().all(looks_full)).then_some(Exemption::InterruptedChoice)
         }
     }
 
-    /// Counts the values outside the pool that its members got in earlier updates while a replica was down.
+    /// Estimates how many of the pool's values the webhook wrongly treats as leaked.
     ///
     /// This is a documented limit. If a replica dies after it has claimed values for an update but before it responds, the claimed values
-    /// look leaked, and kube-apiserver chooses other values. So each of those other values stands for one value that looks leaked.
-    fn lost_choices(&self, request: &Record<'_>, kind: Kind) -> usize {
+    /// look leaked, and kube-apiserver chooses replacements. So this function counts the replacements: the values outside the pool that
+    /// members got in earlier updates during an outage.
+    fn interrupted_choices(&self, request: &Record<'_>, kind: Kind) -> usize {
         let interrupted = self.records.iter().filter(|other| {
             other.script.namespace == request.script.namespace
                 && other.sequence.is_member

@@ -10,12 +10,13 @@ use service_tests::servers::lab::IP_ADDRESSES;
 use service_tests::servers::tls;
 
 use super::witness::Values;
-use crate::admission::{PORTS, succeed};
+use crate::admission::{PORTS, call_ok};
 
-/// A value that is allocated without a Service.
+/// A cluster IP or node port that is allocated without a Service.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Leak {
     pub(super) value: Value,
+    /// Whether our ledger (the controllers that audit allocations) made the allocation. Otherwise kube-apiserver made it.
     pub(super) is_ours: bool,
 }
 
@@ -30,7 +31,7 @@ pub(super) struct Warning {
 }
 
 impl Warning {
-    /// The values that the message names. An Event has no structured field for values.
+    /// The IP addresses and ports that the message names. An Event has no structured field for them.
     pub(super) fn values(&self) -> Values {
         self.message.split([' ', ',', ';']).filter_map(Value::parse).collect()
     }
@@ -43,7 +44,7 @@ fn is_ours(object: &Json) -> bool {
 }
 
 async fn list(server: &ApiServer, path: &str) -> Vec<Json> {
-    serde_json::from_value(succeed(&server.client, "GET", path, &Json::Null).await["items"].take()).unwrap()
+    serde_json::from_value(call_ok(&server.client, "GET", path, &Json::Null).await["items"].take()).unwrap()
 }
 
 pub(super) async fn warnings(server: &ApiServer) -> Vec<Warning> {
@@ -87,7 +88,7 @@ async fn allocated_ports(server: &mut ApiServer) -> Vec<u16> {
     let url = format!("http://{}", server.real_server().unwrap().etcd_address().unwrap());
     let etcd = Client::new(Target::new(&url, tls::trusting_any_server().unwrap(), None).unwrap());
     let key = json!({"key": STANDARD.encode("/registry/ranges/servicenodeports")});
-    let response = succeed(&etcd, "POST", "/v3/kv/range", &key).await;
+    let response = call_ok(&etcd, "POST", "/v3/kv/range", &key).await;
     let stored = STANDARD.decode(response["kvs"][0]["value"].as_str().unwrap()).unwrap();
     let envelope: Envelope = prost::Message::decode(stored.strip_prefix(b"k8s\0").unwrap()).unwrap();
     let bytes = envelope.object.unwrap().bitmap.into_iter().rev();

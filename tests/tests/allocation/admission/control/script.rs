@@ -1,4 +1,7 @@
-//! Generates the script of a seed: a pool, and the requests of one client for each Service.
+//! Generates a test script from a random seed. A script has one ServicePool and a sequence of requests for each Service.
+//!
+//! A *value* is a cluster IP or a node port. A *member* is a Service that the pool selects. The *second webhook* is the test's own
+//! validating webhook in the module `witness`.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -14,7 +17,7 @@ use crate::admission::span;
 /// A second ServiceCIDR. Kubernetes 1.33 records the addresses of the default ServiceCIDR in a bitmap as well as in IPAddresses, so an
 /// added ServiceCIDR behaves differently.
 pub(super) const ADDED_CIDR: &str = "10.97.0.0/16";
-/// This many consecutive seeds have disjoint pools.
+/// How many consecutive seeds can share a server, because their pools do not overlap.
 pub(super) const SEEDS_PER_SERVER: u16 = 56;
 const MAX_PORTS: u16 = 24;
 const STEPS: usize = 6;
@@ -39,10 +42,10 @@ pub(super) enum Variation {
     Denied,
     /// The second webhook delays the request.
     Slow,
-    /// Another client annotates the Service before the first attempt is stored.
-    MeetsPatch,
-    /// Another client deletes the Service before the first attempt is stored.
-    MeetsDelete,
+    /// Another client annotates the Service while the request is in admission for the first time.
+    ConcurrentPatch,
+    /// Another client deletes the Service while the request is in admission for the first time.
+    ConcurrentDelete,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,20 +107,20 @@ impl Step {
     }
 }
 
-/// An exclusive ServicePool. Other pools are not tested, because the manual says that their values can collide with the values that
-/// kube-apiserver chooses itself.
+/// An exclusive ServicePool: only members may use its values. Other pools are not tested, because the manual says that their values can
+/// collide with the values that kube-apiserver chooses itself.
 #[derive(Debug)]
 pub(super) struct Pool {
     networks: [IpNet; 2],
     ports: Range<u16>,
     pub(super) allows_fallback: bool,
     pub(super) cool_down: Duration,
-    /// The values that are reserved for the Service [`Self::OWNER`].
+    /// The values that are reserved for the Service [`Self::RESERVATION_OWNER`].
     pub(super) reserved: Vec<Value>,
 }
 
 impl Pool {
-    pub(super) const OWNER: &str = "member-0";
+    pub(super) const RESERVATION_OWNER: &str = "member-0";
 
     pub(super) fn contains(&self, value: Value) -> bool {
         match value {
@@ -136,9 +139,11 @@ impl Pool {
     pub(super) fn spec(&self, namespace: &str) -> Json {
         let reservation = |value: &Value| match value {
             Value::Address(address) => {
-                json!({"address": address, "namespace": namespace, "name": Self::OWNER})
+                json!({"address": address, "namespace": namespace, "name": Self::RESERVATION_OWNER})
             }
-            Value::Port(port) => json!({"nodePort": port, "namespace": namespace, "name": Self::OWNER}),
+            Value::Port(port) => {
+                json!({"nodePort": port, "namespace": namespace, "name": Self::RESERVATION_OWNER})
+            }
         };
         json!({
             "serviceSelector": {"matchLabels": {"pool": namespace}},
@@ -163,7 +168,9 @@ pub(super) struct Sequence {
 /// The mix of operations that a seed concentrates on. An even mixture of all operations would rarely put any one mechanism under pressure.
 struct Scenario {
     members: usize,
+    /// The number of host bits in each network of the pool.
     address_bits: u8,
+    /// The number of node ports in the pool.
     ports: u16,
     fewest_service_ports: usize,
     /// If set, every Service is created with this type, so that it gets its values from a later update and not from the create.
@@ -188,8 +195,8 @@ const MIXED: Scenario = Scenario {
         Variation::Invalid,
         Variation::Denied,
         Variation::Slow,
-        Variation::MeetsPatch,
-        Variation::MeetsDelete,
+        Variation::ConcurrentPatch,
+        Variation::ConcurrentDelete,
     ],
     has_retrying_client: false,
     kills_replica: false,
@@ -201,7 +208,7 @@ const SCENARIOS: [Scenario; 4] = [
         members: 3,
         ports: 16,
         types: &[Type::ClusterIP, Type::NodePort, Type::ExternalName],
-        variations: &[Variation::Plain, Variation::MeetsPatch, Variation::MeetsPatch],
+        variations: &[Variation::Plain, Variation::ConcurrentPatch, Variation::ConcurrentPatch],
         ..MIXED
     },
     // A client that retries an invalid update, in a pool that has just enough ports for all its members.
@@ -273,7 +280,7 @@ impl Scenario {
             steps.push(step);
             // Whether a Service outlives the other client's delete depends on the verb, so the script deletes the Service again to reach a
             // known state.
-            if step.variation == Variation::MeetsDelete || rng.random_bool(0.1) {
+            if step.variation == Variation::ConcurrentDelete || rng.random_bool(0.1) {
                 steps.push(Step::DELETE);
                 stored_type = None;
             } else if !matches!(step.variation, Variation::DryRun | Variation::Invalid | Variation::Denied) {

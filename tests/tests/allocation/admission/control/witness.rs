@@ -1,4 +1,5 @@
-//! A second webhook, next to ours, that records the values of every attempt. It can also delay the attempt, reject it or cause a conflict.
+//! The *witness*: a test webhook that runs in addition to ours. It records the *values* (cluster IPs and node ports) of every *attempt*
+//! (one pass of a request through admission). It can also delay the attempt, reject it or cause a conflict.
 //!
 //! It is a validating webhook, so it runs after kube-apiserver has allocated the values and before the Service is stored.
 
@@ -13,7 +14,7 @@ use service_tests::servers::api_server::ApiServer;
 use service_tests::servers::http::{Client, Target};
 
 use super::script::Variation;
-use crate::admission::{services, test_webhook};
+use crate::admission::{services_path, test_webhook};
 
 const DELAY: Duration = Duration::from_millis(600);
 /// The field manager of the conflicting patch.
@@ -42,7 +43,7 @@ pub(super) struct Attempt {
 pub(super) struct Observation {
     variation: Variation,
     pub(super) attempts: Vec<Attempt>,
-    /// The revision at which the other client deleted the Service.
+    /// The revision at which the witness deleted the Service, for `Variation::ConcurrentDelete`.
     pub(super) deleted_at: Option<u64>,
 }
 
@@ -90,19 +91,19 @@ impl Witness {
 
     async fn review(self, request: Json) -> Json {
         let [namespace, name] = ["namespace", "name"].map(|field| request[field].as_str().unwrap());
-        let path = format!("{}/{name}", services(namespace));
+        let path = format!("{}/{name}", services_path(namespace));
         let other_client = Client::new(self.target.clone());
         match self.record(&path, &request) {
             Some((Variation::Denied, _)) => return json!({"allowed": false}),
             Some((Variation::Slow, _)) => tokio::time::sleep(DELAY).await,
-            Some((Variation::MeetsPatch, true)) => {
+            Some((Variation::ConcurrentPatch, true)) => {
                 let patch = json!({"metadata": {"annotations": {OTHER_MANAGER: request["uid"]}}});
                 other_client
                     .call("PATCH", &format!("{path}?fieldManager={OTHER_MANAGER}"), &patch)
                     .await
                     .unwrap();
             }
-            Some((Variation::MeetsDelete, true)) => {
+            Some((Variation::ConcurrentDelete, true)) => {
                 let (_, deleted) = other_client.call("DELETE", &path, &Json::Null).await.unwrap();
                 if let Some(observation) = self.requests.lock().get_mut(&path) {
                     observation.deleted_at = revision_of(&deleted);

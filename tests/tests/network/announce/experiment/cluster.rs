@@ -1,7 +1,9 @@
-//! The cluster to which a script's events are applied: three nodes with proxies, announcers and pods.
+//! The cluster on which a script (a sequence of events such as rollouts and crashes) runs. It has three nodes with proxies, announcers and
+//! pods. An announcer answers ARP and NDP requests for the load balancer addresses that its node holds. There are two Services, named after
+//! their external traffic policies: `Local` and `Cluster`.
 //!
 //! The pods of the `Local` Service are in a network namespace behind each node. The pod of the `Cluster` Service is on a fourth host. That
-//! host never fails, because a connection to a pod that has vanished hangs with any load balancer.
+//! host never fails, because no load balancer can keep a connection from hanging after its pod has vanished.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,7 +23,7 @@ use crate::node::{BINARY, sh, until, until_logged};
 pub(super) const PORT: u16 = 81;
 pub(super) const SERVICES: [(Policy, [&str; 2]); 2] =
     [(Policy::Local, [V4, V6]), (Policy::Cluster, ["192.0.2.101", "fd00:1::101"])];
-const BACKEND: Node = 4;
+const CLUSTER_POD_HOST: Node = 4;
 
 pub(super) struct Cluster {
     pub(super) state: State,
@@ -33,7 +35,7 @@ pub(super) struct Cluster {
     monitor: Process,
     _monitor_log: NamedTempFile,
     macs: [(Node, String); 3],
-    logs_of_exited: Vec<String>,
+    exited_announcer_logs: Vec<String>,
 }
 
 impl Cluster {
@@ -44,8 +46,8 @@ impl Cluster {
         site.has_net_admin = has_forwarding;
         add_pod_networks();
         sh("printf 'link set %s group 1\\n' router client n1 n2 n3 n4 | ip -batch -");
-        // An announcement only updates an existing neighbour entry, so create the entries first. Otherwise the client would not notice
-        // which nodes held an address before its first connection.
+        // A gratuitous ARP or NDP packet only updates an existing neighbour entry, so create the entries first. Otherwise the client's
+        // neighbour table would not show which nodes held an address before the client's first connection.
         for address in SERVICES.iter().flat_map(|(_, addresses)| addresses) {
             sh(&format!("ip -n client neigh add {address} dev eth0 lladdr 02:00:00:00:00:00 nud stale"));
         }
@@ -54,8 +56,8 @@ impl Cluster {
         monitor.args(["-n", "client", "monitor", "neigh"]);
         let mac =
             |node| sh(&format!("ip netns exec n{node} cat /sys/class/net/eth0/address")).trim().to_owned();
-        let backend =
-            node_addresses(BACKEND).map(|address| (address, Listener::start(&name(BACKEND), address)));
+        let backend = node_addresses(CLUSTER_POD_HOST)
+            .map(|address| (address, Listener::start(&node_name(CLUSTER_POD_HOST), address)));
         let mut cluster = Self {
             state: State::new(&script.pods),
             site,
@@ -65,7 +67,7 @@ impl Cluster {
             monitor: Process::start(monitor, monitor_log.path()).unwrap(),
             _monitor_log: monitor_log,
             macs: NODES.map(|node| (node, mac(node))),
-            logs_of_exited: Vec::new(),
+            exited_announcer_logs: Vec::new(),
         };
         cluster.create_services().await;
         for node in &NODES[1..] {
@@ -84,7 +86,7 @@ impl Cluster {
 
     async fn create_services(&mut self) {
         self.site.create_pool(json!({"addresses": ["192.0.2.100/31", "fd00:1::100/127"]})).await;
-        self.site.set_endpoints("cluster", &[(&name(BACKEND), "ready")]).await;
+        self.site.set_endpoints("cluster", &[(&node_name(CLUSTER_POD_HOST), "ready")]).await;
         self.site.set_endpoints("local", &[]).await;
         self.sync_pods().await;
         for (policy, addresses) in SERVICES {
@@ -101,8 +103,8 @@ impl Cluster {
         let program = match proxy {
             ServiceProxy::Ours => format!("{BINARY} proxy"),
             ServiceProxy::KubeProxy(mode) => {
-                // The guide advises `--nodeport-addresses=primary`. Without that flag, mode iptables serves a health check node port for
-                // only one IP family.
+                // The guide advises `--nodeport-addresses=primary`. Without that flag, kube-proxy in iptables mode serves a health
+                // check node port for only one IP family.
                 format!(
                     "{} --proxy-mode={mode} --nodeport-addresses=primary",
                     require::variable("KUBE_PROXY_BINARY")
@@ -110,7 +112,7 @@ impl Cluster {
             }
         };
         let flags = format!("--hostname-override=n{node} --conntrack-max-per-core=0");
-        self.proxies.insert(node, self.site.spawn_program(&name(node), &program, &flags));
+        self.proxies.insert(node, self.site.spawn_program(&node_name(node), &program, &flags));
     }
 
     /// Starts a node's announcer, and returns the node's previous announcer. The raised priority simulates the CPU request in the manifest.
@@ -120,19 +122,19 @@ impl Cluster {
         let timers = if self.timers == Timers::Slow { TIMERS } else { "" };
         let arguments =
             format!("announce --node-name=n{node} --proxy-healthz-address=127.0.0.1:10256 {timers}");
-        let process = self.site.spawn(&name(node), &prefix, &arguments);
-        self.site.announcers.insert(name(node), process)
+        let process = self.site.spawn(&node_name(node), &prefix, &arguments);
+        self.site.announcers.insert(node_name(node), process)
     }
 
     async fn until_ready(&mut self, node: Node) {
         for text in ["joined the election", "proxy is healthy"] {
-            until_logged(self.site.announcers.get_mut(&name(node)).unwrap(), text).await;
+            until_logged(self.site.announcers.get_mut(&node_name(node)).unwrap(), text).await;
         }
     }
 
     async fn kill_announcer(&mut self, node: Node) {
-        let process = self.site.announcers.remove(&name(node)).unwrap();
-        self.logs_of_exited.push(format!("n{node}, killed:\n{}", process.output()));
+        let process = self.site.announcers.remove(&node_name(node)).unwrap();
+        self.exited_announcer_logs.push(format!("n{node}, killed:\n{}", process.output()));
         process.kill().await.unwrap();
     }
 
@@ -148,10 +150,10 @@ impl Cluster {
             Event::Rollout { .. } | Event::EndOfDrain => self.sync_pods().await,
             Event::Cordon(node) | Event::Uncordon(node) => {
                 let spec = json!({"unschedulable": *event == Event::Cordon(node)});
-                self.site.patch_node(&name(node), json!({"spec": spec})).await;
+                self.site.patch_node(&node_name(node), json!({"spec": spec})).await;
             }
             Event::Stall(node) => {
-                let announcer = &self.site.announcers[&name(node)];
+                let announcer = &self.site.announcers[&node_name(node)];
                 announcer.signal("STOP").await.unwrap();
                 sleep(Duration::from_millis(500)).await;
                 announcer.signal("CONT").await.unwrap();
@@ -169,7 +171,7 @@ impl Cluster {
                     old.signal("TERM").await.unwrap();
                     let (status, log) = old.ended().await.unwrap();
                     assert!(status.success(), "{log}");
-                    self.logs_of_exited.push(format!("n{node}, replaced:\n{log}"));
+                    self.exited_announcer_logs.push(format!("n{node}, replaced:\n{log}"));
                 }
             }
             Event::PowerLoss(node) => {
@@ -181,16 +183,16 @@ impl Cluster {
                 self.sync_pods().await;
             }
             Event::SwitchRestart { has_spanning_tree } => {
-                set_ports("down nomaster");
+                set_switch_ports("down nomaster");
                 sleep(Duration::from_secs(5)).await;
                 if has_spanning_tree {
-                    set_ports("up");
+                    set_switch_ports("up");
                     sleep(Duration::from_secs(4)).await;
                 }
-                set_ports("master lan up");
+                set_switch_ports("master lan up");
             }
             Event::ConntrackFlush(node) => _ = sh(&format!("ip netns exec n{node} conntrack -F")),
-            Event::Rest => sleep(Duration::from_secs(5)).await,
+            Event::Wait => sleep(Duration::from_secs(5)).await,
         }
     }
 
@@ -219,7 +221,7 @@ impl Cluster {
                 let is_ready = pod.phase == Phase::Ready;
                 json!({
                     "addresses": [pod_addresses(index, pod.node)[family]],
-                    "nodeName": name(pod.node),
+                    "nodeName": node_name(pod.node),
                     "conditions": {"ready": is_ready, "serving": pod.is_serving(), "terminating": !is_ready},
                 })
             };
@@ -256,19 +258,19 @@ impl Cluster {
     pub(super) fn logs(&self) -> String {
         let running =
             self.site.announcers.iter().map(|(node, process)| format!("{node}:\n{}", process.output()));
-        self.logs_of_exited.iter().cloned().chain(running).collect()
+        self.exited_announcer_logs.iter().cloned().chain(running).collect()
     }
 }
 
 /// Changes the switch ports of all hosts that have power. The ports are in one interface group, so one system call changes all of them.
-pub(super) fn set_ports(settings: &str) {
+pub(super) fn set_switch_ports(settings: &str) {
     sh(&format!("ip link set group 1 {settings}"));
 }
 
 /// Waits until a node's proxy has rules for every Service address.
 ///
 /// kube-proxy can report that it is healthy before it has rules for both IP families. A packet that arrives in that interval gets a
-/// conntrack entry without NAT, and its connection hangs with any load balancer.
+/// conntrack entry without NAT. Its connection then hangs, regardless of which load balancer is used.
 async fn until_proxy_has_rules(node: Node, proxy: ServiceProxy) {
     let list = match proxy {
         ServiceProxy::KubeProxy("iptables") => "iptables-save -t nat; ip6tables-save -t nat",
@@ -282,8 +284,10 @@ async fn until_proxy_has_rules(node: Node, proxy: ServiceProxy) {
 }
 
 fn add_pod_networks() {
-    let [v4, v6] = node_addresses(BACKEND);
-    build(&format!("host n{BACKEND}; plug n{BACKEND} eth0 lan n{BACKEND} {v4}/24 {v6}/64"));
+    let [v4, v6] = node_addresses(CLUSTER_POD_HOST);
+    build(&format!(
+        "host n{CLUSTER_POD_HOST}; plug n{CLUSTER_POD_HOST} eth0 lan n{CLUSTER_POD_HOST} {v4}/24 {v6}/64"
+    ));
     for n in NODES {
         build(&format!(
             "host pods{n}
@@ -295,7 +299,7 @@ fn add_pod_networks() {
     }
 }
 
-fn name(node: Node) -> String {
+fn node_name(node: Node) -> String {
     format!("n{node}")
 }
 

@@ -1,14 +1,18 @@
-//! A controlled experiment on the real kernel. It runs the same sequence of events twice: once with announcers that forward established
-//! connections to the node that held an address before, and once without that forwarding.
+//! Tests what happens to established connections when a load balancer address moves to another node. The test uses the real kernel.
+//!
+//! A script is a sequence of events. Each script runs twice, and each run is a trial. In one trial, the node that takes over an address
+//! forwards the packets of established connections to the previous node. In the other trial, forwarding is off.
 //!
 //! A seed chooses three events, such as a rollout, a crash or a power loss. It also chooses our proxy or kube-proxy in mode
-//! `nftables` or `iptables`, with `--nodeport-addresses=primary`. The three nodes are network namespaces, the API server is the
-//! lab, and an upgrade keeps the same release.
+//! `nftables` or `iptables`, with `--nodeport-addresses=primary`. The three nodes are network namespaces, and the API server is the
+//! lab (this project's local API server). Each node runs an announcer, which answers ARP and NDP requests for load balancer addresses. The
+//! upgrade event restarts the announcers with the same binary.
 //!
 //! Connections are opened before each event, for both traffic policies and both IP families. The test fails if a connection hangs for 30 s,
-//! or if a connection is reset without an accepted cause, such as the exit of its pod or a lost conntrack entry.
+//! or if a connection is reset without an accepted cause. Accepted causes include the exit of its pod and a lost conntrack entry.
 //!
-//! A long run needs an otherwise idle machine, because under heavy load the ports of the test's switch go down seconds apart.
+//! A long run needs an otherwise idle machine. The ports of the test's switch should go down together, but under heavy load they go down
+//! seconds apart.
 
 mod cluster;
 mod oracle;
@@ -45,7 +49,9 @@ fn no_connection_hangs_or_is_reset_without_a_cause() {
             scope.spawn(|| {
                 while let Some(script) = next() {
                     match run_trials(script) {
-                        [Ok(with), Ok(without)] => report.lock().add(script, &with, &without),
+                        [Ok(with_forwarding), Ok(without_forwarding)] => {
+                            report.lock().add(script, &with_forwarding, &without_forwarding);
+                        }
                         _ => report.lock().failed.push(format!("{script:?} panicked")),
                     }
                 }

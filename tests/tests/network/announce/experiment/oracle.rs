@@ -1,4 +1,4 @@
-//! Decides whether an event may reset a connection.
+//! Decides whether an event may reset a connection to a load balancer address. The holder of an address is the node that announces it.
 //!
 //! The decision is based on the address moves that the client saw, not on the moves that the script intended. So an extra failover on a
 //! loaded machine does not fail the test.
@@ -16,9 +16,9 @@ pub(super) enum Cause {
     MovedWithoutForwarding,
     /// The announcer crashed on a node that forwards or returns the connection's packets, and its rules disappeared with it.
     ForwarderCrashed,
-    /// The node on which the connection began has neither an announcer nor a serving endpoint. Forwarding to that node is unsafe, because
-    /// the node would drop the packets of connections that it does not know.
-    UnsafeTarget,
+    /// The node on which the connection began has lost both its announcer and its serving endpoints. Forwarding to that node is unsafe,
+    /// because the node would drop the packets of connections that it does not know.
+    UnsafeToForward,
 }
 
 /// The nodes and the pod that a connection depended on during an event.
@@ -29,13 +29,13 @@ pub(super) struct Path<'a> {
     /// All nodes that have held the connection's address.
     pub(super) holders: &'a [Node],
     /// The nodes that held the address during the event.
-    pub(super) recent: &'a [Node],
+    pub(super) recent_holders: &'a [Node],
 }
 
 impl Path<'_> {
     /// Returns the reason why `event` may reset the connection, or `None` if the connection must survive.
     pub(super) fn cause_of_reset(&self, event: &Event, has_forwarding: bool) -> Option<Cause> {
-        let needs_forwarding = self.recent.iter().any(|holder| *holder != self.origin);
+        let needs_forwarding = self.recent_holders.iter().any(|holder| *holder != self.origin);
         match *event {
             _ if self.pod == Phase::Gone => Some(Cause::PodExited),
             Event::PowerLoss(node) | Event::ConntrackFlush(node) if node == self.origin => {
@@ -44,7 +44,7 @@ impl Path<'_> {
             _ if !needs_forwarding => None,
             _ if !has_forwarding => Some(Cause::MovedWithoutForwarding),
             Event::Crash(node) if node == self.origin => {
-                (self.pod == Phase::Draining { is_serving: false }).then_some(Cause::UnsafeTarget)
+                (self.pod == Phase::Draining { is_serving: false }).then_some(Cause::UnsafeToForward)
             }
             Event::Crash(node) => self.holders.contains(&node).then_some(Cause::ForwarderCrashed),
             _ => None,
@@ -66,6 +66,6 @@ fn a_connection_may_be_reset_only_by_a_failure_on_its_path(
     #[case] holders: &[Node],
     #[case] expected: Option<Cause>,
 ) {
-    let path = Path { origin: 1, pod: Phase::Ready, holders, recent: holders };
+    let path = Path { origin: 1, pod: Phase::Ready, holders, recent_holders: holders };
     assert_eq!(path.cause_of_reset(&event, true), expected);
 }

@@ -1,4 +1,6 @@
 //! Reports the faults that the scripts found, and counts the outcomes of all connections.
+//!
+//! A script is a sequence of events. It runs in two trials: with and without the forwarding of established connections between nodes.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +18,11 @@ pub(super) struct Report {
 
 impl Report {
     /// Prints the faults of a script, each with the outcome of the same connection in the other trial.
-    pub(super) fn add(&mut self, script: &Script, with: &Trial, without: &Trial) {
+    pub(super) fn add(&mut self, script: &Script, with_forwarding: &Trial, without_forwarding: &Trial) {
         println!("{script:?}");
-        for (has_forwarding, trial, other) in [(true, with, without), (false, without, with)] {
+        for (has_forwarding, trial, other) in
+            [(true, with_forwarding, without_forwarding), (false, without_forwarding, with_forwarding)]
+        {
             let name =
                 format!("{} {} forwarding", script.name, if has_forwarding { "with" } else { "without" });
             let mut has_fault = false;
@@ -64,8 +68,8 @@ impl Report {
 
 fn fault(script: &Script, observation: &Observation, has_forwarding: bool) -> Option<&'static str> {
     let is_switch_restart = matches!(script.events[observation.step], Event::SwitchRestart { .. });
-    // Forwarding ensures that every address is already on a node of the highest rank. The slow timers ensure that load on the machine does
-    // not move an address.
+    // A switch restart must not move an address. This is checked only if nothing else can cause a move. With forwarding, each address is
+    // already on its preferred node. With the slow timers, load on the test machine cannot cause a failover.
     let must_stay = is_switch_restart && has_forwarding && script.timers == Timers::Slow;
     match observation.outcome {
         Outcome::Hangs => Some("a connection hangs"),

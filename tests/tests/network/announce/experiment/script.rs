@@ -1,4 +1,6 @@
-//! The sequences of events, and the state of the cluster that they lead to.
+//! Scripts, which are sequences of events such as rollouts and crashes, and a model of the cluster state that the events produce.
+//!
+//! A node holds a load balancer address while the node's announcer answers ARP and NDP requests for that address.
 
 use std::collections::BTreeSet;
 
@@ -57,8 +59,8 @@ pub(super) enum Event {
         has_spanning_tree: bool,
     },
     ConntrackFlush(Node),
-    /// Five seconds pass, so that a timer that the last event started can expire.
-    Rest,
+    /// Five seconds pass, so that timers from the previous event can expire.
+    Wait,
 }
 
 /// A sequence of events, and the cluster that it runs on. At the start, node 1 holds every address.
@@ -134,7 +136,7 @@ impl Script {
                 events.push(event);
             }
         }
-        events.push(Event::Rest);
+        events.push(Event::Wait);
         let has_stall = events.iter().any(|event| matches!(event, Event::Stall(_)));
         let timers = if has_stall || rng.random() { Timers::Default } else { Timers::Slow };
         Self { name: format!("seed {seed}"), proxy, timers, pods, events }

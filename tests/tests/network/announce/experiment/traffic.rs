@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use crate::node::in_namespace;
 
 pub(super) const POD_PORT: u16 = 8080;
-/// A request is one byte. The response is as many bytes long as the value of that byte multiplied by this unit.
+/// A request is one byte. If its value is `n`, the response has `n * UNIT` bytes.
 const UNIT: usize = 100;
 const KEEPALIVE: u8 = 0;
 const SMALL: u8 = 1;
@@ -131,7 +131,7 @@ impl Drop for Connection {
     }
 }
 
-/// Sends a request and reads the response. It sends keepalives while it waits, because a client that sends nothing cannot be reset.
+/// Sends a request and reads the response. It sends keepalives while it waits, because a TCP reset comes only in reply to a packet.
 fn request(mut stream: &TcpStream, size: u8) -> io::Result<()> {
     stream.write_all(&[size])?;
     let mut missing = usize::from(size) * UNIT;

@@ -1,4 +1,7 @@
-//! Runs one script with or without forwarding, and records what happens to each connection.
+//! Runs one trial: applies a script (a sequence of events) to a cluster, and records what happens to each connection.
+//!
+//! The holder of a load balancer address is the node that announces it. With forwarding, a new holder passes the packets of established
+//! connections on to the previous holder.
 
 use std::time::{Duration, Instant};
 
@@ -6,14 +9,15 @@ use futures::future::join_all;
 use service_tests::eventually::eventually;
 use tokio::time::sleep;
 
-use super::cluster::{Cluster, PORT, SERVICES, set_ports};
+use super::cluster::{Cluster, PORT, SERVICES, set_switch_ports};
 use super::oracle::{Cause, Path};
 use super::script::{Event, NODES, Node, Phase, Policy, Script};
 use super::traffic::{Connection, Outcome};
 use crate::announce::lan::socket;
 use crate::node::sh;
 
-/// A connection counts as hanging if it gets neither a response nor a reset within this time after new connections start to work.
+/// After an event, the test first waits until new connections work. An older connection then has this long to get a response or a reset,
+/// or it counts as hanging.
 const HANG_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -50,11 +54,12 @@ pub(super) struct Trial {
 struct TrackedConnection {
     label: Label,
     connection: Connection,
+    /// The node on which the connection began.
     origin: Node,
-    /// Two indices into the list of nodes that have held the address. `first_holder` is the holder when the connection was opened, and
-    /// `checked_holder` is the holder when the connection was last checked.
-    first_holder: usize,
-    checked_holder: usize,
+    /// The holder when the connection was opened, as an index into the address's list of holders.
+    first_holder_index: usize,
+    /// The holder when the connection was last checked, as an index into the same list.
+    checked_holder_index: usize,
 }
 
 /// Runs the script. This moves the calling thread into new namespaces.
@@ -72,7 +77,7 @@ pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
         log.push(format!("{} {event:?}", jiff::Timestamp::now()));
         cluster.apply(event).await;
         let mut next = connect_all(&cluster, step + 1, has_forwarding).await;
-        // Pods cache the path MTU, so lower the MTU at each step. Only then do the pods depend on receiving an ICMP error again.
+        // Test that ICMP errors about the path MTU reach the pods. Pods cache the path MTU, so each step needs a lower MTU than the last.
         sh(&format!("ip -n router link set eth1 mtu {}", 1420 - 10 * step));
         // TCP backs off exponentially, so after an interruption the next retransmission can be delayed for as long as the interruption
         // lasted.
@@ -80,19 +85,19 @@ pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
         let outcomes = join_all(connections.iter().map(|tracked| tracked.connection.check(time_limit))).await;
         for (tracked, outcome) in connections.into_iter().zip(outcomes) {
             let holders = cluster.holders(tracked.label.address);
-            let recent = &holders[tracked.checked_holder..];
+            let recent_holders = &holders[tracked.checked_holder_index..];
             let pod = cluster.pod(tracked.connection.greeting).map_or(Phase::Ready, |pod| pod.phase);
-            let path = Path { origin: tracked.origin, pod, holders: &holders, recent };
+            let path = Path { origin: tracked.origin, pod, holders: &holders, recent_holders };
             observations.push(Observation {
                 step,
                 label: tracked.label,
                 outcome,
                 cause: path.cause_of_reset(event, has_forwarding),
-                holders: holders[tracked.first_holder..].to_vec(),
-                has_moved: recent.first() != recent.last(),
+                holders: holders[tracked.first_holder_index..].to_vec(),
+                has_moved: recent_holders.first() != recent_holders.last(),
             });
             if outcome == Outcome::Works {
-                next.push(TrackedConnection { checked_holder: holders.len() - 1, ..tracked });
+                next.push(TrackedConnection { checked_holder_index: holders.len() - 1, ..tracked });
             }
         }
         connections = next;
@@ -100,7 +105,7 @@ pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
     log.push(cluster.logs());
     // Take the ports down to free their neighbour entries. The namespaces last as long as the test process, and their neighbour entries
     // count against a machine-wide limit.
-    set_ports("down");
+    set_switch_ports("down");
     Trial { observations, log: log.join("\n") }
 }
 
@@ -136,10 +141,15 @@ async fn connect(cluster: &Cluster, label: Label, allowed: &[Node]) -> TrackedCo
         let connection = Connection::open(label.host, socket(label.address, PORT), label.is_busy).await?;
         let origin = cluster.origin(connection.greeting);
         let holders = cluster.holders(label.address);
-        let first_holder = holders.len().checked_sub(1)?;
-        let tracked =
-            TrackedConnection { label, connection, origin, first_holder, checked_holder: first_holder };
-        (allowed.contains(&origin) && holders[first_holder] == origin).then_some(tracked)
+        let first_holder_index = holders.len().checked_sub(1)?;
+        let tracked = TrackedConnection {
+            label,
+            connection,
+            origin,
+            first_holder_index,
+            checked_holder_index: first_holder_index,
+        };
+        (allowed.contains(&origin) && holders[first_holder_index] == origin).then_some(tracked)
     };
     eventually(&format!("{label:?} through one of the nodes {allowed:?}"), async || {
         let tracked = attempt().await;
