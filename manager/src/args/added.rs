@@ -20,7 +20,7 @@ pub(crate) struct ExplainFlags {
     /// Explain the Services of all namespaces.
     #[arg(short = 'A', long, env = "SCM_ALL_NAMESPACES")]
     pub(crate) all_namespaces: bool,
-    /// The API server's node port range. Defaults to 30000-32767, widened to the ports in use.
+    /// The API server's node port range. Defaults to 30000-32767, widened to include the ports in use.
     #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
     pub(crate) service_node_port_range: Option<NodePortRange>,
 }
@@ -30,7 +30,7 @@ pub(crate) struct SimulateFlags {
     /// Exit with status 1 if a finding has at least this severity.
     #[arg(long, env = "SCM_FAIL_ON", value_name = "SEVERITY", default_value = "never", ignore_case = true)]
     pub(crate) fail_on: FailOn,
-    /// The API server's node port range. Defaults to 30000-32767, widened to the ports in use.
+    /// The API server's node port range. Defaults to 30000-32767, widened to include the ports in use.
     #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
     pub(crate) service_node_port_range: Option<NodePortRange>,
 }

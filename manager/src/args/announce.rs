@@ -31,7 +31,8 @@ pub(crate) struct AnnounceArgs {
     /// Interval between the heartbeats of a node that announces an address.
     #[arg(long, env = "SCM_HEARTBEAT_INTERVAL", value_name = "DURATION", default_value = "100ms")]
     pub(crate) heartbeat_interval: GoDuration,
-    /// Time without a heartbeat after which other nodes take over this node's addresses. Must be at least twice --heartbeat-interval.
+    /// How long other nodes wait without a heartbeat before they take over this node's addresses. Must be at least twice
+    /// --heartbeat-interval.
     #[arg(long, env = "SCM_FAILOVER_TIMEOUT", value_name = "DURATION", default_value = "300ms")]
     pub(crate) failover_timeout: GoDuration,
     #[command(flatten)]

@@ -24,16 +24,17 @@ pub(crate) struct CheckArgs {
         value_delimiter = ','
     )]
     pub(crate) filename: Vec<PathBuf>,
-    /// Render the kustomizations in and below a directory with `kubectl kustomize`, and check the top-level ones.
+    /// Render the kustomizations in and below a directory with `kubectl kustomize`, and check each one that is neither a component nor a
+    /// base of another.
     #[arg(short, long, env = "SCM_KUSTOMIZE", value_name = "DIR[,DIR]", value_delimiter = ',')]
     pub(crate) kustomize: Vec<PathBuf>,
-    /// Let kustomizations render their `helmCharts`. This runs `helm`, which may download charts into their directories.
+    /// Let kustomizations render their `helmCharts`. This runs `helm`, which may download charts into the kustomizations' directories.
     #[arg(long, env = "SCM_ENABLE_HELM")]
     pub(crate) enable_helm: bool,
     /// Exclude the files and directories whose path ends with this pattern, such as `tests` or `patches/*.yaml`.
     #[arg(long, env = "SCM_EXCLUDE", value_name = "GLOB[,GLOB]", value_delimiter = ',', value_parser = pattern)]
     pub(crate) exclude: Vec<glob::Pattern>,
-    /// Suppress a finding code, everywhere or for one object. The namespace or the name may be `*`.
+    /// Suppress the findings with this code, everywhere or for one object. The namespace or the name may be `*`.
     #[arg(long, env = "SCM_IGNORE", value_name = "CODE[:NAMESPACE/NAME]", value_delimiter = ',')]
     pub(crate) ignore: Vec<Ignore>,
     /// Exit with status 0, not 2, if there are no Services to check.
@@ -42,8 +43,8 @@ pub(crate) struct CheckArgs {
     /// Check the manifests as a change to the cluster. Nothing is written.
     #[arg(long, env = "SCM_FROM_SERVER")]
     pub(crate) from_server: bool,
-    /// Namespace to check, and the namespace of manifests that have none. Defaults to the context's namespace; files are
-    /// checked in all namespaces.
+    /// Namespace to check; also used for manifests that set no namespace. By default, a cluster is checked in the context's namespace, and
+    /// files are checked in all namespaces.
     #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE")]
     pub(crate) namespace: Option<String>,
     /// Check Services in all namespaces.
@@ -58,10 +59,10 @@ pub(crate) struct CheckArgs {
     /// Also report best-practice notes, such as a single replica or an open node port.
     #[arg(long, env = "SCM_ADVICE")]
     pub(crate) advice: bool,
-    /// The API server's node port range. Defaults to 30000-32767, widened to the ports in use.
+    /// The API server's node port range. Defaults to 30000-32767, widened to include the ports in use.
     #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
     pub(crate) service_node_port_range: Option<NodePortRange>,
-    /// The cluster's --health-check-cidrs. Health-checked endpoints outside these CIDRs are reported.
+    /// The --health-check-cidrs value that the cluster's controllers run with. Health-checked endpoints outside these CIDRs are reported.
     #[arg(long, env = "SCM_HEALTH_CHECK_CIDRS", value_name = "CIDR[,CIDR]", value_parser = cidrs)]
     health_check_cidrs: Vec<Cidrs>,
     /// The cluster's maximum number of endpoints per EndpointSlice.

@@ -93,7 +93,7 @@ Examples:
 
 pub(super) const ANNOUNCE: &str = "\
 Examples:
-  # Run on every node as root, with NET_RAW and, to keep connections, NET_ADMIN
+  # Run on every node as root with NET_RAW; add NET_ADMIN to keep connections in a planned address move
   service-controller-manager announce --node-name node-1
   # Tolerate longer stalls, at the price of a slower failover
   service-controller-manager announce --node-name node-1 --heartbeat-interval 500ms --failover-timeout 2s";
@@ -118,7 +118,7 @@ Examples:
 
 pub(super) const LOGS: &str = "\
 Examples:
-  # Show what happened to a Service, and then draw it
+  # Show what happened to a Service, and then draw its timeline
   service-controller-manager logs --object demo/hello run.log
   service-controller-manager logs --object demo/hello --timeline run.log
   # Show why the endpoints of a Service changed in the last ten minutes

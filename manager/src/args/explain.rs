@@ -16,7 +16,7 @@ pub struct ExplainArgs {
     /// `services` with -n, -l or -A explains several Services.
     #[arg(value_name = "KIND NAME", required = true, num_args = 1..=2)]
     pub target: Vec<String>,
-    /// Namespace of the object, and of manifests that have none. Defaults to the context's namespace.
+    /// Namespace of the object; also used for manifests that set no namespace. Defaults to the context's namespace.
     #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE")]
     pub namespace: Option<String>,
     /// Explain all Services or pods that match this label selector, such as `app=web,tier!=db`.

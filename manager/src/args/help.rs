@@ -80,7 +80,7 @@ const SUMMARIES: &[Summary] = &[
             ("pools", "Also create and fill a ServicePool"),
             ("service-cidrs", "Also add and remove a ServiceCIDR"),
             ("image", "BusyBox image for the pods"),
-            ("cleanup", "Only remove what killed runs left behind"),
+            ("cleanup", "Only remove leftovers of killed runs"),
             ("output", "Output format, such as json or junit"),
             KUBECONFIG,
         ],
@@ -163,11 +163,7 @@ const SUMMARIES: &[Summary] = &[
     Summary {
         command: "install-crds",
         about: "Create or update the CustomResourceDefinitions",
-        arguments: &[
-            ("load-balancer", "Install LoadBalancerPool instead of the others"),
-            KUBECONFIG,
-            CONTEXT,
-        ],
+        arguments: &[("load-balancer", "Install only the LoadBalancerPool CRD"), KUBECONFIG, CONTEXT],
     },
     Summary { command: "completion", about: "Print a shell completion script", arguments: &[] },
     Summary { command: "man", about: "Write the manual pages", arguments: &[("dir", "Output directory")] },

@@ -66,8 +66,8 @@ pub struct LabArgs {
     /// The controllers to run in the server.
     #[command(flatten)]
     pub controllers: ControllersArg,
-    /// Create example Services of every type, with endpoints, in the namespace `demo`, and a LoadBalancerPool. Logs only
-    /// problems unless run with --v 1.
+    /// Create a LoadBalancerPool and, in the namespace `demo`, example Services of every type with endpoints. Only problems are logged
+    /// unless you pass --v 1.
     #[arg(long, env = "SCM_DEMO")]
     pub demo: bool,
     /// Number of simulated nodes. Without nodes, workloads get no pods. With --demo, the default is 3.
@@ -76,12 +76,12 @@ pub struct LabArgs {
     /// Zones to assign to the simulated nodes, round-robin. Requires --nodes or --demo. With --demo, the default is two zones.
     #[arg(long, env = "SCM_ZONES", value_name = "NAME[,NAME]", value_delimiter = ',')]
     pub zones: Vec<String>,
-    /// Give nodes and pods real network namespaces, with a proxy on each node, so that Services carry traffic. If
-    /// load-balancer-controller runs, each node also runs the announcer. Requires Linux, root, and --nodes or --demo.
+    /// Give nodes and pods real network namespaces, with a proxy on each node, so that Services carry traffic. If load-balancer-controller
+    /// runs, each node also runs `announce`. Requires Linux, root, and --nodes or --demo.
     #[arg(long, env = "SCM_NETWORK")]
     pub network: bool,
-    /// Command to run instead of the built-in proxy, such as kube-proxy. It is started in
-    /// each node's network namespace with --config FILE.
+    /// Command, such as kube-proxy, to run instead of the built-in proxy. It is started in each node's network namespace with --config
+    /// FILE.
     #[arg(long, env = "SCM_PROXY_COMMAND", value_name = "COMMAND", requires = "network")]
     pub proxy_command: Option<String>,
     /// Concurrency and batching.

@@ -51,8 +51,8 @@ pub(crate) struct LogsFlags {
     /// Show only lines up to this time, in the same forms as --since.
     #[arg(long, env = "SCM_UNTIL", value_name = "TIME")]
     pub(crate) until: Option<Moment>,
-    /// Draw the endpoints of the Service in --object over time, and list the periods without a ready endpoint. With -o wide,
-    /// no endpoints are grouped.
+    /// Draw the endpoints of the Service in --object over time, and list the periods without a ready endpoint. With -o wide, each endpoint
+    /// gets its own row.
     #[arg(long, env = "SCM_TIMELINE")]
     pub(crate) timeline: bool,
     /// The value of `--since`, which is a duration or a point in time. `LogsArgs::since` can hold only a duration.

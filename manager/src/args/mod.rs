@@ -93,8 +93,7 @@ pub enum Command {
     /// Program this node's packet rules from Services and EndpointSlices, as kube-proxy does.
     #[command(after_help = examples::PROXY)]
     Proxy(ProxyArgs),
-    /// Show cluster IP and node port ranges: usage, conflicts, Services that block removal, and the effect of a
-    /// different range.
+    /// Show cluster IP and node port ranges: usage, conflicts, Services that block a range's removal, and the effect of a different range.
     #[command(after_help = examples::RANGES)]
     Ranges(RangesArgs),
     /// Run the admission webhook, which allocates cluster IPs and node ports from ServicePools.

@@ -15,20 +15,20 @@ pub(crate) struct ProbeArgs {
     /// The Service: `web`, `demo/web` or `svc/web`.
     #[arg(value_name = "SERVICE", value_parser = parse_service)]
     pub(crate) service: (Option<String>, String),
-    /// Namespace of the Service, where the pods run too. Defaults to the context's namespace.
+    /// Namespace of the Service. The probe's pods also run there. Defaults to the context's namespace.
     #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE", value_parser = parse_dns_label)]
     pub(crate) namespace: Option<String>,
     /// Image of the pods. Any image with BusyBox's tools works.
     #[arg(long, env = "SCM_IMAGE", value_name = "IMAGE", default_value = IMAGE)]
     pub(crate) image: String,
-    /// Start pods on these nodes, at most four, instead of a sample.
+    /// Start pods on these nodes (at most four). By default, a sample of nodes is chosen.
     #[arg(long, env = "SCM_NODE", value_name = "NAME[,NAME]", value_delimiter = ',', value_parser = parse_node_name)]
     pub(crate) node: Vec<String>,
     /// Test these Service ports, at most four, instead of the first four.
     #[arg(long, env = "SCM_PORT", value_name = "PORT[,PORT]", value_delimiter = ',')]
     pub(crate) port: Vec<u16>,
-    /// Also list a backend's sockets and test hairpin traffic, in an ephemeral container that stays in that pod's spec.
-    /// Needs permission to patch pods/ephemeralcontainers.
+    /// Also list a backend pod's sockets and test hairpin traffic. This adds an ephemeral container, which stays in the pod's spec. Needs
+    /// permission to patch pods/ephemeralcontainers.
     #[arg(long, env = "SCM_INSPECT_BACKEND")]
     pub(crate) inspect_backend: bool,
     /// Also connect from the nodes' own network. Needs a namespace with the privileged Pod Security level.

@@ -21,12 +21,12 @@ pub(crate) enum Action {
     /// it could not check.
     #[command(after_help = examples::CHECK)]
     Check(Box<CheckArgs>),
-    /// Connect to a Service from short-lived pods and from this machine, and find the cause of each failure. Exits as `check`
-    /// does.
+    /// Connect to a Service from short-lived pods and from this machine, and find the cause of each failure. Exit statuses are the same as
+    /// for `check`.
     #[command(after_help = examples::PROBE)]
     Probe(Box<ProbeArgs>),
-    /// Test a cluster's allocation and EndpointSlices in a scratch namespace. Exits with 0 if no step failed, 1 if one did, and
-    /// 2 if it could not run.
+    /// Test a cluster's IP and node port allocation and its EndpointSlices in a scratch namespace. Exits with 0 if no step failed, 1 if one
+    /// did, and 2 if it could not run.
     #[command(after_help = examples::VERIFY)]
     Verify(Box<VerifyArgs>),
     #[command(flatten)]
@@ -43,7 +43,7 @@ pub(crate) enum Action {
 pub(crate) struct InstallCrdsArgs {
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
-    /// Install LoadBalancerPool instead of ServicePool, NodePortRange and NodePort.
+    /// Install the LoadBalancerPool CRD instead of the ServicePool, NodePortRange and NodePort CRDs.
     #[arg(long, env = "SCM_LOAD_BALANCER")]
     pub(crate) load_balancer: bool,
 }

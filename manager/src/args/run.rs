@@ -32,8 +32,8 @@ pub struct RunArgs {
     /// The client's rate limit.
     #[command(flatten)]
     pub rate: RateArgs,
-    /// Write nothing; log and count each difference that lasts longer than --shadow-grace. Runs alongside the active
-    /// controllers and takes no Lease.
+    /// Write nothing; compare the cluster with what these controllers would write. Logs and counts each difference that lasts longer than
+    /// --shadow-grace. Runs alongside the active controllers and takes no Lease.
     #[arg(long, env = "SCM_SHADOW")]
     pub shadow: bool,
     /// How long a difference must last before it is reported.
@@ -71,7 +71,7 @@ pub struct DiffArgs {
     /// How long a difference must last before it is reported.
     #[arg(long, env = "SCM_SHADOW_GRACE", value_name = "DURATION", default_value = "5s")]
     pub shadow_grace: GoDuration,
-    /// The API server's node port range. A NodePortRange named `kubernetes` replaces it.
+    /// The API server's node port range. If a NodePortRange named `kubernetes` exists, it overrides this flag.
     #[arg(
         long,
         env = "SCM_SERVICE_NODE_PORT_RANGE",
@@ -171,11 +171,11 @@ pub struct LedgerArgs {
     /// What to do when an audit finds an inconsistency.
     #[arg(long, env = "SCM_REPAIR", value_name = "HOW", default_value = "safe")]
     pub repair: RepairMode,
-    /// Add a finalizer to IPAddresses that are in use, so that deleting one does not free it (needs --repair=safe). Before
+    /// Add a finalizer to IPAddresses that are in use, so that deleting one does not free its address (needs --repair=safe). Before
     /// uninstalling, run once without this flag to remove the finalizers.
     #[arg(long, env = "SCM_PROTECT_ADDRESSES")]
     pub protect_addresses: bool,
-    /// The API server's node port range. A NodePortRange named `kubernetes` replaces it.
+    /// The API server's node port range. If a NodePortRange named `kubernetes` exists, it overrides this flag.
     #[arg(
         long,
         env = "SCM_SERVICE_NODE_PORT_RANGE",
@@ -235,7 +235,7 @@ pub struct LeaseArgs {
     /// How long standbys wait after the last renewal before taking over; rounded up to whole seconds.
     #[arg(long, env = "SCM_LEADER_ELECT_LEASE_DURATION", value_name = "DURATION", default_value = "15s")]
     pub leader_elect_lease_duration: GoDuration,
-    /// How long the leader keeps writing after its last renewal. It exits one retry period later unless it can renew the Lease.
+    /// How long the leader keeps writing after its last renewal. If it still cannot renew the Lease one retry period later, it exits.
     #[arg(long, env = "SCM_LEADER_ELECT_RENEW_DEADLINE", value_name = "DURATION", default_value = "10s")]
     pub leader_elect_renew_deadline: GoDuration,
     /// Interval between attempts to acquire or renew the Lease.

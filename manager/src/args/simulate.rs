@@ -27,15 +27,15 @@ pub struct SimulateArgs {
     /// Manifests to apply in a second step.
     #[arg(long, env = "SCM_WITH", value_name = "FILE[,FILE]", value_delimiter = ',')]
     pub with: Vec<PathBuf>,
-    /// A change to simulate: `max-endpoints-per-slice=50`, `zone.NAME=NODES`, `node.NAME=drained` (or `gone`, `zone:ZONE`),
-    /// `servicecidr.NAME=CIDR`, `service.NAMESPACE/NAME=dual-stack` (or `external-name:HOST`),
+    /// A change to simulate: `max-endpoints-per-slice=50`, `zone.NAME=NODES` (adds a zone with that many nodes), `node.NAME=drained` (or
+    /// `gone`, `zone:ZONE`), `servicecidr.NAME=CIDR`, `service.NAMESPACE/NAME=dual-stack` (or `external-name:HOST`),
     /// `service.NAMESPACE/NAME.trafficDistribution=PreferSameZone` (or any other field). May be repeated.
     #[arg(long, env = "SCM_SET", value_name = "KEY=VALUE")]
     pub set: Vec<Edit>,
     /// The connection to the API server.
     #[command(flatten)]
     pub place: PlaceArgs,
-    /// Only show Services of this namespace. Manifests without a namespace are put in it.
+    /// Only show Services in this namespace; also used for manifests that set no namespace.
     #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE")]
     pub namespace: Option<String>,
     /// Only show Services that match this label selector, such as `app=web,tier!=db`.

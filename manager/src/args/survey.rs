@@ -14,7 +14,7 @@ pub struct RangesArgs {
     /// The connection to the API server.
     #[command(flatten)]
     pub place: PlaceArgs,
-    /// List only Services in this namespace, and use it for manifests that have none. Usage counts all namespaces.
+    /// List only Services in this namespace; also used for manifests that set no namespace. Usage figures still cover all namespaces.
     #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE")]
     pub namespace: Option<String>,
     /// Read files, directories or archives instead of a cluster; `-` is standard input.

@@ -19,10 +19,10 @@ pub(crate) struct VerifyArgs {
     /// Also create and fill a small ServicePool that selects only the scratch namespace.
     #[arg(long, env = "SCM_POOLS")]
     pub(crate) pools: bool,
-    /// Also add and remove a small ServiceCIDR. A Service that another client creates meanwhile may get an address from it.
+    /// Also add and remove a small ServiceCIDR. While it exists, other clients' new Services may get their addresses from it.
     #[arg(long, env = "SCM_SERVICE_CIDRS")]
     pub(crate) service_cidrs: bool,
-    /// Also start one pod more than fits into an EndpointSlice, which is 101 pods by default.
+    /// Also test that a full EndpointSlice is split. Starts --max-endpoints-per-slice + 1 pods (101 by default).
     #[arg(long, env = "SCM_SLICE_SPLIT")]
     pub(crate) slice_split: bool,
     /// The size at which --slice-split expects the controller to split a slice.
@@ -31,13 +31,13 @@ pub(crate) struct VerifyArgs {
     /// Image of the pods. Any image with a `sleep` command works.
     #[arg(long, env = "SCM_IMAGE", value_name = "IMAGE", default_value = IMAGE)]
     pub(crate) image: String,
-    /// Labels for every object that the run creates, for a cluster whose policies require some.
+    /// Labels to add to every object that this command creates, if the cluster's policies require labels.
     #[arg(long, env = "SCM_LABELS", value_name = "KEY=VALUE[,KEY=VALUE]", value_delimiter = ',', value_parser = label)]
     pub(crate) labels: Vec<(String, String)>,
     /// Maximum time to wait for each change, such as the start of a pod or the update of a slice.
     #[arg(long, env = "SCM_TIMEOUT", value_name = "DURATION", default_value = "30s", value_parser = timeout)]
     pub(crate) timeout: Duration,
-    /// Run no steps, and remove the objects that killed runs left behind. Runs in progress are not affected.
+    /// Run no steps; only remove objects left over from earlier runs that were killed. Runs in progress are not affected.
     #[arg(long, env = "SCM_CLEANUP", conflicts_with_all = ["steps", "skip", "pools", "service_cidrs", "slice_split"])]
     pub(crate) cleanup: bool,
     #[command(flatten)]

@@ -19,7 +19,8 @@ pub struct WebhookArgs {
     /// Port for admission requests; 0 picks a free port.
     #[arg(long, env = "SCM_WEBHOOK_PORT", value_name = "PORT", default_value_t = 9443)]
     pub webhook_port: u16,
-    /// Index of this replica, from 0. Optional: used only to avoid collisions while the Lease cannot be written.
+    /// Index of this replica, from 0. Optional: it only keeps replicas from picking the same address or port while they cannot write their
+    /// shared Lease.
     #[arg(long, env = "SCM_REPLICA_INDEX", value_name = "N", default_value_t = 0)]
     pub replica_index: u32,
     /// Number of replicas, for --replica-index.
@@ -33,8 +34,8 @@ pub struct WebhookArgs {
         default_value = "30000-32767"
     )]
     pub service_node_port_range: NodePortRange,
-    /// The webhook's Service. Also names the generated certificate and the Lease in which replicas reserve addresses and ports. In a pod,
-    /// the default namespace is the pod's own.
+    /// The webhook's Service. Its name is also used for the generated certificate, and for the Lease in which replicas reserve addresses
+    /// and ports. In a pod, the default namespace is the pod's own.
     #[arg(
         long,
         env = "SCM_WEBHOOK_SERVICE",

@@ -45,7 +45,8 @@ fn any_vmodule(arg: Arg) -> Arg {
 #[derive(Debug, Clone, PartialEq, Args)]
 #[command(args = table::definitions(), args_override_self = true, mut_arg("vmodule", any_vmodule))]
 pub struct ProxyArgs {
-    /// Path to a KubeProxyConfiguration, which flags override. If the file changes and passes the preflight check, the proxy exits.
+    /// Path to a KubeProxyConfiguration; flags override its settings. If the file changes and passes the --preflight checks, the proxy
+    /// exits so that it can be restarted.
     #[arg(long, env = "SCM_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Path to a kubeconfig; defaults to $KUBECONFIG, then the pod's service account.
@@ -78,10 +79,10 @@ pub struct RuleArgs {
     /// How to recognize traffic from local pods.
     #[arg(long, env = "SCM_DETECT_LOCAL_MODE", value_name = "MODE")]
     pub detect_local_mode: Option<DetectLocalMode>,
-    /// Name of the pod bridge, for BridgeInterface.
+    /// Name of the pod bridge, for --detect-local-mode=BridgeInterface.
     #[arg(long, env = "SCM_POD_BRIDGE_INTERFACE", value_name = "NAME")]
     pub pod_bridge_interface: Option<String>,
-    /// Name prefix of pod interfaces, for InterfaceNamePrefix.
+    /// Name prefix of pod interfaces, for --detect-local-mode=InterfaceNamePrefix.
     #[arg(long, env = "SCM_POD_INTERFACE_NAME_PREFIX", value_name = "PREFIX")]
     pub pod_interface_name_prefix: Option<String>,
     /// Addresses that serve node ports: CIDRs, `primary`, `localhost` and `all`; defaults to `primary` in mode nftables, otherwise `all`.
@@ -93,7 +94,8 @@ pub struct RuleArgs {
     /// The fwmark bit that marks packets for masquerading (default 14).
     #[arg(long, env = "SCM_MASQUERADE_BIT", value_name = "BIT", value_parser = clap::value_parser!(u8).range(0..=31))]
     pub masquerade_bit: Option<u8>,
-    /// Serve only Services whose label service.kubernetes.io/service-proxy-name has this value, alongside the main proxy.
+    /// Serve only Services whose label service.kubernetes.io/service-proxy-name has this value. Use it to run a second proxy alongside the
+    /// node's main one.
     #[arg(long, env = "SCM_SERVICE_PROXY_NAME", value_name = "NAME")]
     pub service_proxy_name: Option<String>,
 }

@@ -26,7 +26,7 @@ const GROUPS: [(&str, &[Row]); 6] = [
         ("ipvs-scheduler", "NAME", "ipvs.scheduler", "Default scheduler in mode ipvs: rr and wrr select round-robin, sh selects source-hash, mh and random select random [default: rr]"),
         ("ipvs-strict-arp", "BOOL", "ipvs.strictARP", "Set the sysctls arp_ignore and arp_announce as kube-proxy does, in mode ipvs"),
         ("ipvs-exclude-cidrs", "LIST", "ipvs.excludeCIDRs", "Never change or delete the IPVS virtual servers in these ranges"),
-        ("ipvs-drain-timeout", "DURATION", "", "How long the connections of kube-proxy's mode ipvs may continue after a takeover; 0 ends them immediately [default: 1h]"),
+        ("ipvs-drain-timeout", "DURATION", "", "Time limit for IPVS connections left from kube-proxy; 0 ends them immediately [default: 1h]"),
     ]),
     ("Running", &[
         ("iptables-sync-period", "DURATION", ".syncPeriod", "Same as --sync-period"),
@@ -47,7 +47,7 @@ const GROUPS: [(&str, &[Row]); 6] = [
     ]),
     ("One-off actions", &[
         ("preflight", "BOOL", "", "Check the kernel, the back end, the API server, the permissions and the memory limit without changing anything, and exit"),
-        ("init-only", "BOOL", "", "Set the sysctls, which needs a privileged container, and exit"),
+        ("init-only", "BOOL", "", "Set the sysctls and exit; needs a privileged container"),
         ("show-endpoints", "NAMESPACE/NAME", "", "Print the endpoints that nftables holds for a Service, and exit"),
         ("write-config-to", "FILE", "", "Write the effective configuration as a KubeProxyConfiguration, and exit"),
         ("version", "BOOL", "", "Print the version and exit"),
