@@ -99,7 +99,7 @@ impl Claims {
         }
     }
 
-    /// Forgets the claims that can no longer affect a choice.
+    /// Forgets the claims that can no longer affect which values the webhook chooses.
     ///
     /// The claim of a retry or a rejection overrides an earlier claim. The overriding claim is kept while another replica still publishes
     /// the earlier claim, which would otherwise look like a leak.
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[rstest]
-    #[case::after_its_turn(NOW + 1001)]
+    #[case::after_requests_stop_waiting_for_it(NOW + 1001)]
     #[case::after_its_lifetime(EXPIRED)]
     #[tokio::test(start_paused = true)]
     async fn a_retry_on_another_replica_replaces_the_rejected_update(#[case] at: Millis) {
@@ -584,7 +584,7 @@ mod tests {
     }
 
     #[test]
-    fn current_claims_are_published_before_those_of_any_other_service() {
+    fn a_full_annotation_keeps_current_claims_before_older_ones() {
         let (mut claims, now) = (Claims::new(1), NOW + 100_000);
         overfill_annotation(&mut claims, |number| Claim {
             service: ServiceKey::new("shop", format!("api-{number}")),

@@ -196,8 +196,8 @@ pub trait Strategy: Send + Sync {
         false
     }
 
-    /// Returns the field manager whose updates are not recorded in `managedFields`. That manager is a controller which does work of
-    /// kube-apiserver. In Kubernetes, the fields that it sets have no owner.
+    /// Returns the field manager whose updates are not recorded in `managedFields`. That manager is a controller that takes over a
+    /// task from kube-apiserver. In Kubernetes, the fields that kube-apiserver sets have no owner.
     fn untracked_manager(&self) -> Option<&'static str> {
         None
     }
