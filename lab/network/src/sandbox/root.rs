@@ -25,7 +25,7 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 const BUSYBOX: &str = "busybox";
 const PROGRAMS: &str = "lab-programs";
 const UPLOADS: &str = "uploads";
-/// Directories that are created anew for each container. Mounting them from the host would be unsafe: even through a read-only mount, a
+/// Directories that are recreated for each container. Mounting them from the host would be unsafe: even through a read-only mount, a
 /// container could write to the host's disks in `/dev` and to the sockets of the host's daemons in `/run`.
 const PRIVATE_DIRECTORIES: [&str; 7] = ["dev", "dev/shm", "proc", "run", "tmp", PROGRAMS, UPLOADS];
 const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
