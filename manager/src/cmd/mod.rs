@@ -3,6 +3,7 @@
 #[cfg_attr(not(target_os = "linux"), path = "announce_unsupported.rs")]
 pub(crate) mod announce;
 pub(crate) mod check;
+mod components;
 mod controllers;
 mod explain;
 pub(crate) mod install_crds;
