@@ -56,6 +56,8 @@ pub mod errors;
 pub mod fields;
 pub mod ipaddress;
 pub mod labels;
+#[doc(hidden)]
+pub mod log_messages;
 pub mod meta;
 pub mod metrics_text;
 pub mod names;

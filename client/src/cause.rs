@@ -202,9 +202,10 @@ fn missing_permission(message: &str) -> Option<String> {
 }
 
 /// Removes the parts of a message that vary between attempts: quoted names and values, numbers, and words that contain digits, such as
-/// request IDs.
+/// request IDs. Names of the form `namespace/name` and IPv6 addresses are removed too.
 fn stable_part(message: &str) -> String {
-    let unquoted = message.split('"').step_by(2);
+    let unquoted = message.split('"').step_by(2).flat_map(|part| part.split_inclusive(' '));
+    let unquoted = unquoted.filter(|part| !part.contains('/') && part.matches(':').count() < 2);
     let words =
         unquoted.flat_map(|part| part.split_inclusive(|c: char| !(c.is_alphanumeric() || "-_".contains(c))));
     words.filter(|word| !word.contains(|c: char| c.is_ascii_digit())).flat_map(str::chars).take(200).collect()
@@ -255,6 +256,13 @@ mod tests {
             Cause::of(&invalid("web-x9y8z", "addresses"))
         );
         assert_ne!(Cause::of(&invalid("web-a1b2c", "addresses")), Cause::of(&invalid("web-a1b2c", "zone")));
+    }
+
+    #[test]
+    fn an_address_and_its_holder_do_not_change_the_cause() {
+        let cause = |message| Cause::of(&rejected(422, message));
+        assert_eq!(cause("fd00::ab was released by shop/web"), cause("fd00::1:c was released by shop/db"));
+        assert_ne!(cause("fd00::ab was released by shop/web"), cause("fd00::ab is reserved for shop/web"));
     }
 
     #[test]

@@ -23,7 +23,7 @@ const FIRST_DELAY: Duration = Duration::from_millis(200);
 /// Wraps `client` so that a GET is retried after a connection error, a timeout, 429, 500, 502, 503 or 504.
 ///
 /// `Retry-After` is honoured. Retrying stops after a limited number of attempts or after 90 s, and the last result is returned. Watches,
-/// and requests with other methods, pass through unchanged.
+/// the logs of pods, and requests with other methods pass through unchanged.
 #[must_use]
 pub fn retrying(client: &Client) -> Client {
     let (unbounded, bounded) = (client.clone(), bounded_by(client, ATTEMPT_TIMEOUT));
@@ -32,7 +32,7 @@ pub fn retrying(client: &Client) -> Client {
         async move {
             let is_watch =
                 request.uri().query().unwrap_or_default().split('&').any(|part| part == "watch=true");
-            if is_watch || request.method() != Method::GET {
+            if is_watch || is_pod_log(request.uri().path()) || request.method() != Method::GET {
                 return unbounded.send(request).await;
             }
             let (head, _) = request.into_parts();
@@ -50,6 +50,11 @@ pub fn retrying(client: &Client) -> Client {
         }
     });
     Client::new(service, client.default_namespace())
+}
+
+/// Whether a path ends in `/namespaces/NAMESPACE/pods/NAME/log`. Like a watch, the response is a stream that may never end.
+fn is_pod_log(path: &str) -> bool {
+    matches!(path.split('/').collect::<Vec<_>>()[..], [.., "namespaces", _, "pods", _, "log"])
 }
 
 /// The delay before the next attempt, or `None` if the result is final.

@@ -7,6 +7,7 @@
 #        hack/bench/controllers.sh takeover                          only those of a change of leader, with 200 changed Services
 #        hack/bench/controllers.sh cost                              only the CPU, memory and bytes with 10,000 pods
 #        hack/bench/controllers.sh rollout                           only the bytes and delays of a large Service's rollout
+#        hack/bench/controllers.sh complete-rollout                  the same, when a new revision replaces all of 1,000 pods
 #        hack/bench/controllers.sh [--controllers=NAMES] SIZE...     alone, on the lab: medium medium1ns large huge limit
 #
 #   ROUNDS          turns for each program, of which the median counts (default 3)
@@ -26,7 +27,7 @@ if [[ -z ${BENCH_EXAMPLES:-} ]]; then
     cargo build --release --quiet -p service-tests --features tools --example tools
     BENCH_EXAMPLES=$target/release/examples
 fi
-if (($#)) && [[ ! $1 =~ ^(backlog|takeover|large-takeover|cost|rollout)$ ]]; then exec "$BENCH_EXAMPLES/tools" bench_controllers "$SCM_BINARY" "$@"; fi
+if (($#)) && [[ ! $1 =~ ^(backlog|takeover|large-takeover|cost|rollout|complete-rollout)$ ]]; then exec "$BENCH_EXAMPLES/tools" bench_controllers "$SCM_BINARY" "$@"; fi
 
 exports=$(hack/install-tools.sh kubernetes)
 eval "$exports"
@@ -50,6 +51,7 @@ rollout_turns() {
     printf 'upstream, default limit: %q\n' "$KUBE_BIN/kube-controller-manager"
     ROUNDS=1 turns
     printf 'ours, slices of 10: %q run --max-endpoints-per-slice=10\n' "$SCM_BINARY"
+    printf 'ours, 20 requests a second: %q run --kube-api-qps=20 --kube-api-burst=30\n' "$SCM_BINARY"
 }
 # The server collects garbage only between phases. One cycle costs more than a restart, and falls into a phase by chance.
 (($#)) || turns all | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream
@@ -57,3 +59,5 @@ rollout_turns() {
 [[ ${1:-backlog} != backlog ]] || turns | "$BENCH_EXAMPLES/tools" bench_upstream backlog
 [[ ${1:-takeover} != takeover ]] || turns | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream takeover
 [[ ${1:-rollout} != rollout ]] || rollout_turns | "$BENCH_EXAMPLES/tools" bench_upstream rollout
+# The ReplicaSet controller sends at most 20 requests a second, and needs two for each pod that it replaces.
+[[ ${1:-complete-rollout} != complete-rollout ]] || rollout_turns | PODS=1000 REPLACED=1000 RATE=10 "$BENCH_EXAMPLES/tools" bench_upstream rollout

@@ -14,6 +14,7 @@ mod slice;
 pub mod stored;
 pub mod typed;
 mod watched_pod;
+mod watched_service;
 
 use std::fmt;
 
@@ -38,6 +39,7 @@ pub use self::slice::{
 };
 pub use self::stored::Stored;
 pub use self::watched_pod::WatchedPod;
+pub use self::watched_service::{TrafficPolicies, WatchedService};
 pub use crate::compat::endpoint_pod::EndpointPodWire;
 
 /// Key-value pairs, sorted by key. Labels and annotations are decoded into this type.

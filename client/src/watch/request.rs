@@ -12,7 +12,7 @@ use crate::api::{RequestError, WatchError};
 use crate::error::{in_a_line, with_causes};
 use crate::keys;
 use crate::objects::{IdentityWire, partial};
-use crate::protobuf::ContentType;
+use crate::protobuf::{ContentType, Envelope};
 use crate::status::{request_error, retry_after, wait_after_server_error};
 
 pub(super) const JSON: &str = "application/json";
@@ -106,7 +106,15 @@ async fn get(client: &kube::Client, uri: &str, accept: &str) -> Result<Response<
     }
 }
 
-async fn collect(body: Body) -> Result<Bytes, WatchError> {
-    let body = body.collect().await.map_err(|error| WatchError::Broken(in_a_line(&with_causes(&error))))?;
-    Ok(body.to_bytes())
+/// Reads a body into one buffer. A protobuf body announces its size, so that even a list without pages is in memory only once.
+async fn collect(mut body: Body) -> Result<Bytes, WatchError> {
+    let mut buffer = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| WatchError::Broken(in_a_line(&with_causes(&error))))?;
+        buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
+        if let Some(missing) = Envelope::missing_bytes(&buffer) {
+            buffer.try_reserve_exact(missing).map_err(unreadable)?;
+        }
+    }
+    Ok(buffer.into())
 }

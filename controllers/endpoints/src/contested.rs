@@ -52,7 +52,7 @@ impl Context {
             Event::EndpointsChanged | Event::EndpointsDeleted => key.controller == Controller::Endpoints,
             _ => false,
         };
-        let needs_report = {
+        let is_repeated = {
             let mut state = self.state.lock();
             let repairs = &mut state.key_state(key).repairs;
             if !is_repair || !repairs.is_pending() || self.api.is_shadow() {
@@ -61,12 +61,11 @@ impl Context {
             if let Some(delay) = repairs.delay(changes_traffic(), attempt.started()) {
                 return Some(delay);
             }
-            if repairs.is_repeated() {
-                attempt.metrics().repaired_again(attempt.controller());
-            }
-            repairs.record_sent(attempt.started())
+            repairs.record_sent(attempt.started());
+            repairs.is_repeated()
         };
-        if needs_report {
+        if is_repeated {
+            attempt.metrics().repaired_again(attempt.controller());
             self.report_other_writer(attempt).await;
         }
         None
@@ -74,6 +73,14 @@ impl Context {
 
     async fn report_other_writer(&self, attempt: &Attempt) {
         let key = attempt.key();
+        let Some(service) = self.state.lock().index.service(&key.namespace, &key.name).cloned() else {
+            return;
+        };
+        let reason = "ConflictingWriter";
+        // The writer's name is not part of the problem's identity, because looking it up costs a request.
+        if !attempt.warnings().state_intermittent((&service.uid, reason)) {
+            return;
+        }
         let (kind, objects) = match key.controller {
             Controller::Endpoints => (ObjectKind::Endpoints, "Endpoints object"),
             _ => (ObjectKind::Slices, "EndpointSlices"),
@@ -89,9 +96,7 @@ impl Context {
             "{writer} keeps changing the {objects} of this Service, so repairs are slowed down; stop that client, or make \
              it change the Service instead"
         );
-        if let Some(service) = self.state.lock().index.service(&key.namespace, &key.name) {
-            attempt.emit(Note::on(service, key.controller, "ConflictingWriter", message));
-        }
+        attempt.emit(Note::on(&service, key.controller, reason, message));
     }
 }
 

@@ -18,6 +18,7 @@ mod context;
 pub mod differences;
 pub mod endpoints;
 pub mod endpointslice;
+mod kept;
 mod logged;
 pub mod mirroring;
 mod overlay;
@@ -33,6 +34,7 @@ mod state;
 pub mod target_ports;
 #[cfg(test)]
 mod tests;
+mod traffic_policies;
 mod trigger_times;
 mod watches;
 

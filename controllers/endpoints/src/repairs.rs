@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use service_controllers_runtime::report::events::REPEAT_WARNINGS;
 use tokio::time::Instant;
 
 /// After the other client has undone this many repairs in a row, further repairs can be delayed and reported.
@@ -30,8 +29,6 @@ pub(crate) struct Repairs {
     undone: u32,
     /// How many repairs in a row were undone within `REACTION_WINDOW`.
     undone_quickly: u32,
-    /// When the conflict with the other client was last reported.
-    last_reported: Option<Instant>,
 }
 
 impl Repairs {
@@ -68,14 +65,9 @@ impl Repairs {
         (due > now).then(|| due - now)
     }
 
-    /// Records that the pending repair is being sent. Returns whether it is time to report the conflict with the other client.
-    pub(crate) fn record_sent(&mut self, now: Instant) -> bool {
+    /// Records that the pending repair is being sent.
+    pub(crate) const fn record_sent(&mut self, now: Instant) {
         self.last_sent = Some(now);
-        let is_due = self.is_repeated() && self.last_reported.is_none_or(|at| now - at >= REPEAT_WARNINGS);
-        if is_due {
-            self.last_reported = Some(now);
-        }
-        is_due
     }
 
     /// Records that the objects are correct, so no repair is pending.
@@ -88,29 +80,30 @@ impl Repairs {
 mod tests {
     use super::*;
 
-    /// Simulates a client that undoes each repair after `reaction` seconds. Returns the times at which repairs are sent, and the times at
-    /// which they are reported, in seconds.
-    fn simulate_conflict(reaction: u64, changes_traffic: bool) -> (Vec<u64>, Vec<u64>) {
+    /// Simulates a client that undoes each repair after `reaction` seconds. Returns the times at which repairs are sent, and the time at
+    /// which the conflict is recognized, in seconds.
+    fn simulate_conflict(reaction: u64, changes_traffic: bool) -> (Vec<u64>, Option<u64>) {
         let start = Instant::now();
         let mut now = start;
         let mut repairs = Repairs::default();
         let mut sent = Vec::new();
-        let mut reported = Vec::new();
+        let mut recognized = None;
         for _ in 0..10 {
             repairs.changed_by_others(now);
             now += repairs.delay(changes_traffic, now).unwrap_or_default();
             let second = (now - start).as_secs();
             sent.push(second);
-            reported.extend(repairs.record_sent(now).then_some(second));
+            repairs.record_sent(now);
+            recognized = recognized.or(repairs.is_repeated().then_some(second));
             repairs.synced();
             now += Duration::from_secs(reaction);
         }
-        (sent, reported)
+        (sent, recognized)
     }
 
     #[test]
     fn repairs_of_metadata_back_off() {
-        assert_eq!(simulate_conflict(0, false), (vec![0, 0, 0, 1, 3, 7, 15, 31, 61, 91], vec![1]));
+        assert_eq!(simulate_conflict(0, false), (vec![0, 0, 0, 1, 3, 7, 15, 31, 61, 91], Some(1)));
     }
 
     #[test]
@@ -120,7 +113,7 @@ mod tests {
 
     #[test]
     fn slowly_undone_repairs_are_reported_but_not_delayed() {
-        assert_eq!(simulate_conflict(60, false), ((0..10).map(|round| round * 60).collect(), vec![180]));
-        assert!(simulate_conflict(3600, false).1.is_empty());
+        assert_eq!(simulate_conflict(60, false), ((0..10).map(|round| round * 60).collect(), Some(180)));
+        assert!(simulate_conflict(3600, false).1.is_none());
     }
 }

@@ -17,8 +17,9 @@ use crate::context::Context;
 use crate::reconcilers::endpoints::EndpointsController;
 use crate::reconcilers::endpointslice::SliceController;
 use crate::reconcilers::mirroring::MirrorController;
-use crate::stale_nodes;
 use crate::state::State;
+use crate::verdict::EndpointOptions;
+use crate::{kept, stale_nodes};
 
 /// Work is held back during a relist. This is the interval between checks of whether that work has waited long enough.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(250);
@@ -30,8 +31,18 @@ pub struct EndpointControllers {
 }
 
 impl EndpointControllers {
-    /// Adds the controllers that have a queue in `runtime`, and starts the watches that they need.
+    /// [`Self::with_options`] with the default options.
     pub fn add_to(runtime: &mut Runtime, max_per_slice: usize, max_per_subset: usize) -> Self {
+        Self::with_options(runtime, max_per_slice, max_per_subset, EndpointOptions::default())
+    }
+
+    /// Adds the controllers that have a queue in `runtime`, and starts the watches that they need.
+    pub fn with_options(
+        runtime: &mut Runtime,
+        max_per_slice: usize,
+        max_per_subset: usize,
+        options: EndpointOptions,
+    ) -> Self {
         let queues = runtime.queues();
         let [slices, endpoints, mirrors] = [Controller::Slices, Controller::Endpoints, Controller::Mirrors]
             .map(|name| queues.contains_key(&name));
@@ -46,13 +57,14 @@ impl EndpointControllers {
             max_per_slice,
             max_per_subset,
         });
+        context.state.lock().index.options = options;
         context.state.lock().metrics = runtime.metrics().watches().clone();
         runtime.spawn(release_held_work(Arc::clone(&context)));
 
         let mut this = Self { context, watches: Vec::new() };
         if slices || endpoints || mirrors {
             this.watch(runtime, |state, service| {
-                state.apply_service(&service);
+                state.apply_watched_service(&service);
                 false
             });
         }
@@ -124,6 +136,12 @@ impl EndpointControllers {
     #[must_use]
     pub fn sizes(&self) -> Sizes {
         self.context.state.lock().index.sizes(self.context.max_per_slice, self.context.max_per_subset)
+    }
+
+    /// Counts the Services whose endpoints are kept during a node disruption.
+    #[must_use]
+    pub fn services_with_kept_endpoints(&self) -> usize {
+        kept::count_services(&self.context.state.lock())
     }
 
     /// Counts anomalies: selected pods that are not published as endpoints, and Services whose slices and Endpoints disagree.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use foldhash::HashMap;
+use service_client::objects::TrafficPolicies;
 use service_client::text::Text;
 use service_controllers_runtime::cache::{Seconds, Service, Slice, SliceManager};
 use service_controllers_runtime::controller::{Controller, Key};
@@ -20,7 +21,7 @@ use service_controllers_runtime::report::trigger::Event;
 use tokio::time::Instant;
 
 use crate::endpointslice::events::ServiceEvents;
-use crate::logged::Logged;
+use crate::logged::{Kept, Logged};
 use crate::overlay::{Observed, Overlay};
 use crate::relists::{Awaited, Relists};
 use crate::repairs::Repairs;
@@ -32,6 +33,8 @@ pub(crate) struct State {
     /// The cache. Only watch events change it.
     pub(crate) index: Index,
     pub(crate) keys: HashMap<Key, KeyState>,
+    /// The Services with a Local traffic policy, by namespace and name. Only the log needs them.
+    pub(crate) traffic_policies: HashMap<(Text, Text), TrafficPolicies>,
     /// The controllers that run. A replica that is not the leader runs no controller, and only keeps its cache current.
     pub(crate) running: BTreeSet<Controller>,
     /// Whether Nodes are watched, but have not been listed yet.
@@ -70,8 +73,7 @@ pub(crate) struct KeyState {
     pub(crate) repairs: Repairs,
     pub(crate) slice_events: ServiceEvents,
     pub(crate) logged: Logged,
-    /// The numbers of excess and invalid addresses in the last Events of the mirroring controller.
-    pub(crate) not_mirrored: (usize, usize),
+    pub(crate) kept: Kept,
 }
 
 impl State {
@@ -172,20 +174,6 @@ impl State {
             let state = self.key_state(&key);
             (state.is_orphaned, state.needs_orphan_check) = (true, true);
             self.enqueue(WorkItem::new(key, Urgency::Settle, Event::EndpointsChanged));
-        }
-    }
-
-    /// Calls `forget_warnings` for each key of a controller, and enqueues the key if the call returns true.
-    pub(crate) fn repeat_warnings(
-        &mut self,
-        controller: Controller,
-        forget_warnings: impl Fn(&mut KeyState) -> bool,
-    ) {
-        let keys = self.keys.iter_mut().filter(|(key, _)| key.controller == controller);
-        let warned: Vec<Key> =
-            keys.filter_map(|(key, state)| forget_warnings(state).then(|| key.clone())).collect();
-        for key in warned {
-            self.enqueue(WorkItem::new(key, Urgency::Settle, Event::Time));
         }
     }
 
@@ -297,6 +285,7 @@ impl KeyState {
     /// Resets the state of a deleted Service, so that a new Service of the same name does not inherit it.
     pub(crate) fn service_deleted(&mut self) {
         (self.trigger_times, self.slice_events, self.logged) = Default::default();
+        self.kept = Kept::default();
         self.is_orphaned = true;
     }
 

@@ -6,16 +6,10 @@ use service_controllers_runtime::controller::Controller;
 
 use crate::cache::{NamedPort, Pod, Port, Ports, Service, ServicePort, TargetPort};
 
-/// Resolves the `targetPort` of a Service's port on a pod with these named ports. A number is used as it is, and a name resolves to the
-/// first container port with that name and protocol.
+/// Resolves the `targetPort` of a Service's port on a pod with these named ports.
 #[must_use]
 pub fn number(port: &ServicePort, named: &[NamedPort]) -> Option<i32> {
-    match &port.target {
-        TargetPort::Number(number) => Some(*number),
-        TargetPort::Name(name) => {
-            named.iter().find(|n| n.name == *name && n.protocol == port.protocol).map(|n| n.number)
-        }
-    }
+    port.target_number(named)
 }
 
 /// Resolves all ports of a Service on a pod. Named target ports that the pod does not have are omitted.

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use service_client::objects::{
-    EndpointsWire, IdentityWire, NodeWire, ObjectKind, PodWire, ServiceWire, SliceWire, WatchedPod,
+    EndpointsWire, IdentityWire, NodeWire, ObjectKind, PodDetails, PodWire, ServiceWire, SliceWire,
+    WatchedPod,
 };
 use service_client::text::{Labels, Text};
 use service_controllers_runtime::cache::{self, Endpoint, Service, Slice, SliceManager, TargetPort};
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::effect::Effect;
+use service_controllers_runtime::index::pods::PodChange;
 use service_controllers_runtime::index::{Home, NodeChange, PodFact, ServiceChange};
 use service_controllers_runtime::line_of;
 use service_controllers_runtime::reconcile::WorkItem;
@@ -26,21 +28,44 @@ const POD_CONTROLLERS: [Controller; 2] = [Controller::Slices, Controller::Endpoi
 impl State {
     pub(crate) fn apply_watched_pod(&mut self, watched: &WatchedPod) {
         let PodWire { metadata, status, .. } = &watched.pod;
-        self.apply_pod(&watched.pod);
+        let old_details = self.relevant_details(&metadata.namespace, &metadata.name);
+        let change = self.index.apply_pod(&watched.pod);
         self.index.apply_pod_details(watched);
+        if self.index.options.relevant_details(Some(&watched.details)) != old_details {
+            if let Some(change) = change.or_else(|| self.unchanged_pod(&metadata.namespace, &metadata.name)) {
+                self.pod_changed(&change, true);
+            }
+        } else if let Some(change) = change {
+            self.pod_changed(&change, old_details.is_unconfirmed);
+        }
         // The decoder keeps only the Ready condition, so the type of the condition need not be checked.
         if status.conditions.iter().all(|ready| ready.status != "True") {
             self.log_waiting_pod(&metadata.namespace, &metadata.name);
         }
     }
 
+    #[cfg(test)]
     pub(crate) fn apply_pod(&mut self, pod: &PodWire) {
         if let Some(change) = self.index.apply_pod(pod) {
-            self.pod_changed(&change);
+            self.pod_changed(&change, false);
         }
     }
 
-    fn pod_changed(&mut self, PodFact { namespace, name, change }: &PodFact) {
+    fn relevant_details(&self, namespace: &str, name: &str) -> PodDetails {
+        self.index.options.relevant_details(self.index.pod_details(namespace, name))
+    }
+
+    /// Describes an update of a pod in which only the details changed.
+    fn unchanged_pod(&mut self, namespace: &str, name: &str) -> Option<PodFact> {
+        let (namespace, name) = self.index.names(namespace, name);
+        let pods = &self.index.namespace(&namespace)?.pods;
+        let pod = Some(Arc::clone(pods.get(&name)?.0));
+        let services = pods.services_of(&name).iter().map(|service| (service.clone(), false)).collect();
+        Some(PodFact { namespace, name, change: PodChange { old: pod.clone(), new: pod, services } })
+    }
+
+    /// `may_remove` is whether the pod's details can make this change a removal, as when an unready pod is a kept endpoint.
+    fn pod_changed(&mut self, PodFact { namespace, name, change }: &PodFact, may_remove: bool) {
         for (service, joined_or_left) in &change.services {
             let effect = if *joined_or_left {
                 let pods = self.index.namespace(namespace).map(|namespace| &namespace.pods);
@@ -49,6 +74,7 @@ impl State {
                 Effect::of(change)
             };
             let urgency = match effect {
+                _ if may_remove => Some(Urgency::Out),
                 Effect::None => continue,
                 // A new transition time alone changes no endpoint, so no reconcile is needed. The next plan reads that time.
                 Effect::Times => None,
@@ -107,7 +133,15 @@ impl State {
     }
 
     pub(crate) fn apply_service(&mut self, service: &ServiceWire) {
+        let (namespace, name) = (&service.metadata.namespace, &service.metadata.name);
+        let old_details = self.index.service_details(namespace, name).cloned();
         let change = self.index.apply_service(service);
+        if self.index.service_details(namespace, name) != old_details.as_ref() {
+            for controller in POD_CONTROLLERS {
+                let key = Key::new(controller, &change.namespace, &change.name);
+                self.keys.entry(key).and_modify(KeyState::plan_all_pods);
+            }
+        }
         self.service_changed(&change);
     }
 
@@ -171,6 +205,7 @@ impl State {
         // A slice's `home` is its manager and its Service. If a label change gives the slice a new home, it counts as deleted from the
         // old home.
         if let Some((home, old)) = change.left.and_then(|left| Some((left.home, left.old?))) {
+            self.log_edit(&namespace, &home, Some(&old), None);
             self.slice_changed(&namespace, &home, &Observed { version, is_gone: true, ..observed(&old) });
         }
         let Some((home, old, new)) = change.kept.and_then(|kept| Some((kept.home, kept.old, kept.new?)))
@@ -181,6 +216,7 @@ impl State {
             (&old.endpoints, &old.ports, &old.labels, &old.owners, old.deleting)
                 != (&new.endpoints, &new.ports, &new.labels, &new.owners, new.deleting)
         });
+        self.log_edit(&namespace, &home, old.as_ref(), Some(&new));
         self.slice_changed(&namespace, &home, &Observed { is_changed, ..observed(&new) });
         old.is_some_and(|old| old.version > new.version)
     }
@@ -245,20 +281,23 @@ impl State {
         self.index.clear_undecodable(kind, &namespace, &name);
         match kind {
             ObjectKind::Pods => {
+                let may_be_kept = self.relevant_details(&namespace, &name).is_unconfirmed;
                 let change = self.index.delete_pod(&namespace, &name);
-                self.pod_changed(&change);
+                self.pod_changed(&change, may_be_kept);
             }
             ObjectKind::Nodes => {
                 let change = self.index.delete_node(&name);
                 self.node_changed(&change);
             }
             ObjectKind::Services => {
+                self.traffic_policies.remove(&(namespace.clone(), name.clone()));
                 if let Some(change) = self.index.delete_service(&namespace, &name) {
                     self.service_changed(&change);
                 }
             }
             ObjectKind::Slices => {
                 if let Some((home, Some(old))) = self.index.slice_gone(&namespace, &name) {
+                    self.log_edit(&namespace, &home, Some(&old), None);
                     self.slice_changed(
                         &namespace,
                         &home,

@@ -174,7 +174,7 @@ impl Election {
                 Some(Attempt::Leads(sent)) => {
                     self.leadership.begin(sent, self.candidate.renew_deadline);
                     let Candidate { name, identity, .. } = &self.candidate;
-                    tracing::info!(lease = name, identity, "leading");
+                    tracing::info!(lease = name, identity, "{}", crate::report::format::LEADING);
                     // The Lease was just read over a working connection, but the watches may still use an older connection that is dead.
                     self.watches.reopen_all();
                     return true;

@@ -19,6 +19,7 @@ pub mod report;
 mod requests;
 pub mod startup;
 pub mod subsets;
-pub mod verdict;
+
+pub use index::verdict;
 
 use service_client::{api, keys, leadership, objects, text};

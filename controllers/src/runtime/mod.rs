@@ -21,6 +21,7 @@ use service_controllers_runtime::lease::{Candidate, Election, TermEnd};
 use service_controllers_runtime::reconcile::WorkQueue;
 use service_controllers_runtime::report::metrics::Measured;
 use service_controllers_runtime::startup::Runtime;
+use service_controllers_runtime::verdict::EndpointOptions;
 use tokio::task::JoinError;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -36,6 +37,8 @@ const OTHER_CACHES_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct ControllerSet {
     /// The settings that all controllers share, and the settings of the endpoint controllers and the ServiceCIDR controller.
     pub settings: Settings,
+    /// The settings with which pods become endpoints.
+    pub endpoint_options: EndpointOptions,
     /// The settings of the ledger's controllers, if they are enabled. The ledger records allocated IP addresses and node ports.
     /// These controllers take their client, election and listeners from the field `settings`.
     pub ledger: Option<allocation::Settings>,
@@ -49,7 +52,13 @@ impl ControllerSet {
     /// Creates a set of the controllers that `settings` enables.
     #[must_use]
     pub const fn new(settings: Settings) -> Self {
-        Self { settings, ledger: None, load_balancer: None, health: None }
+        Self {
+            settings,
+            endpoint_options: EndpointOptions::DEFAULT,
+            ledger: None,
+            load_balancer: None,
+            health: None,
+        }
     }
 
     /// Runs the controllers until `shutdown`. If leader election is enabled, they run only while this replica leads.
@@ -57,12 +66,12 @@ impl ControllerSet {
     /// # Errors
     /// If the Lease was lost, or a controller or a watch panicked.
     pub async fn run(self, client: kube::Client, shutdown: CancellationToken) -> Result<(), Error> {
-        let Self { settings, ledger, load_balancer, health } = self;
+        let Self { settings, endpoint_options, ledger, load_balancer, health } = self;
         settings.readiness.require_fresh(settings.metrics.watches().health().clone());
         let (leadership, election) = election(&client, &settings);
         let mut endpoints = runtime(client, &settings, leadership, &shutdown);
         let mut cidrs = endpoints.sibling();
-        let caches = add_upstream_controllers(&mut endpoints, &mut cidrs, &settings);
+        let caches = add_upstream_controllers(&mut endpoints, &mut cidrs, &settings, endpoint_options);
         let ledger = ledger.map(|ledger| LedgerControllers::watch(endpoints.sibling(), ledger, &shutdown));
         let mut groups = Groups { runtimes: vec![cidrs], ledger, endpoints };
         groups.endpoints.spawn(report_caches_filled(groups.first_lists(), &caches, &settings));
@@ -229,6 +238,7 @@ fn add_upstream_controllers(
     endpoints: &mut Runtime,
     cidrs: &mut Runtime,
     settings: &Settings,
+    options: EndpointOptions,
 ) -> Arc<Controllers> {
     let mut queues = BTreeMap::new();
     for &controller in &settings.controllers {
@@ -238,10 +248,11 @@ fn add_upstream_controllers(
         queues.insert(controller, queue);
     }
     servicecidr::add_to(cidrs, settings.service_cidr_grace);
-    let endpoints = EndpointControllers::add_to(
+    let endpoints = EndpointControllers::with_options(
         endpoints,
         settings.max_endpoints_per_slice,
         settings.mirroring_max_endpoints_per_subset,
+        options,
     );
     let controllers = Arc::new(Controllers { endpoints, queues });
     settings.metrics.attach(Arc::<Controllers>::downgrade(&controllers));
@@ -308,6 +319,10 @@ impl Measured for Controllers {
 
     fn oddities(&self) -> Oddities {
         self.endpoints.oddities()
+    }
+
+    fn services_with_kept_endpoints(&self) -> usize {
+        self.endpoints.services_with_kept_endpoints()
     }
 
     fn queue(&self, controller: Controller) -> (usize, u64) {

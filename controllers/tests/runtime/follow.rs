@@ -212,12 +212,21 @@ const EXPIRED: (u16, &str) = (410, r#"{"kind":"Status","code":410,"reason":"Expi
 const LIST_EXPIRED: &str = "failed: rejected with code 410: the list expired before it was complete: old";
 
 #[tokio::test(start_paused = true)]
-async fn a_list_that_expires_between_pages_is_repeated_once_without_pages() {
-    let script = Script::new(&[FIRST_PAGE, EXPIRED, (200, NEWER_EMPTY_LIST), EXPIRED]);
+async fn a_list_that_expires_once_is_repeated_with_pages() {
+    let cycle = [FIRST_PAGE, EXPIRED, (200, NEWER_EMPTY_LIST), EXPIRED];
+    let script = Script::new(&cycle.repeat(2));
+    collect_events(&script, ObjectKind::Pods).await;
+    let queries = script.queries.lock();
+    assert_eq!([&queries[2], &queries[6]], ["limit=200"; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_that_expires_twice_is_repeated_once_without_pages() {
+    let script = Script::new(&[FIRST_PAGE, EXPIRED, FIRST_PAGE, EXPIRED, (200, NEWER_EMPTY_LIST), EXPIRED]);
     let observed = collect_events(&script, ObjectKind::Pods).await;
-    assert_eq!(observed[..4], ["list", LIST_EXPIRED, "list", "end"]);
+    assert_eq!(observed[..6], ["list", LIST_EXPIRED, "list", LIST_EXPIRED, "list", "end"]);
     let watch = "watch=true&allowWatchBookmarks=true&resourceVersion=20";
-    assert_eq!(*script.queries.lock(), ["limit=200", "limit=200&continue=x", "", watch, "limit=200"]);
+    assert_eq!(script.queries.lock()[2..], ["limit=200", "limit=200&continue=x", "", watch, "limit=200"]);
 }
 
 #[rstest::rstest]
@@ -228,9 +237,9 @@ async fn a_failed_unpaged_list_is_retried_unpaged_only_if_it_was_throttled(
     #[case] code: u16,
     #[case] next: &str,
 ) {
-    let script = Script::new(&[FIRST_PAGE, EXPIRED, (code, "")]);
+    let script = Script::new(&[FIRST_PAGE, EXPIRED, FIRST_PAGE, EXPIRED, (code, "")]);
     collect_events(&script, ObjectKind::Pods).await;
-    assert_eq!(script.queries.lock()[2..], ["", next]);
+    assert_eq!(script.queries.lock()[4..], ["", next]);
 }
 
 #[tokio::test(start_paused = true)]

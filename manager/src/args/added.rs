@@ -8,6 +8,7 @@ use clap::{ArgMatches, Args, FromArgMatches as _};
 use service_allocators::NodePortRange;
 
 use super::check::FailOn;
+use super::optional::EndpointFlags;
 use super::{
     ConnectionFlags, ExplainFormat, LogsFlags, OptionalFlags, OutputFormat, ProxyFlag, UpstreamFlags,
     WebhookFlags, output,
@@ -23,6 +24,8 @@ pub(crate) struct ExplainFlags {
     /// The API server's node port range. Defaults to 30000-32767, widened to include the ports in use.
     #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
     pub(crate) service_node_port_range: Option<NodePortRange>,
+    #[command(flatten)]
+    pub(crate) endpoints: EndpointFlags,
 }
 
 #[derive(Debug, Clone, Copy, Default, Args)]
@@ -33,6 +36,8 @@ pub(crate) struct SimulateFlags {
     /// The API server's node port range. Defaults to 30000-32767, widened to include the ports in use.
     #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
     pub(crate) service_node_port_range: Option<NodePortRange>,
+    #[command(flatten)]
+    pub(crate) endpoints: EndpointFlags,
 }
 
 /// The flags that the binary adds to the subcommands of the public `Command`. Each struct in a field is one group of flags.

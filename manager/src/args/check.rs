@@ -8,7 +8,7 @@ use service_api::labels::Selector;
 use service_controllers::check::{CheckReport, Ignore};
 use service_controllers::explain::report::Severity;
 
-use super::optional::{Cidrs, cidrs};
+use super::optional::{Cidrs, EndpointFlags, cidrs};
 use super::{ColorMode, LoggingArgs, PlaceArgs, selector};
 
 #[derive(Debug, Args)]
@@ -68,6 +68,8 @@ pub(crate) struct CheckArgs {
     /// The cluster's maximum number of endpoints per EndpointSlice.
     #[arg(long, env = "SCM_MAX_ENDPOINTS_PER_SLICE", value_name = "N", default_value = "100")]
     pub(crate) max_endpoints_per_slice: NonZeroUsize,
+    #[command(flatten)]
+    pub(crate) endpoints: EndpointFlags,
     #[command(flatten)]
     pub(crate) place: PlaceArgs,
     /// Output format.

@@ -1,9 +1,10 @@
 //! More flags for the controllers. They are defined here because adding them to the public argument types would be a breaking change. Most
 //! of them configure optional controllers, which run only when `--controllers` names them.
 
-use clap::Args;
+use clap::{ArgAction, Args};
 use ipnet::IpNet;
 use service_api::names::dns_label;
+use service_controllers::verdict::EndpointOptions;
 
 // These structs have no doc comment, because clap would make it the subcommand's description.
 
@@ -28,8 +29,27 @@ impl LoadBalancerFlags {
     }
 }
 
+// The controllers and the diagnostic commands all take these flags, so that they compute the same endpoints.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct EndpointFlags {
+    /// While a Service has no ready pod, keep its pods as endpoints if they are unready only because their kubelet stopped reporting.
+    #[arg(long, env = "SCM_KEEP_ENDPOINTS_DURING_NODE_DISRUPTION", help_heading = "Node disruption", value_name = "BOOL",
+        default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    keep_endpoints_during_node_disruption: bool,
+}
+
+impl EndpointFlags {
+    pub(crate) fn options(self) -> EndpointOptions {
+        let mut options = EndpointOptions::default();
+        options.keep_during_node_disruption = self.keep_endpoints_during_node_disruption;
+        options
+    }
+}
+
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct OptionalFlags {
+    #[command(flatten)]
+    pub(crate) endpoints: EndpointFlags,
     #[command(flatten)]
     pub(crate) load_balancer: LoadBalancerFlags,
     /// The only addresses that endpoint-health-controller may probe. By default it probes none.

@@ -107,6 +107,7 @@ pub(super) fn build_set(
     registry: &mut Registry,
 ) -> ControllerSet {
     let mut set = ControllerSet::new(settings);
+    set.endpoint_options = flags.endpoints.options();
     set.ledger = Some(ledger).filter(|ledger| !ledger.controllers.is_empty());
     set.load_balancer = is_enabled(ControllerId::LoadBalancer).then(|| {
         let mut settings = load_balancer::Settings::default();

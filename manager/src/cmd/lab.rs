@@ -85,7 +85,7 @@ pub(super) async fn run(
         None
     };
     let (api, client) = (lab_server.api(), client(&lab_server));
-    let page = page(&args, &lab_server, client.clone(), reconciles.clone(), shutdown.clone());
+    let page = page(&args, optional, &lab_server, client.clone(), reconciles.clone(), shutdown.clone());
     lab_server.serve_beside(page::ROOT, page.router());
     print_connection_info(&args, node_count, &lab_server, &location.file, &page);
     // A link to the web UI can be used only once, so the demo prints a new link at its end.
@@ -196,6 +196,7 @@ fn client(lab_server: &Bound) -> Client {
 /// Creates the web UI, which reads the cluster through `client`.
 fn page(
     args: &LabArgs,
+    optional: &OptionalFlags,
     lab_server: &Bound,
     client: Client,
     reconciles: Reconciles,
@@ -209,7 +210,11 @@ fn page(
         shutdown,
     };
     let authority = Arc::new(page::TokenAuthority(lab_server.token().clone()));
-    let explainer = ClusterExplainer::new(client.clone(), args.sync.max_endpoints_per_slice.get().into());
+    let explainer = ClusterExplainer::new(
+        client.clone(),
+        args.sync.max_endpoints_per_slice.get().into(),
+        optional.endpoints.options(),
+    );
     let limits = page::slice_limits(&args.sync);
     Page::with_slice_limits(client, authority, Some(Arc::new(explainer)), reconciles, settings, limits)
 }

@@ -49,7 +49,7 @@ pub(super) async fn run(
     let ServingArgs { bind_address, secure_port, .. } = args.serving;
     let tls = certificate.server_config_with(|suite| upstream.allows_in_tls12(suite))?;
     let admin = admin::bind(bind_address, secure_port, tls).await?;
-    tracing::info!(address = %admin.address(), "metrics and readiness");
+    tracing::info!(address = %admin.address(), "{}", service_controllers::report::format::LISTENING);
     let mut registry = Registry::default();
     registry.register_collector(Box::new(ProcessMetrics));
     let mut settings = controllers::settings(&args.sync, &args.controllers.selection);
@@ -97,7 +97,8 @@ pub(super) async fn run(
             shutdown: shutdown.child_token(),
         };
         let authority = Arc::new(page::ReviewAuthority(Arc::clone(&access)));
-        let explainer = ClusterExplainer::new(client.clone(), args.sync.max_endpoints_per_slice.get().into());
+        let max_per_slice = args.sync.max_endpoints_per_slice.get().into();
+        let explainer = ClusterExplainer::new(client.clone(), max_per_slice, optional.endpoints.options());
         let limits = page::slice_limits(&args.sync);
         Page::with_slice_limits(client.clone(), authority, Some(Arc::new(explainer)), reconciles, settings, limits)
     });

@@ -59,16 +59,23 @@ impl ReadyAddressWatch {
     }
 }
 
-async fn read_events(mut body: Incoming, sender: &watch::Sender<AddressesByObject>) {
+async fn read_events(body: Incoming, sender: &watch::Sender<AddressesByObject>) {
+    for_each_event(body, |event| {
+        let Some(name) = event["object"]["metadata"]["name"].as_str() else { return };
+        let ready = if event["type"] == "DELETED" { Vec::new() } else { ready_addresses(&event["object"]) };
+        sender.send_modify(|all| drop(all.insert(name.to_owned(), ready)));
+    })
+    .await;
+}
+
+/// Passes the events of a watch to `handle`, until the watch closes.
+pub async fn for_each_event(mut body: Incoming, mut handle: impl FnMut(&Value)) {
     let mut buffer = Vec::new();
     while let Some(Ok(frame)) = body.frame().await {
         buffer.extend(frame.into_data().unwrap_or_default());
         while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
             let Ok(event) = serde_json::from_slice::<Value>(buffer.drain(..=end).as_slice()) else { return };
-            let Some(name) = event["object"]["metadata"]["name"].as_str() else { return };
-            let ready =
-                if event["type"] == "DELETED" { Vec::new() } else { ready_addresses(&event["object"]) };
-            sender.send_modify(|all| drop(all.insert(name.to_owned(), ready)));
+            handle(&event);
         }
     }
 }

@@ -162,14 +162,27 @@ fn service(namespace: &str, number: usize) -> LoadRequest {
     )
 }
 
-/// The name of a pod.
+/// The pods from this number on belong to later revisions of their Deployment.
+const LATER_REVISIONS: usize = 2 * ROLLOUT_NUMBER;
+const PODS_PER_REVISION: usize = 100_000;
+
+/// The number of the first pod of a later revision.
+pub const fn first_pod_of_revision(revision: usize) -> usize {
+    LATER_REVISIONS + revision * PODS_PER_REVISION
+}
+
+/// The name of a pod. As in a Deployment, the part before the last dash identifies the revision.
 pub fn name(pod: usize) -> String {
-    format!("pod-{pod}")
+    if pod < LATER_REVISIONS {
+        format!("pod-{pod}")
+    } else {
+        format!("pod-{}-{pod}", pod / PODS_PER_REVISION)
+    }
 }
 
 /// Parses the number from a pod's name.
 pub fn number(name: &str) -> Option<usize> {
-    name.strip_prefix("pod-")?.parse().ok()
+    name.strip_prefix("pod-")?.rsplit('-').next()?.parse().ok()
 }
 
 fn post(path: &str, body: &Value) -> LoadRequest {

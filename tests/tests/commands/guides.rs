@@ -117,8 +117,8 @@ fn the_allocation_walkthrough() {
 
 #[test]
 #[ignore = "needs root, kubectl, helm and curl"]
-fn the_endpoints_example() {
-    Terminal::open().follow(guide::section(&guide::page("endpoints.md"), "Example"));
+fn the_endpoints_guide() {
+    Terminal::open().follow(&guide::page("endpoints.md"));
 }
 
 #[test]

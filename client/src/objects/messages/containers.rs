@@ -7,10 +7,14 @@ use super::Time;
 
 /// The kubelet may restart a container this many seconds before it reports the pod as not ready.
 const REPORTING_DELAY_SECONDS: i64 = 2;
+/// A container's name is a DNS label.
+const MAX_NAME_LENGTH: usize = 63;
 
 #[derive(Message, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct ContainerStatus {
+    #[prost(string, tag = 1)]
+    name: String,
     #[prost(message, optional, tag = 2)]
     state: Option<ContainerState>,
     #[prost(message, optional, tag = 3)]
@@ -53,6 +57,23 @@ struct Terminated {
 }
 
 impl ContainerStatus {
+    /// The container's name, if it is safe to log. The API validates the names in a pod's spec, but not those in its status.
+    pub(super) fn name(&self) -> Option<&str> {
+        let is_valid = (1..=MAX_NAME_LENGTH).contains(&self.name.len())
+            && self.name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+        is_valid.then_some(self.name.as_str())
+    }
+
+    /// Whether the container runs, but has not passed its readiness or startup probe.
+    pub(super) fn awaits_probe(&self) -> bool {
+        !self.ready && self.state.as_ref().is_some_and(|state| state.running.is_some())
+    }
+
+    /// Whether this is an init container that has done its work. The kubelet marks it as ready.
+    pub(super) fn is_done(&self) -> bool {
+        self.ready && self.state.as_ref().is_some_and(|state| state.terminated.is_some())
+    }
+
     /// The reason why this container is not ready, in a pod that has been unready since `unready_since` (Unix seconds).
     ///
     /// Returns `None` for a running container that merely fails its readiness probe.

@@ -13,6 +13,8 @@ use crate::protobuf::DecodeError;
 
 /// The longest reason that is kept for the log. The API restricts neither the length nor the characters of a reason.
 const MAX_REASON_LENGTH: usize = 64;
+/// The maximum number of containers that a reason names.
+const MAX_NAMED_CONTAINERS: usize = 4;
 
 #[derive(Message)]
 struct Pod {
@@ -55,6 +57,16 @@ struct PodSpec {
     #[serde(deserialize_with = "list")]
     #[prost(message, repeated, tag = 20)]
     init_containers: Vec<ContainerWire>,
+    #[serde(deserialize_with = "list")]
+    #[prost(message, repeated, tag = 28)]
+    readiness_gates: Vec<ReadinessGate>,
+}
+
+#[derive(Message, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ReadinessGate {
+    #[prost(string, tag = 1)]
+    condition_type: String,
 }
 
 #[derive(Message, Deserialize)]
@@ -93,17 +105,29 @@ pub struct PodDetails {
     /// `status.reason`, such as `Evicted`. If that field is empty, the reason of the condition `DisruptionTarget` is used. A reason that is
     /// not a single word is ignored.
     pub reason: Option<String>,
-    /// Why the pod is not ready, taken from the `reason` of a container or a condition, such as `OOMKilled` or `Unschedulable`.
+    /// Why the pod is not ready, taken from the `reason` of a container or a condition, such as `OOMKilled` or `Unschedulable`. If the
+    /// pod has several containers, the unready one is named, as in `OOMKilled in container db` or `container exporter`.
     pub unready_reason: Option<String>,
+    /// Whether the pod was ready at its kubelet's last report, and is now unready only because its Node stopped being ready.
+    pub is_unconfirmed: bool,
 }
 
 impl PodStatus {
-    fn details(&self) -> PodDetails {
+    fn details(&self, spec: &PodSpec) -> PodDetails {
         PodDetails {
             has_failed: self.phase == "Failed",
             reason: self.reason(),
             unready_reason: self.unready_reason(),
+            is_unconfirmed: self.is_unconfirmed(&spec.readiness_gates),
         }
+    }
+
+    /// The node lifecycle controller sets `Ready` to False and changes nothing else, whereas a kubelet always gives a reason. The gates
+    /// are checked here because one can turn False while no kubelet is there to notice.
+    fn is_unconfirmed(&self, gates: &[ReadinessGate]) -> bool {
+        self.condition("Ready", "False").is_some_and(|ready| ready.reason.is_empty())
+            && self.condition("ContainersReady", "True").is_some()
+            && gates.iter().all(|gate| self.condition(&gate.condition_type, "True").is_some())
     }
 
     fn condition(&self, kind: &str, status: &str) -> Option<&Condition> {
@@ -123,7 +147,7 @@ impl PodStatus {
         if self.condition("Ready", "True").is_some() || self.phase == "Succeeded" {
             return None;
         }
-        self.container_reason().or_else(|| {
+        self.container_reason().or_else(|| self.containers_awaiting_probes()).or_else(|| {
             // Of the reasons for the condition `Ready`, only this one is useful. The others just repeat that a container is not ready.
             let readiness_gate =
                 self.condition("Ready", "False").filter(|ready| ready.reason == "ReadinessGatesNotReady");
@@ -153,8 +177,31 @@ impl PodStatus {
         let ran_out_of_memory =
             reason == "CrashLoopBackOff" && container.last_exit_reason() == Some("OOMKilled");
         let oom_suffix = if ran_out_of_memory { " after OOMKilled" } else { "" };
-        let init_suffix = if is_init && !is_starting(reason) { " in an init container" } else { "" };
-        Some(format!("{reason}{oom_suffix}{init_suffix}"))
+        let place = match container.name() {
+            _ if is_starting(reason) => String::new(),
+            Some(name) if is_init => format!(" in init container {name}"),
+            None if is_init => " in an init container".to_owned(),
+            Some(name) if self.active_containers().count() > 1 => format!(" in container {name}"),
+            _ => String::new(),
+        };
+        Some(format!("{reason}{oom_suffix}{place}"))
+    }
+
+    /// Names the running containers that are not ready, unless the pod has only one container.
+    fn containers_awaiting_probes(&self) -> Option<String> {
+        let unready = self.active_containers().filter(|container| container.awaits_probe());
+        let names: Vec<&str> = unready.filter_map(ContainerStatus::name).take(MAX_NAMED_CONTAINERS).collect();
+        let noun = if names.len() == 1 { "container" } else { "containers" };
+        // The names are not joined with commas, because those separate the pods of a log field.
+        (!names.is_empty() && self.active_containers().count() > 1)
+            .then(|| format!("{noun} {}", names.join(" and ")))
+    }
+
+    /// The containers, including sidecars and unfinished init containers.
+    fn active_containers(&self) -> impl Iterator<Item = &ContainerStatus> {
+        self.container_statuses
+            .iter()
+            .chain(self.init_container_statuses.iter().filter(|init| !init.is_done()))
     }
 }
 
@@ -175,7 +222,7 @@ impl PodParts {
     /// Converts the pod to the public types. If `condition_type` is set, only the conditions of that type are kept.
     pub(crate) fn split(self, condition_type: Option<&str>) -> (PodWire, PodDetails) {
         let Self { metadata, spec, mut status } = self;
-        let details = status.details();
+        let details = status.details(&spec);
         let spec = PodSpecWire {
             node_name: spec.node_name,
             hostname: spec.hostname,

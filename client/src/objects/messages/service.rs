@@ -13,7 +13,7 @@ use super::{
 use crate::{
     objects::{
         IntOrText, IpAddressSpecWire, IpAddressWire, ParentWire, ServicePortWire, ServiceSpecWire,
-        ServiceWire,
+        ServiceWire, TrafficPolicies, WatchedService,
     },
     protobuf::non_zero,
 };
@@ -127,6 +127,17 @@ impl From<Service> for ServiceWire {
             traffic_distribution: spec.traffic_distribution,
         };
         Self { metadata: metadata.into(), spec }
+    }
+}
+
+impl From<Service> for WatchedService {
+    fn from(service: Service) -> Self {
+        let spec = &service.spec;
+        let policies = TrafficPolicies::new(
+            spec.internal_traffic_policy.as_deref(),
+            Some(&spec.external_traffic_policy),
+        );
+        Self { service: service.into(), policies }
     }
 }
 

@@ -22,6 +22,9 @@ use crate::watch::{bypass, request};
 
 /// client-go's page size. It is used for protobuf lists. JSON lists use smaller pages, to limit their memory use.
 const PROTOBUF_PAGE_SIZE: u32 = 500;
+/// After this many expired continue tokens, a list is requested without pages. client-go does that after the first, but the whole response
+/// needs several times the memory of our cache.
+const MAX_EXPIRED_TOKENS: u32 = 2;
 
 /// A request of the watcher.
 struct WatcherRequest<'a> {
@@ -97,16 +100,17 @@ impl Guard {
         Ok(page)
     }
 
-    /// Requests the first page. If the continue token of the previous list expired, this requests the whole list without paging, as
-    /// client-go does, so that an etcd compaction cannot interrupt the list again.
+    /// Requests the first page. If continue tokens keep expiring, this requests the whole list, which an etcd compaction cannot interrupt.
     async fn fetch_first_page(&self, incoming: &WatcherRequest<'_>) -> Result<Bytes, WatchError> {
-        let is_unpaged = self.state.lock().token_expired;
+        let is_unpaged = self.state.lock().expired_tokens >= MAX_EXPIRED_TOKENS;
         let uri = if is_unpaged { incoming.uri_without_limit() } else { incoming.uri() };
         let result = request::page(incoming.client, &uri, &self.accept(incoming.accept)).await;
         // If an unpaged request was throttled, the next attempt is unpaged too. After any other failure, the next attempt uses pages again,
         // because the whole list may be too large for one response.
         let is_throttled = matches!(result, Err(WatchError::Refused(RequestError::Busy { .. })));
-        self.state.lock().token_expired = is_unpaged && is_throttled;
+        if is_unpaged && !is_throttled {
+            self.state.lock().expired_tokens = 0;
+        }
         result
     }
 
@@ -126,7 +130,7 @@ impl Guard {
                     sleep(wait).await;
                 }
                 Err(expired @ WatchError::Refused(RequestError::Rejected { code: 410, .. })) => {
-                    self.state.lock().token_expired = true;
+                    self.state.lock().expired_tokens += 1;
                     return Err(expired);
                 }
                 result => return result,

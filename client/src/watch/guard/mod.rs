@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | Parses only JSON | Protobuf objects bypass the watcher, which gets only event types, versions and continue tokens as JSON |
 //! | Ignores `Retry-After` and restarts a throttled list | Waits, then repeats only the rejected page |
-//! | Restarts a paged list each time its continue token expires | Repeats the list as one request, as client-go does |
+//! | Restarts a paged list each time its continue token expires | After the second expiry, repeats the list as one request |
 //! | Gives every watch the same timeout | Chooses between 145 and 290 s each time, so that processes do not reconnect in step |
 //! | Reopens a closed watch immediately | Backs off if the watch received no events |
 //! | Retries the same resource version after HTTP 410, or after an `Expired` error without a status code | Relists |

@@ -50,8 +50,8 @@ pub(crate) struct State {
     pub(super) version: String,
     /// The version of the list in progress.
     page_version: String,
-    /// The continue token of the last list expired, so the next list is not paged.
-    pub(super) token_expired: bool,
+    /// How many continue tokens have expired since the last complete list.
+    pub(super) expired_tokens: u32,
     /// The server was restored from a backup, and the consumer has not been notified yet. A list that is older than `version` sets this.
     pub(super) restored: bool,
     /// The server has responded since the last error.
@@ -80,6 +80,7 @@ impl State {
     /// Records that the consumer has the whole list.
     pub(crate) fn list_completed(&mut self) {
         self.version = std::mem::take(&mut self.page_version);
+        self.expired_tokens = 0;
         self.phase = Phase::Idle;
     }
 

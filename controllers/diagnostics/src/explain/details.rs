@@ -4,6 +4,7 @@ use std::fmt;
 
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, PodCondition};
 
+use super::probe_kills::Exit;
 use super::report::{Change, EventFacts, SliceFacts, SliceState};
 use super::wire::{EventWire, HistoryWire, PodDetailWire};
 use crate::cache::{NamedPort, label};
@@ -13,6 +14,7 @@ use crate::objects::SliceWire;
 /// Why a pod is not ready, according to its status.
 #[derive(Debug, Default)]
 pub(super) struct PodDetail {
+    pub uid: String,
     pub phase: String,
     /// The pod's `status.reason`, such as `NodeLost` or `Evicted`.
     pub reason: String,
@@ -26,6 +28,8 @@ pub(super) struct PodDetail {
     pub has_ready_containers: bool,
     /// The state of the container that keeps the pod from being ready.
     pub container: Option<FailingContainer>,
+    /// The exits of containers that a probe may have caused.
+    pub exits: Vec<Exit>,
 }
 
 #[derive(Debug)]
@@ -57,11 +61,16 @@ impl From<PodDetailWire> for PodDetail {
         let conditions = wire.status.conditions.unwrap_or_default();
         let is_true = |name: &str| conditions.iter().any(|c| c.type_ == name && c.status == "True");
         let unmet_gates = wire.spec.readiness_gates.into_iter().map(|gate| gate.condition_type);
+        let ready = conditions.iter().find(|condition| condition.type_ == "Ready");
+        let containers =
+            wire.status.init_container_statuses.iter().chain(&wire.status.container_statuses).flatten();
         Self {
+            uid: wire.metadata.uid,
+            exits: containers.filter_map(|status| Exit::read(status, ready)).collect(),
             container: failing_container(&wire.status.init_container_statuses.unwrap_or_default(), true)
                 .or_else(|| failing_container(&wire.status.container_statuses.unwrap_or_default(), false)),
             unmet_gates: unmet_gates.filter(|gate| !is_true(gate)).collect(),
-            has_ready_condition: conditions.iter().any(|c| c.type_ == "Ready"),
+            has_ready_condition: ready.is_some(),
             has_ready_containers: is_true("ContainersReady"),
             phase: wire.status.phase.unwrap_or_default(),
             reason: wire.status.reason.unwrap_or_default(),

@@ -20,7 +20,7 @@ use crate::keys::HEADLESS;
 use crate::mirroring::plan as mirroring_plan;
 use crate::subsets::Subset;
 use crate::text::Text;
-use crate::verdict;
+use crate::verdict::{self, EndpointRules};
 use crate::words::{self, counted};
 
 /// The maximum number of addresses listed for a difference between the `Endpoints` object and the slices.
@@ -32,8 +32,9 @@ const MAX_MIRRORED: usize = 1000;
 /// unknown.
 pub(super) fn desired(snapshot: &Snapshot, service: &Service) -> Option<Desired> {
     let pods = snapshot.selected_pods(service).map(|pod| &**pod);
+    let rules = EndpointRules::new(&snapshot.index, service);
     (service.selects_pods() && snapshot.can_plan(service))
-        .then(|| endpoints_plan::desired(service, pods, |node| snapshot.index.nodes.contains_key(node)))
+        .then(|| endpoints_plan::with_rules(&rules, pods, |node| snapshot.index.nodes.contains_key(node)))
 }
 
 /// Returns the names of the pods in the desired `Endpoints` object.

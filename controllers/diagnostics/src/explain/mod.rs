@@ -33,6 +33,7 @@ pub(crate) mod planned;
 mod pods;
 mod policies;
 pub mod pools;
+mod probe_kills;
 pub(crate) mod profile;
 pub mod range;
 pub mod reason;

@@ -19,6 +19,7 @@ use crate::cache::{Endpoint, Pod, Service, Slice, SliceManager};
 use crate::index::Namespace;
 use crate::target_ports;
 use crate::text::Labels;
+use crate::verdict::EndpointRules;
 
 /// Explains a pod, if it exists.
 #[must_use]
@@ -89,10 +90,20 @@ fn pod_findings(snapshot: &Snapshot, namespace: &str, pod: &Pod, services: &[Pod
                 slice,
             ));
         }
+        if let Some(service) = snapshot.index.service(namespace, service) {
+            findings.extend(nodes::kept_endpoints(snapshot, service));
+        }
         let message = format!("Service {service}: {}.", verdict.message);
         let finding = match verdict.state {
             PodState::LeftOut => Code::LeftOut.problem(message),
-            PodState::NotReady => Code::NotReady.warning(message),
+            PodState::NotReady => {
+                match snapshot.killing_probe(namespace, &pod.name).filter(|_| !pod.terminating) {
+                    Some(probe) => {
+                        Code::NotReady.warning(format!("Service {service}: {}; {probe}.", verdict.message))
+                    }
+                    None => Code::NotReady.warning(message),
+                }
+            }
             PodState::Ready if has_failed_node => Code::NodeNotReady.warning(message),
             PodState::Ready if verdict.missing_ports.is_empty() => continue,
             PodState::Ready if has_every_port(snapshot, namespace, service) => {
@@ -189,10 +200,12 @@ fn explain_managed_slice(
             findings.push(Code::OwnerGone.warning(message));
         }
     }
+    let rules = EndpointRules::new(&snapshot.index, service);
+    findings.splice(0..0, nodes::kept_endpoints(snapshot, service));
     let placements = planned.placements();
     let endpoints = slice.endpoints.iter().map(|published| {
         let pod = published.pod().and_then(|pod| in_namespace.pods.pod_of(&service.name, pod));
-        endpoint(published, pod.map(|pod| pods::verdict(snapshot, &placements, service, pod)))
+        endpoint(published, pod.map(|pod| pods::verdict(snapshot, &placements, &rules, pod)))
     });
     (summary, name, endpoints.collect(), findings)
 }

@@ -14,6 +14,7 @@ use crate::endpointslice::plan::{self, SlicePlan};
 use crate::index::Index;
 use crate::requests::slices::SliceWrite;
 use crate::text::{Address, Uid};
+use crate::verdict::EndpointRules;
 use crate::words::counted;
 
 /// A slice before and after the writes of a plan. At least one of the two is set.
@@ -143,7 +144,8 @@ impl Planned {
             let pods =
                 in_namespace.into_iter().flat_map(|in_namespace| in_namespace.pods.pods_of(&service.name));
             let pods: Vec<&Pod> = pods.map(|pod| &**pod).collect();
-            plan::plan(&inputs, &Scope::All(pods)).unwrap_or_default()
+            plan::with_rules(&inputs, &EndpointRules::new(index, service), &Scope::All(pods))
+                .unwrap_or_default()
         } else {
             let mirror = in_namespace
                 .map_or(&[][..], |in_namespace| in_namespace.slices_of(SliceManager::Mirrors, &service.name));

@@ -16,7 +16,7 @@ use super::snapshot::{Snapshot, is_redacted};
 use crate::cache::{AddressType, Pod, Service, TargetPort, rfc3339};
 use crate::endpoints::plan::Desired;
 use crate::index::Index;
-use crate::verdict::{self, Conditions, LeftOut};
+use crate::verdict::{self, Conditions, EndpointRules, LeftOut};
 use crate::{keys, target_ports};
 
 /// The verdicts for the given pods of a Service. If the `desired` Endpoints object omits a pod, that pod's verdict includes the reason.
@@ -27,11 +27,12 @@ pub(super) fn verdicts(
     pods: &[&Pod],
     desired: Option<&Desired>,
 ) -> Vec<PodVerdict> {
+    let rules = &EndpointRules::new(&snapshot.index, service);
     let listed = desired.map(legacy::listed_pods);
     let omission =
-        |pod: &Pod| not_in_endpoints(&snapshot.index, service, pod, listed.as_ref()?.contains(&pod.name));
+        |pod: &Pod| not_in_endpoints(&snapshot.index, rules, pod, listed.as_ref()?.contains(&pod.name));
     let pod_verdict =
-        |pod| PodVerdict { not_in_endpoints: omission(pod), ..verdict(snapshot, placements, service, pod) };
+        |pod| PodVerdict { not_in_endpoints: omission(pod), ..verdict(snapshot, placements, rules, pod) };
     pods.iter().copied().map(pod_verdict).collect()
 }
 
@@ -39,10 +40,11 @@ pub(super) fn verdicts(
 pub(super) fn verdict(
     snapshot: &Snapshot,
     placements: &Placements<'_>,
-    service: &Service,
+    rules: &EndpointRules<'_>,
     pod: &Pod,
 ) -> PodVerdict {
-    let mut verdict = brief_verdict(snapshot, placements, service, pod);
+    let service = rules.service;
+    let mut verdict = brief_verdict(snapshot, placements, rules, pod);
     let node = pod.node.as_ref().and_then(|name| snapshot.index.nodes.get(name));
     verdict.node = pod.node.as_ref().map(ToString::to_string);
     verdict.zone = node.and_then(|node| node.zone.as_ref()).map(ToString::to_string);
@@ -100,9 +102,10 @@ fn reachability(
 pub(super) fn brief_verdict(
     snapshot: &Snapshot,
     placements: &Placements<'_>,
-    service: &Service,
+    rules: &EndpointRules<'_>,
     pod: &Pod,
 ) -> PodVerdict {
+    let service = rules.service;
     let node = pod.node.as_ref().and_then(|name| snapshot.index.nodes.get(name));
     let missing = missing_ports(service, pod);
     let key =
@@ -116,8 +119,7 @@ pub(super) fn brief_verdict(
         .slice_families()
         .iter()
         .map(|family| {
-            let result =
-                verdict::in_slices(service, unredacted.as_ref().unwrap_or(pod), node.is_some(), *family);
+            let result = rules.conditions(unredacted.as_ref().unwrap_or(pod), node.is_some(), *family);
             let (state, reason) = match result {
                 Ok(conditions) => endpoint_state(conditions, pod, detail, !missing.is_empty()),
                 Err(explanation) => (PodState::LeftOut, explanation.into()),
@@ -224,6 +226,9 @@ fn message(
         (None, _) => describe_unmet_condition(detail),
     };
     match reason {
+        Reason::Published if !service.publish_not_ready => {
+            format!("{}; kept because no other pod is ready", cause())
+        }
         Reason::Published => {
             let explanation = if pod.terminating { "terminating".to_owned() } else { cause() };
             format!("{explanation}, but the Service sets publishNotReadyAddresses")
@@ -317,14 +322,15 @@ fn describe_unmet_condition(detail: Option<&PodDetail>) -> String {
 
 /// Returns the reason why a pod is in a Service's slices but not in its `Endpoints` object. `listed` is true if the pod is in the
 /// `Endpoints` object that the controller would write.
-fn not_in_endpoints(index: &Index, service: &Service, pod: &Pod, listed: bool) -> Option<Reason> {
+fn not_in_endpoints(index: &Index, rules: &EndpointRules<'_>, pod: &Pod, listed: bool) -> Option<Reason> {
+    let service = rules.service;
     let node_exists = pod.node.as_ref().is_some_and(|name| index.nodes.contains_key(name));
     let family: AddressType = verdict::endpoints_family(service);
-    if listed || verdict::in_slices(service, pod, node_exists, family).is_err() {
+    if listed || rules.conditions(pod, node_exists, family).is_err() {
         return None;
     }
     let has_ports = !target_ports::resolve(service, pod).is_empty();
-    Some(match verdict::in_endpoints(service, pod, node_exists, has_ports) {
+    Some(match rules.in_endpoints(pod, node_exists, has_ports) {
         Ok(_) => Reason::OverCapacity,
         Err(LeftOut::NoAddressOfFamily) => return None,
         Err(explanation) => explanation.into(),

@@ -3,7 +3,7 @@
 //!
 //! This module only reports those nodes. It does not program a proxy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use service_api::service::{externally_accessible, spec_of};
 
@@ -24,7 +24,8 @@ pub(super) fn describe(
     use_stored_slices: bool,
 ) -> Vec<PolicyFacts> {
     let key = (service.namespace.to_string(), service.name.to_string());
-    let Some(object) = snapshot.services.get(&key).filter(|_| service.selects_pods()) else {
+    let Some(object) = snapshot.services.get(&key).filter(|_| service.selects_pods() && !service.headless)
+    else {
         return Vec::new();
     };
     let spec = spec_of(object);
@@ -37,13 +38,15 @@ pub(super) fn describe(
     if !policies.iter().any(|(_, local, _)| *local) {
         return Vec::new();
     }
-    let used = nodes_with_usable_endpoints(planned, use_stored_slices);
+    let by_port = serving_nodes_by_port(service, planned, use_stored_slices);
+    let used: BTreeSet<&Text> = by_port.iter().flatten().copied().collect();
+    let drops = |node: &&Text| used.is_empty() || by_port.iter().any(|nodes| !nodes.contains(node));
     let all = &snapshot.index.nodes;
     policies
         .into_iter()
         .filter(|(_, local, _)| *local)
         .map(|(policy, _, traffic)| {
-            let mut dropping: Vec<&Text> = all.keys().filter(|node| !used.contains(node)).collect();
+            let mut dropping: Vec<&Text> = all.keys().filter(drops).collect();
             dropping.sort_unstable();
             let count = dropping.len();
             let message = if count == 0 {
@@ -64,17 +67,31 @@ pub(super) fn describe(
         .collect()
 }
 
-/// Returns the nodes that have a usable local endpoint. An endpoint is usable if it is ready, or if it is terminating but still serving.
+/// Returns the nodes that have a usable endpoint, for each port and IP family. An endpoint is usable if it is ready, or if it is terminating
+/// but still serving. A port without any usable endpoint is omitted, because it fails under either policy.
 ///
 /// If `use_stored_slices` is true, the stored slices are examined. Otherwise the planned slices are examined.
-fn nodes_with_usable_endpoints(planned: &Planned, use_stored_slices: bool) -> BTreeSet<&Text> {
+fn serving_nodes_by_port<'a>(
+    service: &Service,
+    planned: &'a Planned,
+    use_stored_slices: bool,
+) -> Vec<BTreeSet<&'a Text>> {
     let slices = planned
         .pairs
         .iter()
         .filter_map(|pair| if use_stored_slices { &pair.old } else { &pair.new }.as_ref());
     let serves = |endpoint: &&Endpoint| {
-        endpoint.is_ready() || (endpoint.serving == Some(true) && endpoint.terminating == Some(true))
+        endpoint.is_ready() || (endpoint.serving != Some(false) && endpoint.terminating == Some(true))
     };
-    let endpoints = slices.flat_map(|slice| slice.endpoints.iter()).filter(serves);
-    endpoints.filter_map(|endpoint| endpoint.node.as_ref()).collect()
+    let mut by_port: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for slice in slices.filter(|slice| service.slice_families().contains(&slice.family)) {
+        for port in slice.ports.iter().filter(|port| port.port.is_some()) {
+            if service.ports.iter().any(|own| own.name == port.name && own.protocol == port.protocol) {
+                for endpoint in slice.endpoints.iter().filter(serves) {
+                    by_port.entry((slice.family.name(), &port.name)).or_default().extend(&endpoint.node);
+                }
+            }
+        }
+    }
+    by_port.into_values().collect()
 }

@@ -14,7 +14,7 @@ use crate::verdict::LeftOut;
 pub enum Reason {
     /// The pod is ready and is not being deleted, so it receives traffic.
     Ready,
-    /// The pod is not ready or is being deleted, but it receives traffic because the Service sets `publishNotReadyAddresses`.
+    /// The pod is not ready or is being deleted, but it receives traffic because the Service sets `publishNotReadyAddresses` or its endpoints are kept.
     Published,
     /// A condition of the pod, such as Ready or ContainersReady, is not True, so it receives no traffic.
     ConditionNotTrue,

@@ -17,6 +17,7 @@ use super::wire::HistoryWire;
 use super::{Question, findings, hinted, legacy, near, pods, policies};
 use crate::cache::{Hinting, Service, Slice, SliceManager};
 use crate::keys;
+use crate::verdict::EndpointRules;
 
 /// `of_services` looks for nearly selected pods for at most this many Services, because each search scans all pods.
 const MAX_SEARCHES: usize = 50;
@@ -119,8 +120,9 @@ pub(crate) fn diagnose(
     let pods = if with_placements {
         pods::verdicts(snapshot, &planned.placements(), service, &selected, desired.as_ref())
     } else {
+        let rules = EndpointRules::new(&snapshot.index, service);
         let no_placements = Placements::default();
-        selected.iter().map(|pod| pods::brief_verdict(snapshot, &no_placements, service, pod)).collect()
+        selected.iter().map(|pod| pods::brief_verdict(snapshot, &no_placements, &rules, pod)).collect()
     };
     let mut explanation = ServiceExplanation {
         api_version: API_VERSION,

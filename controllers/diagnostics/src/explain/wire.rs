@@ -10,6 +10,7 @@ use crate::objects::list;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct PodDetailWire {
+    pub metadata: InvolvedWire,
     pub spec: PodSpecDetail,
     pub status: PodStatus,
 }
@@ -57,8 +58,9 @@ pub(super) struct EventWire {
 
 /// The fields that identify an object, in a reference or in its metadata.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 pub(super) struct InvolvedWire {
+    pub field_path: String,
     pub kind: String,
     pub namespace: String,
     pub name: String,

@@ -14,9 +14,11 @@ use crate::explain::absence::{Absent, adjust_severity};
 use crate::explain::code::Code;
 use crate::explain::nodes::Node;
 use crate::explain::related::{Key, ObjectId, selects};
+use crate::explain::snapshot::is_redacted;
 use crate::explain::{Kind, Snapshot, claims};
 use crate::objects::{EndpointsWire, MetaWire, NodeWire, PodWire, partial};
 use crate::text::{Labels, Text};
+use crate::verdict::EndpointRules;
 use crate::words::{counted, listed};
 use crate::{keys, target_ports};
 
@@ -151,8 +153,8 @@ pub(crate) fn ready_pods<'a>(snapshot: &'a Snapshot, (namespace, name): &Key) ->
             || service.ports.iter().any(|port| target_ports::number(port, &pod.named_ports).is_some())
             || snapshot.related.gets_sidecars(&service.namespace, &pod.name)
     };
-    let is_ready =
-        |pod: &Pod| pod.can_be_endpoint() && (service.publish_not_ready || (pod.ready && !pod.terminating));
+    let rules = EndpointRules::new(&snapshot.index, service);
+    let is_ready = |pod: &Pod| rules.is_ready(pod, true) || (is_redacted(pod) && pod.ready);
     snapshot.selected_pods(service).filter(|pod| is_ready(pod) && has_port(pod)).collect()
 }
 

@@ -8,7 +8,7 @@ use crate::keys;
 use crate::subsets::{Repacker, Subset, SubsetAddress, digest};
 use crate::target_ports;
 use crate::text::{Labels, Text, Uid};
-use crate::verdict;
+use crate::verdict::{self, EndpointRules};
 
 /// The maximum number of addresses in an `Endpoints` object.
 pub const CAPACITY: usize = 1000;
@@ -33,16 +33,27 @@ impl Desired {
     }
 }
 
-/// Returns the desired `Endpoints` of a Service with these pods. Only the Service's primary IP family is included.
-///
-/// A pod is left out if it is terminating, has no Node, or has a Node that does not exist. A Service with `publishNotReadyAddresses`
-/// includes these pods too.
+/// [`with_rules`] with the default options.
 #[must_use]
 pub fn desired<'a>(
     service: &Service,
     pods: impl Iterator<Item = &'a Pod>,
     node_exists: impl Fn(&Text) -> bool,
 ) -> Desired {
+    with_rules(&EndpointRules::with_defaults(service), pods, node_exists)
+}
+
+/// Returns the desired `Endpoints` of a Service with these pods. Only the Service's primary IP family is included.
+///
+/// A pod is left out if it is terminating, has no Node, or has a Node that does not exist. A Service with `publishNotReadyAddresses`
+/// includes these pods too.
+#[must_use]
+pub fn with_rules<'a>(
+    rules: &EndpointRules<'_>,
+    pods: impl Iterator<Item = &'a Pod>,
+    node_exists: impl Fn(&Text) -> bool,
+) -> Desired {
+    let service = rules.service;
     let mut packer = Repacker::default();
     let mut last: Option<(&Pod, Vec<Port>)> = None;
     for pod in pods {
@@ -53,7 +64,7 @@ pub fn desired<'a>(
             |(_, ports)| ports,
         );
         let has_node = pod.node.as_ref().is_some_and(&node_exists);
-        if let Ok(ready) = verdict::in_endpoints(service, pod, has_node, !resolved.is_empty())
+        if let Ok(ready) = rules.in_endpoints(pod, has_node, !resolved.is_empty())
             && let Some(address) = address(service, pod)
         {
             packer.add(address, ready, &resolved);

@@ -1,49 +1,31 @@
 //! Builds the Events about a Service's slices. They report changes of the topology hints, and pods that are left out because their Node
-//! does not exist. Each Event is emitted once, when the situation that it reports begins.
+//! does not exist.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use super::plan::SlicePlan;
-use super::plan::hints::{HintOutcome, WithheldCause};
+use super::plan::hints::HintOutcome;
+use service_controllers_runtime::report::warnings::Warnings;
 use smallvec::SmallVec;
 
-use crate::cache::{AddressType, Hinting, Pod, Service, Traffic};
+use crate::cache::{AddressType, Hinting, Service, Traffic};
 use crate::controller::Controller;
 use crate::index::Index;
 use crate::index::pods::PodIndex;
 use crate::report::note::Note;
 use crate::text::Text;
+use crate::verdict::EndpointRules;
 
-/// The state of an IP family's hints, as the last Event reported it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum HintState {
-    /// The endpoints have hints.
-    Given,
-    /// The hints are withheld for this cause.
-    Withheld(WithheldCause),
-}
-
-/// Which Events were emitted for one Service.
+/// What the earlier plans of one Service found.
 #[derive(Debug, Default)]
 pub(crate) struct ServiceEvents {
-    hints: SmallVec<[(AddressType, HintState); 2]>,
-    /// The pods that were reported as left out.
+    /// Whether the endpoints of each IP family have hints.
+    hints: SmallVec<[(AddressType, bool); 2]>,
+    /// The pods that are left out. An incremental plan lists only those that changed.
     left_out: BTreeSet<Text>,
-    /// Whether an Event has reported that only some endpoints have a zone.
-    zones_incomplete: bool,
 }
 
 impl ServiceEvents {
-    /// Forgets the warnings that were emitted, so that the next plan repeats the warnings that still apply. Returns whether any warning had
-    /// been emitted.
-    pub(crate) fn forget_warnings(&mut self) -> bool {
-        let count_before = self.hints.len();
-        self.hints.retain(|(_, state)| *state == HintState::Given);
-        let left_out = std::mem::take(&mut self.left_out);
-        std::mem::take(&mut self.zones_incomplete) || !left_out.is_empty() || self.hints.len() < count_before
-    }
-
     /// The Events that follow from a plan and have not been emitted yet. `changed` has the pods that the plan covered, or is `None` if the
     /// plan covered all pods.
     pub(crate) fn for_plan(
@@ -53,18 +35,20 @@ impl ServiceEvents {
         index: &Index,
         plan: &SlicePlan,
         changed: Option<&BTreeSet<Text>>,
+        warnings: &mut Warnings,
     ) -> Vec<Note> {
-        let mut events = self.hints(service, plan);
-        events.extend(self.left_out(service, pods, plan, changed));
-        events.extend(self.incomplete_zones(service, pods, index));
+        let mut events = self.hints(service, plan, warnings);
+        events.extend(self.left_out(service, pods, plan, changed, warnings));
+        let incomplete = Self::incomplete_zones(service, pods, index);
+        events.extend(incomplete.filter(|event| warnings.state((&service.uid, event.reason))));
         events
     }
 
     /// Returns an Event if the hints of `topology-mode: Auto` were enabled or disabled since the last plan, at most one per IP family.
-    pub(crate) fn hints(&mut self, service: &Service, plan: &SlicePlan) -> Vec<Note> {
+    fn hints(&mut self, service: &Service, plan: &SlicePlan, warnings: &mut Warnings) -> Vec<Note> {
         let mut notes = Vec::new();
         if !service.topology_auto {
-            if let Some((family, _)) = self.hints.iter().find(|(_, state)| *state == HintState::Given) {
+            if let Some((family, _)) = self.hints.iter().find(|(_, has_hints)| *has_hints) {
                 let message =
                     format!("Topology Aware Hints has been disabled, addressType: {}", family.name());
                 notes.push(Note::on(service, Controller::Slices, "TopologyAwareHintsDisabled", message));
@@ -74,22 +58,18 @@ impl ServiceEvents {
         }
         self.hints.retain(|(family, _)| plan.hints.iter().any(|(planned, _)| planned == family));
         for (family, outcome) in &plan.hints {
-            let state = match outcome {
-                HintOutcome::Given => HintState::Given,
-                HintOutcome::Withheld(withheld) => HintState::Withheld(withheld.cause),
+            let position = self.hints.iter().position(|(other, _)| other == family);
+            let had_hints = position.map(|position| self.hints.remove(position).1);
+            let needs_event = match (outcome, had_hints) {
+                (HintOutcome::Withheld(withheld), _) => {
+                    warnings.state((&service.uid, family, withheld.cause))
+                }
+                (HintOutcome::Given, Some(had_hints)) => !had_hints,
+                // If both IP families get hints from the start, one Event is enough.
+                (HintOutcome::Given, None) => !self.hints.iter().any(|(_, has_hints)| *has_hints),
             };
-            let before = self.hints.iter_mut().find(|(f, _)| f == family);
-            if before.as_ref().is_some_and(|(_, before)| *before == state) {
-                continue;
-            }
-            let starts_with_hints = before.is_none() && state == HintState::Given;
-            match before {
-                Some(before) => before.1 = state,
-                None => self.hints.push((*family, state)),
-            }
-            // If both IP families get hints from the start, one Event is enough.
-            let others = self.hints.iter().filter(|(other, _)| other != family);
-            if starts_with_hints && others.into_iter().any(|(_, reported)| *reported == HintState::Given) {
+            self.hints.push((*family, matches!(outcome, HintOutcome::Given)));
+            if !needs_event {
                 continue;
             }
             let family = family.name();
@@ -112,19 +92,12 @@ impl ServiceEvents {
     }
 
     /// The Event for a Service in which only some ready endpoints have a zone. Proxies then ignore all of its hints (KEP-3015).
-    pub(crate) fn incomplete_zones(
-        &mut self,
-        service: &Service,
-        pods: &PodIndex,
-        index: &Index,
-    ) -> Option<Note> {
+    fn incomplete_zones(service: &Service, pods: &PodIndex, index: &Index) -> Option<Note> {
         let by_zone = matches!(service.hinting(), Hinting::Field(Traffic::Close | Traffic::SameZone));
         let (mut ready, mut without_zone) = (0, Vec::new());
         if by_zone && !index.all_nodes_have_zones() {
-            let is_ready_endpoint = |pod: &&Arc<Pod>| {
-                pod.can_be_endpoint() && (service.publish_not_ready || (pod.ready && !pod.terminating))
-            };
-            for pod in pods.pods_of(&service.name).filter(is_ready_endpoint) {
+            let rules = EndpointRules::new(index, service);
+            for pod in pods.pods_of(&service.name).filter(|pod| rules.is_ready(pod, true)) {
                 let node = pod.node.as_ref().and_then(|name| Some((name, index.nodes.get(name)?)));
                 let Some((name, node)) = node else { continue };
                 ready += 1;
@@ -133,8 +106,7 @@ impl ServiceEvents {
                 }
             }
         }
-        let incomplete = !without_zone.is_empty() && without_zone.len() < ready;
-        if std::mem::replace(&mut self.zones_incomplete, incomplete) || !incomplete {
+        if without_zone.len() == ready {
             return None;
         }
         let (count, (pod, node)) = (without_zone.len(), without_zone.first()?);
@@ -149,22 +121,22 @@ impl ServiceEvents {
 
     /// Returns the Event about pods that are left out because they lack a Node, if any such pod has not been reported yet. `changed` has
     /// the pods that the plan covered, or is `None` if the plan covered all pods.
-    pub(crate) fn left_out(
+    fn left_out(
         &mut self,
         service: &Service,
         pods: &PodIndex,
         plan: &SlicePlan,
         changed: Option<&BTreeSet<Text>>,
+        warnings: &mut Warnings,
     ) -> Option<Note> {
-        let left_out: BTreeSet<&Text> = plan.without_node.iter().collect();
-        self.left_out
-            .retain(|pod| left_out.contains(pod) || changed.is_some_and(|changed| !changed.contains(pod)));
+        self.left_out.retain(|pod| changed.is_some_and(|changed| !changed.contains(pod)));
+        self.left_out.extend(plan.without_node.iter().cloned());
+        let node_of = |pod: &Text| pods.pod_of(&service.name, pod).and_then(|pod| pod.node.as_ref());
         let unreported: Vec<&Text> =
-            left_out.into_iter().filter(|pod| !self.left_out.contains(*pod)).collect();
+            self.left_out.iter().filter(|pod| warnings.state((&service.uid, pod, node_of(pod)))).collect();
         let first = unreported.first()?;
-        let node = pods.pod_of(&service.name, first).and_then(|pod| pod.node.as_ref());
-        let cause =
-            node.map_or("it is not bound to a Node".to_owned(), |node| format!("Node {node} Not Found"));
+        let cause = node_of(first)
+            .map_or("it is not bound to a Node".to_owned(), |node| format!("Node {node} Not Found"));
         let (namespace, name) = (&service.namespace, &service.name);
         let more = match unreported.len() - 1 {
             0 => String::new(),
@@ -174,7 +146,6 @@ impl ServiceEvents {
             "Error updating Endpoint Slices for Service {namespace}/{name}: skipping Pod {first} for Service \
              {namespace}/{name}: {cause}{more}"
         );
-        self.left_out.extend(unreported.into_iter().map(Arc::clone));
         Some(Note::on(service, Controller::Slices, "FailedToUpdateEndpointSlices", message))
     }
 }

@@ -1,18 +1,19 @@
 //! Explains in the debug log why a selected pod is not an endpoint, or why a named target port does not resolve as a user would expect.
 
-use crate::cache::{NamedPort, Pod, Service, ServicePort, TargetPort};
+use crate::cache::{NamedPort, Pod, ServicePort, TargetPort};
 use crate::index::Index;
 use crate::target_ports;
-use crate::verdict::{self, LeftOut};
+use crate::verdict::{EndpointRules, LeftOut};
 
 /// Returns one line for each pod that is skipped, lacks a named target port, or has several ports with that name.
 #[must_use]
 pub fn explain(index: &Index, namespace: &str, name: &str) -> Vec<String> {
     let Some(objects) = index.namespace(namespace) else { return Vec::new() };
     let Some(service) = objects.services.get(name) else { return Vec::new() };
+    let rules = EndpointRules::new(index, service);
     let mut lines = Vec::new();
     for pod in objects.pods.pods_of(name) {
-        if let Some(reason) = why_left_out(index, service, pod) {
+        if let Some(reason) = why_left_out(index, &rules, pod) {
             lines.push(format!("{} is left out: {reason}", pod.name));
         } else {
             lines.extend(service.ports.iter().filter_map(|port| describe_port_problem(port, pod)));
@@ -21,12 +22,9 @@ pub fn explain(index: &Index, namespace: &str, name: &str) -> Vec<String> {
     lines
 }
 
-fn why_left_out(index: &Index, service: &Service, pod: &Pod) -> Option<String> {
+fn why_left_out(index: &Index, rules: &EndpointRules<'_>, pod: &Pod) -> Option<String> {
     let node_exists = pod.node.as_ref().is_some_and(|node| index.nodes.contains_key(node));
-    let verdicts =
-        service.slice_families().iter().map(|family| verdict::in_slices(service, pod, node_exists, *family));
-    // The pod is left out only if every IP family leaves it out. The reason of the first family is reported.
-    let reason = verdicts.map(Result::err).collect::<Option<Vec<LeftOut>>>()?.first().copied()?;
+    let reason = rules.left_out(pod, node_exists)?;
     Some(match (reason, &pod.node) {
         (LeftOut::TerminalPhase, _) => "it has finished".to_owned(),
         (LeftOut::NodeUnknown, Some(node)) => format!("its node {node} does not exist"),

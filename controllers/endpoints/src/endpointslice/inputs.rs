@@ -8,7 +8,8 @@ use crate::cache::{Node, Pod, Seconds, Service, Slice};
 use crate::index::topology::Topology;
 use crate::text::Text;
 
-/// Everything that a plan depends on, except the pods, which are in the [`Scope`].
+/// The objects that a plan depends on, except the pods, which are in the [`Scope`]. This released type cannot gain fields, so a new input
+/// goes into [`EndpointRules`](crate::verdict::EndpointRules).
 #[derive(Debug)]
 pub struct Inputs<'a> {
     /// The Service.

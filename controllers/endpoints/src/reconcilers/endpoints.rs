@@ -16,6 +16,7 @@ use crate::context::{Context, requires_read};
 use crate::endpoints::plan::{self, Desired};
 use crate::requests::endpoints as requests;
 use crate::state::State;
+use crate::verdict::EndpointRules;
 
 /// If a Service has at most this many pods, every change is written immediately.
 const MAX_PODS_WITHOUT_DELAY: u32 = 100;
@@ -133,9 +134,9 @@ impl EndpointsController {
         let pods = &index.namespace(namespace)?.pods;
         attempt.hold_back(reconcile_delay(index.pods_of(namespace, name)));
         state.begin_plan(service, pods);
-        let desired = plan::desired(service, pods.pods_of(name).map(Arc::as_ref), |node| {
-            may_lack_nodes || index.nodes.contains_key(node)
-        });
+        let node_exists = |node: &str| may_lack_nodes || index.nodes.contains_key(node);
+        let rules = EndpointRules::with_nodes(index, service, node_exists);
+        let desired = plan::with_rules(&rules, pods.pods_of(name).map(Arc::as_ref), |node| node_exists(node));
         // `plan::after` returns the updated object, or `None` if no write is needed.
         let new = plan::after(old.as_ref(), &desired, state.trigger_time)?;
         Some(PlannedWrite::Put { old, new, desired })

@@ -18,12 +18,14 @@ use crate::context::Context;
 use crate::endpointslice::explain::explain;
 use crate::endpointslice::inputs::{Inputs, Scope};
 use crate::endpointslice::plan::{self, SlicePlan};
+use crate::kept;
 use crate::mirroring;
 use crate::readiness::newest_version;
 use crate::requests::slices::SliceWrite;
 use crate::slices::{changes_traffic, unlogged_changes};
 use crate::stale_nodes::assume_all_exist;
 use crate::state::State;
+use crate::verdict::EndpointRules;
 
 /// The log target that `--vmodule` selects for this controller.
 const TARGET: &str = Controller::Slices.names().target;
@@ -76,12 +78,6 @@ impl Reconciler for SliceController {
         context.state.lock().synced(attempt.key());
         Ok(None)
     }
-
-    fn repeat_warnings(&self) {
-        self.0.update(|state| {
-            state.repeat_warnings(Controller::Slices, |key| key.slice_events.forget_warnings());
-        });
-    }
 }
 
 impl SliceController {
@@ -103,12 +99,23 @@ impl SliceController {
         let service_state = keys.entry(key.clone()).or_default();
         if !service.selects_pods() {
             service_state.begin_plan_without_pods();
+            service_state.kept.plan(&[]);
             return PlannedWrites::without_selector(
                 service,
                 &slices,
                 namespace.slices_of(SliceManager::Mirrors, &key.name),
             );
         }
+
+        let rules = EndpointRules::with_nodes(index, service, |node| {
+            *nodes_are_stale || index.nodes.contains_key(node)
+        });
+        kept::warn(attempt, index, &rules);
+        // While endpoints are kept, a change of one pod can change the conditions of all the others.
+        if !rules.kept().is_empty() || service_state.kept.is_planned() {
+            service_state.plan_all_pods();
+        }
+        service_state.kept.plan(rules.kept());
 
         let changed_pods = service_state.begin_plan(service, &namespace.pods);
         let live: Vec<Arc<Slice>> = slices.iter().filter(|slice| !slice.deleting).cloned().collect();
@@ -130,12 +137,18 @@ impl SliceController {
         let plan = changed_pods
             .as_ref()
             .filter(|_| slices_match_cache)
-            .and_then(|changed| incremental_plan(&inputs, namespace, changed))
-            .unwrap_or_else(|| full_plan(&inputs, namespace));
+            .and_then(|changed| incremental_plan(&inputs, &rules, namespace, changed))
+            .unwrap_or_else(|| full_plan(&inputs, &rules, namespace));
 
-        for event in
-            service_state.slice_events.for_plan(service, &namespace.pods, index, &plan, changed_pods.as_ref())
-        {
+        let events = service_state.slice_events.for_plan(
+            service,
+            &namespace.pods,
+            index,
+            &plan,
+            changed_pods.as_ref(),
+            &mut attempt.warnings(),
+        );
+        for event in events {
             attempt.emit(event);
         }
         log_pods_left_out(index, service);
@@ -151,7 +164,9 @@ impl SliceController {
         if plan.writes.is_empty() && attempt.is_reported() && !context.api.is_shadow() {
             context.state.lock().log_waiting_pods(attempt.key(), attempt.id());
         }
+        let has_writes = !plan.writes.is_empty();
         context.write_slices(attempt, plan.writes, &plan.counts, context.max_per_slice).await?;
+        context.state.lock().log_kept_endpoints(attempt, has_writes);
         if let Some(event) = selector_removed {
             attempt.emit(event);
         }
@@ -207,6 +222,7 @@ impl PlannedWrites {
 /// Plans only the `changed` pods. Returns `None` if the result depends on the other pods too.
 fn incremental_plan(
     inputs: &Inputs<'_>,
+    rules: &EndpointRules<'_>,
     namespace: &Namespace,
     changed: &BTreeSet<Text>,
 ) -> Option<SlicePlan> {
@@ -217,13 +233,13 @@ fn incremental_plan(
     let touched = namespace.slices.get(service)?.holding(changed.iter())?;
     let changed =
         changed.iter().map(|name| (name.clone(), pods.pod_of(service, name).map(Arc::as_ref))).collect();
-    plan::plan(inputs, &Scope::Pods { changed, touched })
+    plan::with_rules(inputs, rules, &Scope::Pods { changed, touched })
 }
 
-fn full_plan(inputs: &Inputs<'_>, namespace: &Namespace) -> SlicePlan {
+fn full_plan(inputs: &Inputs<'_>, rules: &EndpointRules<'_>, namespace: &Namespace) -> SlicePlan {
     let pods = namespace.pods.pods_of(&inputs.service.name).map(Arc::as_ref).collect();
     // Only an incremental plan can be `None`.
-    plan::plan(inputs, &Scope::All(pods)).unwrap_or_default()
+    plan::with_rules(inputs, rules, &Scope::All(pods)).unwrap_or_default()
 }
 
 /// Logs the highest resource version of all slices. A reader of the log uses this version to check whether the earlier lines cover every

@@ -61,12 +61,6 @@ impl Reconciler for MirrorController {
         context.state.lock().synced(attempt.key());
         Ok(None)
     }
-
-    fn repeat_warnings(&self) {
-        self.0.update(|state| {
-            state.repeat_warnings(Controller::Mirrors, |key| std::mem::take(&mut key.not_mirrored) != (0, 0));
-        });
-    }
 }
 
 impl MirrorController {
@@ -116,11 +110,8 @@ impl MirrorController {
             Source::Endpoints(endpoints) => {
                 let subsets = endpoints.subsets.as_deref().map_or(&[][..], Vec::as_slice);
                 let plan = plan::plan(&key.name, endpoints, subsets, &slices, max);
-                let not_mirrored = (plan.skipped, plan.invalid);
-                if std::mem::replace(&mut state.key_state(key).not_mirrored, not_mirrored) != not_mirrored {
-                    for event in warnings(key, endpoints, not_mirrored, max) {
-                        attempt.emit(event);
-                    }
+                for event in warnings(key, endpoints, (plan.skipped, plan.invalid), max) {
+                    attempt.warn(event, ());
                 }
                 plan
             }

@@ -1,6 +1,7 @@
 //! Reads and writes slices, for the EndpointSlice and the mirroring controller.
 
 mod changes;
+mod edits;
 mod order;
 mod summary;
 
@@ -76,6 +77,8 @@ impl Context {
         planned: &Planned,
         capacity: usize,
     ) -> Answer<()> {
+        self.state.lock().key_state(attempt.key()).logged.is_active =
+            attempt.is_reported() && !self.api.is_shadow();
         if writes.is_empty() {
             return Ok(());
         }
@@ -91,7 +94,11 @@ impl Context {
         let mut stored = Vec::new();
         let mut result = Ok(());
         for (stage, writes) in order::stages(&writes) {
-            if result.is_err() && stage.requires_success() && !self.api.is_shadow() {
+            // Kept endpoints stay until the endpoint that replaces them is stored.
+            if result.is_err()
+                && !self.api.is_shadow()
+                && (stage.requires_success() || self.state.lock().depends_on_kept_endpoints(key))
+            {
                 break;
             }
             let requests: Vec<_> = writes

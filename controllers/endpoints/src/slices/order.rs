@@ -21,7 +21,7 @@ pub(super) enum Stage {
 }
 
 impl Stage {
-    /// Whether a failed write of an earlier stage cancels this stage. `Draining` is never cancelled: an unready pod must stop getting
+    /// Whether a failed write of an earlier stage cancels this stage. `Draining` is not cancelled: an unready pod must stop getting
     /// traffic even if a create was rejected.
     pub(super) fn requires_success(self) -> bool {
         self >= Self::Moving

@@ -148,8 +148,8 @@ fn describe(
         reasons.extend(reason);
     }
     let slices = state.slices(key);
-    log_entry.readiness = state.describe_readiness(key, &slices);
     log_entry.waiting = state.waiting_pods(key, &slices, &reasons);
+    state.add_counts(key, &slices, &mut log_entry);
     // The log omits the resource versions of mirrored slices. Some writes of those slices are only logged at DEBUG, so the logged
     // sequence of versions would have gaps.
     if key.controller == Controller::Slices {

@@ -1,6 +1,6 @@
 //! Runs one reconcile at a time, and serves its requests from the simulated API server (`Sim`).
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use service_controllers_runtime::reconcile::{Attempt, Reconciler, WorkItem};
 use service_controllers_runtime::report::metrics::Metrics;
 use service_controllers_runtime::report::reconcile::Listeners;
 use service_controllers_runtime::report::trigger::{Event, Trigger};
+use service_controllers_runtime::report::warnings::Warnings;
 
 use super::server::Sim;
 use crate::context::{Context, Encode, Server};
@@ -31,6 +32,7 @@ use crate::repairs::Repairs;
 pub(super) struct Outbox {
     requests: Mutex<VecDeque<Request>>,
     work: Mutex<Vec<WorkItem>>,
+    warnings: Mutex<BTreeMap<Key, Warnings>>,
 }
 
 #[derive(Debug)]
@@ -50,6 +52,7 @@ impl Outbox {
     /// Returns the context of a new controller process, which starts as a standby.
     pub(super) fn new_process(self: &Arc<Self>, max_per_slice: usize, max_per_subset: usize) -> Arc<Context> {
         self.work.lock().clear();
+        self.warnings.lock().clear();
         let outbox = Arc::clone(self);
         let enqueue = Box::new(move |item| outbox.work.lock().push(item));
         let state = Mutex::default();
@@ -132,6 +135,7 @@ impl Sim {
         thread_local!(static METRICS: Metrics = Metrics::default());
         let attempt = METRICS
             .with(|metrics| Attempt::new(key.clone(), Trigger::default(), metrics, &Listeners::default()));
+        *attempt.warnings() = self.outbox.warnings.lock().remove(key).unwrap_or_default();
         // No time passes in these tests, so a series of manual edits would be mistaken for a conflicting controller.
         if let Some(state) = self.context.state.lock().keys.get_mut(key) {
             state.repairs = Repairs::default();
@@ -154,6 +158,8 @@ impl Sim {
             }
         };
         self.events.extend(attempt.take_events());
+        attempt.warnings().end_reconcile(outcome.is_ok());
+        self.outbox.warnings.lock().insert(key.clone(), std::mem::take(&mut *attempt.warnings()));
         if outcome.is_err() {
             self.outbox.work.lock().push(WorkItem::new(key.clone(), Urgency::Now, Event::Time));
         }
@@ -164,6 +170,7 @@ impl Sim {
         match request {
             Request::Write(write, response) => {
                 response.send(self.write(&write)).unwrap();
+                (self.after_write)(self);
                 if let Some(service) = &self.service_to_check_after_writes {
                     let listed: BTreeSet<_> = self.published_endpoints(service).into_iter().collect();
                     assert_eq!(listed.into_iter().collect::<Vec<_>>(), self.expected_endpoints(service));

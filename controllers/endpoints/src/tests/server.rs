@@ -44,6 +44,8 @@ pub(crate) struct Sim {
     pub(crate) slow_watch: bool,
     /// A Service whose slices must contain all of its endpoints after each write.
     pub(crate) service_to_check_after_writes: Option<String>,
+    /// Runs after each write.
+    pub(crate) after_write: fn(&Self),
     /// Simulates admission. The function may change the metadata of a create or an update, or reject the write by returning false.
     pub(crate) admit: fn(Verb, &mut MetaWire) -> bool,
     /// The outcomes of the next writes. Each write pops the last entry. If the list is empty, writes succeed.
@@ -172,6 +174,7 @@ impl Sim {
             delayed: Vec::new(),
             slow_watch: false,
             service_to_check_after_writes: None,
+            after_write: |_| {},
             admit: |_, _| true,
             write_outcomes: Vec::new(),
             delete_during_read: false,

@@ -17,7 +17,7 @@ pub use endpoint::{Endpoint, Hints};
 pub use node::{Node, milli};
 pub use pod::{NamedPort, Pod};
 pub use port::{Port, Ports, Protocol};
-pub use service::{Hinting, Service, ServicePort, TargetPort, Traffic};
+pub use service::{Hinting, Service, ServiceDetails, ServicePort, TargetPort, Traffic};
 pub use slice::{AddressType, Owner, Slice, SliceManager, manager};
 // These aliases keep the names from releases up to 0.4.0.
 pub use slice::{SliceManager as SliceKeeper, manager as keeper};

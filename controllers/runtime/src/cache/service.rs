@@ -1,8 +1,10 @@
 //! The cached form of a Service.
 
+use std::str::ParseBoolError;
+
 use smallvec::SmallVec;
 
-use super::{AddressType, Interners, Protocol, Seconds, seconds};
+use super::{AddressType, Interners, NamedPort, Protocol, Seconds, seconds};
 use crate::keys;
 use crate::objects::{IntOrText, ServiceWire};
 use crate::text::{Address, Labels, Text, Uid};
@@ -27,6 +29,19 @@ pub struct ServicePort {
     pub target: TargetPort,
     /// `appProtocol`.
     pub app_protocol: Option<Text>,
+}
+
+impl ServicePort {
+    /// Resolves `targetPort` on a pod with these named ports. A name resolves to the first container port with that name and protocol.
+    #[must_use]
+    pub fn target_number(&self, named: &[NamedPort]) -> Option<i32> {
+        match &self.target {
+            TargetPort::Number(number) => Some(*number),
+            TargetPort::Name(name) => {
+                named.iter().find(|n| n.name == *name && n.protocol == self.protocol).map(|n| n.number)
+            }
+        }
+    }
 }
 
 /// A value of `spec.trafficDistribution` (KEP-3015).
@@ -109,9 +124,7 @@ impl Service {
 
     /// Converts a decoded Service.
     pub fn read(wire: &ServiceWire, interners: &mut Interners) -> Self {
-        let annotation =
-            |key: &str| wire.metadata.annotations.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str());
-        let mode = annotation(keys::TOPOLOGY_HINTS).or_else(|| annotation(keys::TOPOLOGY_MODE));
+        let mode = annotation(wire, keys::TOPOLOGY_HINTS).or_else(|| annotation(wire, keys::TOPOLOGY_MODE));
         Self {
             namespace: interners.texts.text(&wire.metadata.namespace),
             name: interners.texts.text(&wire.metadata.name),
@@ -168,6 +181,27 @@ impl Service {
     pub fn selects_pods(&self) -> bool {
         self.selector.is_some() && !self.external_name
     }
+}
+
+/// Additional fields of a Service. New fields go here, because [`Service`] is a released type that cannot gain fields.
+///
+/// They are cached only if they differ from the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ServiceDetails {
+    /// The annotation [`keys::KEEP_ENDPOINTS`], in any letter case.
+    pub keep_endpoints: Option<Result<bool, ParseBoolError>>,
+}
+
+impl ServiceDetails {
+    pub(crate) fn read(wire: &ServiceWire) -> Self {
+        let keep_endpoints = annotation(wire, keys::KEEP_ENDPOINTS);
+        Self { keep_endpoints: keep_endpoints.map(|text| text.to_ascii_lowercase().parse()) }
+    }
+}
+
+fn annotation<'a>(wire: &'a ServiceWire, key: &str) -> Option<&'a str> {
+    wire.metadata.annotations.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str())
 }
 
 /// The IP families of a Service. For a Service that was created before Kubernetes had dual stack, this is the family of its cluster IP.

@@ -13,6 +13,7 @@ pub mod sizes;
 pub mod slice_set;
 pub mod slices;
 pub mod topology;
+pub mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -24,10 +25,11 @@ use self::addresses::Parent;
 use self::endpoints::EndpointsObject;
 use self::listing::Listings;
 use self::pods::{PodChange, PodIndex};
-pub use self::reasons::NOT_READY;
+pub use self::reasons::{NOT_READY, is_probe_reason};
 use self::slice_set::SliceSet;
 use self::topology::Topology;
-use crate::cache::{Interners, Node, Pod, Service, SliceManager};
+use self::verdict::EndpointOptions;
+use crate::cache::{Interners, Node, Pod, Service, ServiceDetails, SliceManager};
 #[allow(deprecated)]
 pub use crate::compat::events;
 use crate::objects::{NodeWire, PodDetails, PodWire, ServiceWire, WatchedPod};
@@ -38,11 +40,12 @@ use crate::text::{Labels, Text};
 pub struct Namespace {
     /// Pods and selectors.
     pub pods: PodIndex,
-    /// The status details that explain why a pod is not ready, by pod name. A pod without such details has no entry. Only the controllers'
-    /// pod watch fills this map, so the map is empty when a diagnostic command builds the index.
+    /// The status details that explain why a pod is not ready, by pod name. A pod without such details has no entry.
     pub pod_details: HashMap<Text, PodDetails>,
     /// Services by name.
     pub services: HashMap<Text, Arc<Service>>,
+    /// The details of the Services that have any, by name.
+    service_details: HashMap<Text, ServiceDetails>,
     /// The slices that the EndpointSlice controller generates from pods, by Service.
     pub slices: HashMap<Text, SliceSet>,
     /// Mirrored slices, by Service.
@@ -118,6 +121,8 @@ pub struct PodFact {
 /// The caches and their indexes.
 #[derive(Debug, Default)]
 pub struct Index {
+    /// The settings with which pods become endpoints. They are here so that every plan and every diagnostic reads the same ones.
+    pub options: EndpointOptions,
     /// Namespaces by name.
     pub namespaces: HashMap<Text, Namespace>,
     /// Nodes by name.
@@ -156,6 +161,18 @@ impl Index {
     #[must_use]
     pub fn service(&self, namespace: &str, name: &str) -> Option<&Arc<Service>> {
         self.namespaces.get(namespace)?.services.get(name)
+    }
+
+    /// The details of a Service, unless they all have their default.
+    #[must_use]
+    pub fn service_details(&self, namespace: &str, name: &str) -> Option<&ServiceDetails> {
+        self.namespaces.get(namespace)?.service_details.get(name)
+    }
+
+    /// The details of a pod, unless they all have their default.
+    #[must_use]
+    pub fn pod_details(&self, namespace: &str, name: &str) -> Option<&PodDetails> {
+        self.namespaces.get(namespace)?.pod_details.get(name)
     }
 
     /// How many pods a Service selects.
@@ -248,6 +265,12 @@ impl Index {
         let name = Arc::clone(&new.name);
         let (namespace, ns_cache) = self.open_namespace(&wire.metadata.namespace);
         let old = ns_cache.services.insert(Arc::clone(&name), Arc::clone(&new));
+        let details = ServiceDetails::read(wire);
+        if details == ServiceDetails::default() {
+            ns_cache.service_details.remove(&name);
+        } else {
+            ns_cache.service_details.insert(Arc::clone(&name), details);
+        }
         let selector = new.selector.as_ref().filter(|_| new.selects_pods());
         ns_cache.pods.select(&name, selector);
         self.listings.services.see(&namespace, &name);
@@ -264,6 +287,7 @@ impl Index {
     pub fn delete_service(&mut self, namespace: &str, name: &str) -> Option<ServiceChange> {
         let (namespace, ns_cache) = self.open_namespace(namespace);
         let (name, old) = ns_cache.services.remove_entry(name)?;
+        ns_cache.service_details.remove(&name);
         ns_cache.pods.select(&name, None);
         self.topology_services.remove(&(Arc::clone(&namespace), Arc::clone(&name)));
         Some(ServiceChange { namespace, name, old: Some(old), new: None })

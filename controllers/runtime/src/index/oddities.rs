@@ -1,9 +1,9 @@
 //! Counts oddities on demand. An oddity is a selected pod that is not an endpoint, or a Service whose slices and Endpoints disagree.
 
+use super::verdict::{EndpointRules, LeftOut};
 use super::{Index, Namespace};
 use crate::cache::{Service, SliceManager};
 use crate::keys;
-use crate::verdict::{self, LeftOut};
 
 /// The number of oddities of each kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,9 +20,10 @@ impl Index {
     pub fn count_oddities(&self, namespace: &str, totals: &mut Oddities) {
         let Some(ns_cache) = self.namespace(namespace) else { return };
         for service in ns_cache.services.values().filter(|service| service.selects_pods()) {
+            let rules = EndpointRules::new(self, service);
             for pod in ns_cache.pods.pods_of(&service.name) {
                 let node_exists = pod.node.as_ref().is_some_and(|node| self.nodes.contains_key(node));
-                let pod_reason = verdict::left_out(service, pod, node_exists);
+                let pod_reason = rules.left_out(pod, node_exists);
                 if let Some(index) = LeftOut::OF_SLICES.iter().position(|reason| Some(*reason) == pod_reason)
                 {
                     totals.left_out[index] += 1;

@@ -5,10 +5,17 @@ use service_client::objects::{NodeWire, PodDetails};
 use super::Index;
 use crate::cache::{Endpoint, Pod, Service, Target};
 use crate::controller::{Controller, Key};
+use crate::report::format::reason::{COMPLETED, FAILED, NODE_GONE, NODE_NOT_READY, TERMINATING};
 use crate::text::Text;
 
 /// The reason that is logged if a running pod fails its readiness probe or has not passed it yet.
 pub const NOT_READY: &str = "not ready";
+
+/// Whether a reason says no more than [`NOT_READY`], apart from the names of the containers, as in `not ready: container exporter`.
+#[must_use]
+pub fn is_probe_reason(reason: &str) -> bool {
+    reason.strip_prefix(NOT_READY).is_some_and(|rest| rest.is_empty() || rest.starts_with(": container"))
+}
 
 impl Index {
     /// Records whether a Node has failed. A Node without a `Ready` condition, as in a simulated cluster, does not count as failed.
@@ -45,7 +52,7 @@ impl Index {
 
     /// Why a pod that the Service selects has not become a ready endpoint, as in `no address: Unschedulable`.
     ///
-    /// Returns `None` for a pod that is ready, has completed, is being deleted, or only waits for its readiness probe.
+    /// Returns `None` for a pod that is ready, has completed, is being deleted, or waits for the readiness probe of its only container.
     #[must_use]
     pub fn why_waiting(&self, service: &Service, pod: &Pod) -> Option<String> {
         if pod.terminating {
@@ -57,7 +64,7 @@ impl Index {
             _ if pod.can_be_endpoint() && !has_family => {
                 Some("no address in the Service's IP family".to_owned())
             }
-            reason => reason.filter(|reason| reason != NOT_READY && reason != "completed"),
+            reason => reason.filter(|reason| reason != NOT_READY && reason != COMPLETED),
         }
     }
 
@@ -73,11 +80,11 @@ impl Index {
         let states = [
             // A deleted pod also gets a final phase, which only shows how its containers handled the termination signal.
             (pod.finished && pod.terminating, "terminated", None),
-            (details.has_failed, "failed", container_reason),
-            (pod.finished, "completed", None),
-            (node.is_some_and(|node| !self.nodes.contains_key(node)), "its Node is gone", None),
-            (pod.terminating, "terminating", None),
-            (!pod.ready && is_node_unready, "its Node is not ready", None),
+            (details.has_failed, FAILED, container_reason),
+            (pod.finished, COMPLETED, None),
+            (node.is_some_and(|node| !self.nodes.contains_key(node)), NODE_GONE, None),
+            (pod.terminating, TERMINATING, None),
+            (!pod.ready && is_node_unready, NODE_NOT_READY, None),
             (pod.ips.is_empty(), "no address", container_reason),
             (!pod.ready, NOT_READY, container_reason),
         ];
@@ -201,6 +208,33 @@ mod tests {
         let ready = json!({"conditions": [{"type": "Ready", "status": "True"}], "containerStatuses": [restarted("10:00:01")]});
         assert_eq!(reason_after_update(&mut index, false, &ready), None);
         assert!(index.namespace("shop").unwrap().pod_details.is_empty());
+    }
+
+    #[test]
+    fn the_unready_container_is_named_if_the_pod_has_several() {
+        let running =
+            |name: &str, ready: bool| json!({"name": name, "ready": ready, "state": {"running": {}}});
+        let exited = |reason: &str, ready: bool| json!({"name": "job", "ready": ready, "state": {"terminated": {"reason": reason}}});
+        let (healthy, failing) = (running("db", true), running("exporter", false));
+        let mut index = Index::default();
+        set_node(&mut index, &json!({}));
+        for (init, containers, expected) in [
+            (json!([]), json!([healthy, failing]), "not ready: container exporter"),
+            (json!([failing]), json!([healthy]), "not ready: container exporter"),
+            (json!([]), json!([running("db", false), failing]), "not ready: containers db and exporter"),
+            (
+                json!([]),
+                json!([failing, exited("OOMKilled", false)]),
+                "not ready: OOMKilled in container job",
+            ),
+            (json!([]), json!([exited("OOMKilled", false)]), "not ready: OOMKilled"),
+            (json!([exited("Completed", true)]), json!([failing]), "not ready"),
+            (json!([]), json!([healthy, running("x), <b>\u{1b}[2J", false)]), "not ready"),
+        ] {
+            let status = json!({"initContainerStatuses": init, "containerStatuses": containers});
+            assert_eq!(reason_after_update(&mut index, false, &status).as_deref(), Some(expected));
+            assert_eq!(is_probe_reason(expected), !expected.contains("OOMKilled"));
+        }
     }
 
     #[test]

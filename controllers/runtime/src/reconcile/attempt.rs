@@ -1,6 +1,8 @@
 //! One reconcile of one key. An `Attempt` records the reconcile's requests and decisions. The log line, the Events and the trace are built
 //! from that record.
 
+use std::hash::Hash;
+use std::ops::DerefMut;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +23,7 @@ use crate::report::metrics::{Metrics, Planned};
 use crate::report::note::{Note, ObjectEvent};
 use crate::report::reconcile::{Decision, EndpointChanges, Listeners, Report, Written};
 use crate::report::trigger::{Event, Trigger};
+use crate::report::warnings::Warnings;
 use crate::report::words;
 
 /// If the API server keeps responding with 429 or a server error, the object gets an Event after this many retries.
@@ -39,6 +42,7 @@ pub struct Attempt<K = Key> {
     metrics: Metrics,
     listeners: Listeners,
     record: Mutex<Record>,
+    warnings: Mutex<Warnings>,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +65,7 @@ struct Record {
     failure_event: Option<Note>,
     hold_back: Duration,
     needs_recheck: bool,
+    keeps_warnings: bool,
 }
 
 /// Identifies a write by its verb and by the object that it changes.
@@ -110,6 +115,7 @@ impl<K> Attempt<K> {
             metrics: metrics.clone(),
             listeners: listeners.clone(),
             record: Mutex::default(),
+            warnings: Mutex::default(),
         }
     }
 
@@ -212,7 +218,38 @@ impl<K> Attempt<K> {
         self.record.lock().summary = Some(Decision::Addresses(ready, not_ready));
     }
 
-    /// Emits an Event, and logs it if it is a warning.
+    /// States a lasting problem. Call this in every reconcile that finds the problem, and [`Warnings`] decides when to emit the Event.
+    ///
+    /// `cause` distinguishes problems that have the same object and reason. It should leave out whatever varies while a problem lasts, such
+    /// as counts and times.
+    pub fn warn(&self, event: Note, cause: impl Hash) {
+        if self.warnings().state((&event.name, &event.uid, event.reason, cause)) {
+            self.emit(event);
+        }
+    }
+
+    /// Like [`warn`](Self::warn), for any controller and any kind of object. The message is the cause.
+    pub fn warn_about_object(&self, event: ObjectEvent) {
+        if self.warnings().state((&event.name, &event.uid, event.reason, &event.message)) {
+            self.event(event);
+        }
+    }
+
+    /// Locks the lasting problems of this key, for a caller that builds an Event only if it is needed.
+    pub fn warnings(&self) -> impl DerefMut<Target = Warnings> {
+        self.warnings.lock()
+    }
+
+    /// Records that this reconcile could not tell whether the key's problems have ended.
+    pub fn keep_warnings(&self) {
+        self.record.lock().keeps_warnings = true;
+    }
+
+    pub(super) fn keeps_warnings(&self) -> bool {
+        self.record.lock().keeps_warnings
+    }
+
+    /// Emits an Event about a single occurrence, and logs it if it is a warning.
     pub fn emit(&self, event: Note) {
         self.record.lock().events.push(event);
     }

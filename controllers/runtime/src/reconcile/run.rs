@@ -4,9 +4,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, future, stream};
 use kube::runtime::controller::{Action, Controller};
+use parking_lot::Mutex;
 use service_client::api::RequestError;
 use tokio_util::sync::CancellationToken;
 
@@ -20,6 +22,7 @@ use crate::report::failures::Origin;
 use crate::report::log::FailureLog;
 use crate::report::metrics::{Metrics, SyncResult};
 use crate::report::reconcile::Listeners;
+use crate::report::warnings::Warnings;
 
 /// The time from a patch to the next reconcile of its key, if the watch delivers no change before then.
 const RECHECK: Duration = Duration::from_secs(30);
@@ -34,7 +37,7 @@ pub trait Reconciler<K = Key>: Send + Sync + 'static {
     /// Brings the objects of one key up to date. No two reconciles of a key run at the same time.
     fn reconcile(&self, attempt: &Attempt<K>) -> impl Future<Output = Outcome> + Send;
 
-    /// Enqueues the keys whose warning still applies, so that the warning Event is emitted again before the API server expires it.
+    /// Called every [`REPEAT_WARNINGS`]. A reconciler that uses [`Attempt::warn`] does not need this.
     fn repeat_warnings(&self) {}
 }
 
@@ -96,6 +99,8 @@ struct Context<R, K> {
     queue: Arc<WorkQueue>,
     reconciler: R,
     reports: Reports,
+    /// The lasting problems of the keys that have any.
+    warnings: Mutex<HashMap<ObjectName, Warnings>>,
     stop: CancellationToken,
 }
 
@@ -112,8 +117,14 @@ pub(crate) async fn run<K: Send + Sync + 'static>(
     if let Some(shadow) = shadow(&reports.api) {
         shadow.started(queue.controller, &queue);
     }
-    let context =
-        Arc::new(Context { key_of: Box::new(key_of), queue, reconciler, reports, stop: stop.clone() });
+    let context = Arc::new(Context {
+        key_of: Box::new(key_of),
+        queue,
+        reconciler,
+        reports,
+        warnings: Mutex::default(),
+        stop: stop.clone(),
+    });
     let reconciles = Controller::for_stream(stream::empty(), store)
         .reconcile_on(triggers)
         .graceful_shutdown_on(stop.cancelled_owned())
@@ -157,6 +168,7 @@ impl<R: Reconciler<K>, K> Context<R, K> {
         let running = metrics.reconcile_began(controller, Some(work.waited.queued));
         let attempt =
             Attempt::begin((self.key_of)(key), controller, key.clone(), metrics, listeners).with_work(&work);
+        *attempt.warnings() = self.warnings.lock().remove(key).unwrap_or_default();
         let outcome = match shadow(api) {
             Some(shadow) => {
                 let key = format!("{}/{} ({})", key.namespace, key.name, controller.name());
@@ -166,13 +178,18 @@ impl<R: Reconciler<K>, K> Context<R, K> {
         };
         drop(running);
         attempt.report(events);
+        let mut warnings = std::mem::take(&mut *attempt.warnings());
+        let next_warning = warnings.end_reconcile(outcome.is_ok() && !attempt.keeps_warnings());
+        if next_warning.is_some() {
+            self.warnings.lock().insert(key.clone(), warnings);
+        }
 
         let RetryDelays { backoff, pause } = self.queue.update(|schedule, now| {
             attempt.record_pacing(&mut schedule.pacing, now);
             match &outcome {
                 Ok(requeue_after) => {
-                    let requeue_after =
-                        requeue_after.iter().copied().chain(attempt.needs_recheck().then_some(RECHECK)).min();
+                    let recheck = attempt.needs_recheck().then_some(RECHECK);
+                    let requeue_after = [*requeue_after, recheck, next_warning].into_iter().flatten().min();
                     schedule.succeeded(key, requeue_after, now);
                     RetryDelays::default()
                 }

@@ -30,6 +30,12 @@ pub struct EndpointChanges {
     pub transitions: BTreeSet<String>,
     /// The pods that the Service is waiting for, each with the reason. This is set only if the Service has no ready endpoint.
     pub waiting: Option<String>,
+    /// The number of terminating endpoints that are serving, if there are any in an IP family without a ready endpoint.
+    pub serving: Option<usize>,
+    /// The number of selected pods that have not finished. This is set only if the Service has no ready endpoint.
+    pub selected: Option<usize>,
+    /// The name of the slice, if another client made the changes.
+    pub edited_slice: Option<String>,
     /// The highest resource version of the Service's slices before and after the reconcile.
     pub newest: Option<String>,
     /// Set if the changes were discovered after a write that appeared to fail. They may have been stored up to this long ago.
@@ -78,6 +84,9 @@ impl EndpointChanges {
             waiting = self.waiting.as_deref(),
             transitions,
             newest = self.newest.as_deref(),
+            serving = self.serving,
+            selected = self.selected,
+            slices = self.edited_slice.as_deref(),
             unconfirmed_ms = self.unconfirmed.and_then(|time| u64::try_from(time.as_millis()).ok()),
             id = id.map(tracing::field::display),
             "{message}"

@@ -12,6 +12,10 @@
 
 use std::fmt;
 
+/// The message that a process logs when it starts.
+pub const LISTENING: &str = "metrics and readiness";
+/// The message of a replica that has acquired the Lease.
+pub const LEADING: &str = "leading";
 /// The message that the EndpointSlice controller logs when it starts.
 pub const STARTED: &str = "started to publish pods";
 /// The message of a reconcile that wrote slices.
@@ -22,11 +26,59 @@ pub const MORE_ENDPOINTS: &str = "more endpoints changed";
 pub const NO_READY_ENDPOINT: &str = "no ready endpoint";
 /// The message for changes that the controller finds after a failed write. The API server may have stored that write despite the error.
 pub const FOUND_CHANGES: &str = "the slices changed during a failed write";
+/// The message for a Service whose endpoints begin to be kept during a node disruption.
+pub const KEEPING_ENDPOINTS: &str =
+    "keeping endpoints whose kubelets have stopped reporting; the pods may be dead";
+/// The message for a Service whose endpoints are no longer kept.
+pub const STOPPED_KEEPING: &str = "stopped keeping endpoints";
 /// The message for a deleted Service.
 pub const SERVICE_DELETED: &str = "the Service was deleted";
+/// The message for a slice that another client has created or updated.
+pub const SLICE_EDITED: &str = "another client changed a slice";
+/// The message for a slice that another client has deleted, or has taken from its Service by changing a label.
+pub const SLICE_REMOVED: &str = "another client deleted a slice";
+/// The message for a changed traffic policy, which moves traffic but changes no slice.
+pub const TRAFFIC_POLICY_CHANGED: &str = "traffic policy changed";
+/// The field of that line, as in `internalTrafficPolicy Cluster -> Local`.
+pub const POLICY: &str = "policy";
+
+/// The contents of the field `event`, which classifies the first event of a reconcile. The field `trigger` describes it for people.
+pub mod event {
+    /// The controller started.
+    pub const START: &str = "start";
+    /// The Service was added.
+    pub const SERVICE_ADDED: &str = "service-added";
+    /// The Service changed.
+    pub const SERVICE_CHANGED: &str = "service-changed";
+    /// Another client changed or deleted the Endpoints object.
+    pub const ENDPOINTS: &str = "endpoints";
+    /// A pod was added, changed or deleted.
+    pub const POD: &str = "pod";
+    /// Any other event.
+    pub const OTHER: &str = "other";
+}
+
+/// The states with which the reason of a pod can begin. A colon and a word from the pod's status may follow.
+pub mod reason {
+    /// The pod's phase is `Failed`.
+    pub const FAILED: &str = "failed";
+    /// The pod's phase is `Succeeded`.
+    pub const COMPLETED: &str = "completed";
+    /// The pod is being deleted.
+    pub const TERMINATING: &str = "terminating";
+    /// The pod's Node was deleted.
+    pub const NODE_GONE: &str = "its Node is gone";
+    /// Neither the pod nor its Node is ready.
+    pub const NODE_NOT_READY: &str = "its Node is not ready";
+    /// The Service needs an IPv4 endpoint, and the pod has only an IPv6 address.
+    pub const NO_IPV4: &str = "no IPv4 address";
+    /// The Service needs an IPv6 endpoint, and the pod has only an IPv4 address.
+    pub const NO_IPV6: &str = "no IPv6 address";
+}
 
 const SEPARATOR: &str = ", ";
 const WITHOUT_TARGET_PORT: &str = " without a targetPort)";
+const KEPT: &str = " kept)";
 const MIRRORED: &str = " (mirrored)";
 
 /// An endpoint or a pod in a list: `NAME[ (WHY)][ at ADDRESS][ on NODE]`.
@@ -164,6 +216,8 @@ pub struct Readiness {
     pub total: usize,
     /// The ready endpoints that lack a port, because a named `targetPort` of the Service matches no container port of their pod.
     pub lacking: usize,
+    /// The endpoints that are kept during a node disruption. Those of evicted pods are serving, but not ready.
+    pub kept: usize,
     /// Whether only the mirrored slices were counted. The Service may also have other slices.
     pub is_mirrored: bool,
 }
@@ -172,6 +226,7 @@ impl Readiness {
     fn parse(text: &str) -> Option<Self> {
         let (text, family) = split_suffix(text, " in ");
         let (text, is_mirrored) = text.strip_suffix(MIRRORED).map_or((text, false), |text| (text, true));
+        let (text, kept) = text.strip_suffix(KEPT).map_or((text, None), |text| split_suffix(text, " ("));
         let (text, lacking) =
             text.strip_suffix(WITHOUT_TARGET_PORT).map_or((text, None), |text| split_suffix(text, " ("));
         let (ready, total) = text.strip_suffix(" ready")?.split_once(" of ")?;
@@ -180,6 +235,7 @@ impl Readiness {
             ready: ready.parse().ok()?,
             total: total.parse().ok()?,
             lacking: lacking.map_or(Some(0), |lacking| lacking.parse().ok())?,
+            kept: kept.map_or(Some(0), |kept| kept.parse().ok())?,
             is_mirrored,
         })
     }
@@ -190,6 +246,9 @@ impl fmt::Display for Readiness {
         write!(f, "{} of {} ready", self.ready, self.total)?;
         if self.lacking > 0 {
             write!(f, " ({}{WITHOUT_TARGET_PORT}", self.lacking)?;
+        }
+        if self.kept > 0 {
+            write!(f, " ({}{KEPT}", self.kept)?;
         }
         if self.is_mirrored {
             f.write_str(MIRRORED)?;
@@ -242,12 +301,13 @@ mod tests {
     }
 
     fn readiness() -> impl Strategy<Value = Readiness> {
-        (option::of("IPv[46]"), 0..20_usize, 0..20_usize, 0..3_usize, any::<bool>()).prop_map(
-            |(family, ready, total, lacking, is_mirrored)| Readiness {
+        (option::of("IPv[46]"), 0..20_usize, 0..20_usize, 0..3_usize, 0..3_usize, any::<bool>()).prop_map(
+            |(family, ready, total, lacking, kept, is_mirrored)| Readiness {
                 family,
                 ready,
                 total,
                 lacking,
+                kept,
                 is_mirrored,
             },
         )

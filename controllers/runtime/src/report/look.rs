@@ -25,6 +25,27 @@ impl ReconcileId {
         self.0.get()
     }
 
+    /// Parses the log field `id`.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        u64::from_str_radix(text, 16).ok().and_then(NonZeroU64::new).map(Self)
+    }
+
+    /// Whether one process generated both IDs. All processes use the same sequence of 2^64 IDs, but each starts at a random position.
+    #[must_use]
+    pub const fn is_from_same_process(self, other: Self) -> bool {
+        const MAX_RECONCILES: u64 = 1 << 40;
+        self.position().abs_diff(other.position()) < MAX_RECONCILES
+    }
+
+    /// Reverses the steps of [`ReconcileIds::next`]. The constants are the inverses of its constants, modulo 2^64.
+    const fn position(self) -> u64 {
+        let mut bits = self.0.get();
+        bits = (bits ^ (bits >> 31) ^ (bits >> 62)).wrapping_mul(0x3196_42b2_d24d_8ec3);
+        bits = (bits ^ (bits >> 27) ^ (bits >> 54)).wrapping_mul(0x96de_1b17_3f11_9089);
+        (bits ^ (bits >> 30) ^ (bits >> 60)).wrapping_mul(0xf1de_83e1_9937_733d)
+    }
+
     /// The ID of a span in this reconcile's trace. The root span has index 0, and the spans of writes start at index [`WRITES`].
     #[must_use]
     pub const fn span(self, span_index: u64) -> u64 {

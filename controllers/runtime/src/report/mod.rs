@@ -14,6 +14,7 @@ pub mod metrics;
 pub mod note;
 pub mod reconcile;
 pub mod trigger;
+pub mod warnings;
 pub mod watch;
 pub mod words;
 mod written;

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::delay::Delay;
 pub use super::endpoints::EndpointChanges;
 use super::endpoints::log_more;
+use super::format::WROTE_SLICES;
 use super::lines::{self, Named, enabled_of, line_of};
 use super::look::{ReconcileClock, ReconcileId, ReconcileIds, Times};
 use super::metrics::Planned;
@@ -143,7 +144,11 @@ impl Report<'_> {
         let (controller, named) = (self.controller, Named::of_object(self.controller, self.object));
         let (objects, failed) = (objects(controller, self.written), (self.failed > 0).then_some(self.failed));
         let Times { gathering, queued, planning, writing } = self.times;
-        let (noun, objects_field) = log_wording(controller);
+        let (message, objects_field) = log_wording(controller);
+        let publishes_endpoints = matches!(
+            controller.original(),
+            Some(Controller::Slices | Controller::Mirrors | Controller::Endpoints)
+        );
         let mut endpoint_lines = self.endpoints.lines();
         let [joined, left, unready, transitions] = endpoint_lines.next().unwrap_or_default();
         line_of!(
@@ -165,6 +170,10 @@ impl Report<'_> {
             waiting = self.endpoints.waiting.as_deref(),
             transitions,
             newest = self.endpoints.newest.as_deref(),
+            serving = self.endpoints.serving,
+            selected = self.endpoints.selected,
+            event = publishes_endpoints.then(|| self.trigger.event_field()),
+            changed = self.trigger.detail(),
             delayed = self.delay.map(|delay| tracing::field::debug(words::round_for_log(delay.since.elapsed()))),
             tries = self.delay.map(|delay| delay.tries),
             why = self.delay.map(|delay| delay.cause.to_string()),
@@ -178,7 +187,7 @@ impl Report<'_> {
             planning = ?words::round_for_log(planning),
             writing = ?words::round_for_log(writing),
             id = %self.id,
-            "wrote {noun}"
+            "{message}"
         );
         log_more(controller, named, Some(self.trigger), Some(self.id), endpoint_lines);
     }
@@ -209,24 +218,24 @@ enum ObjectsField {
     Key,
 }
 
-/// Returns the noun that follows "wrote" in a controller's log message, and the log field that names the written objects.
+/// Returns a controller's log message, and the log field that names the written objects.
 const fn log_wording(controller: ControllerId) -> (&'static str, ObjectsField) {
     let controller = match controller {
         ControllerId::Original(controller) => controller,
-        ControllerId::LoadBalancer => return ("load balancer status", ObjectsField::Key),
-        ControllerId::Announcer => return ("announcement status", ObjectsField::Key),
-        ControllerId::LoadBalancerPool => return ("load balancer pool", ObjectsField::Key),
-        ControllerId::EndpointHealth => return ("endpoint health", ObjectsField::Slices),
+        ControllerId::LoadBalancer => return ("wrote load balancer status", ObjectsField::Key),
+        ControllerId::Announcer => return ("wrote announcement status", ObjectsField::Key),
+        ControllerId::LoadBalancerPool => return ("wrote load balancer pool", ObjectsField::Key),
+        ControllerId::EndpointHealth => return ("wrote endpoint health", ObjectsField::Slices),
     };
     match controller {
-        Controller::Slices | Controller::Mirrors => ("slices", ObjectsField::Slices),
-        Controller::Endpoints => ("endpoints", ObjectsField::Key),
-        Controller::Cidrs => ("service CIDR", ObjectsField::Key),
-        Controller::Allocation => ("addresses and ports", ObjectsField::MixedKinds),
-        Controller::Addresses => ("IP addresses", ObjectsField::MixedKinds),
-        Controller::NodePorts => ("node ports", ObjectsField::MixedKinds),
-        Controller::PortRanges => ("node port range", ObjectsField::Key),
-        Controller::Pools => ("service pool", ObjectsField::Key),
+        Controller::Slices | Controller::Mirrors => (WROTE_SLICES, ObjectsField::Slices),
+        Controller::Endpoints => ("wrote endpoints", ObjectsField::Key),
+        Controller::Cidrs => ("wrote service CIDR", ObjectsField::Key),
+        Controller::Allocation => ("wrote addresses and ports", ObjectsField::MixedKinds),
+        Controller::Addresses => ("wrote IP addresses", ObjectsField::MixedKinds),
+        Controller::NodePorts => ("wrote node ports", ObjectsField::MixedKinds),
+        Controller::PortRanges => ("wrote node port range", ObjectsField::Key),
+        Controller::Pools => ("wrote service pool", ObjectsField::Key),
     }
 }
 

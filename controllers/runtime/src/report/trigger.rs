@@ -5,6 +5,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use super::format::event;
 use crate::index::endpoints::EndpointsChange;
 use crate::index::pods::PodChange;
 use crate::index::{NodeChange, ServiceChange};
@@ -206,6 +207,23 @@ impl Trigger {
     #[must_use]
     pub fn event(&self) -> Option<Event> {
         self.first.as_ref().map(|(event, _)| *event)
+    }
+
+    /// The log field `event`.
+    pub(super) fn event_field(&self) -> &'static str {
+        match self.event() {
+            Some(Event::Start) => event::START,
+            Some(Event::ServiceAdded) => event::SERVICE_ADDED,
+            Some(Event::ServiceChanged) => event::SERVICE_CHANGED,
+            Some(Event::EndpointsChanged | Event::EndpointsDeleted) => event::ENDPOINTS,
+            Some(first) if first.is_of_pod() => event::POD,
+            _ => event::OTHER,
+        }
+    }
+
+    /// What changed in the Service, for the log field `changed`.
+    pub(super) fn detail(&self) -> Option<&str> {
+        self.detail.as_deref()
     }
 }
 

@@ -134,6 +134,7 @@ impl Run<'_> {
         if let Some(client) = &self.client {
             add_cluster(args, client, namespace, &mut input, &mut scope).await?;
         }
+        input.snapshot().index.options = args.endpoints.options();
         input.set_node_port_range(args.service_node_port_range);
         input.set_health_check_cidrs(args.health_check_cidrs());
         let question = Question {

@@ -95,6 +95,7 @@ pub(super) async fn run(args: ExplainArgs, flags: ExplainFlags) -> Result<(), Co
             file_snapshot.subject().namespace().or(args.namespace.as_deref()).unwrap_or("default").to_owned();
         load::from_files(file_snapshot, &namespace, &args.dump).map_err(ExplainError::from)?
     };
+    input.snapshot().index.options = flags.endpoints.options();
     input.set_node_port_range(flags.service_node_port_range);
     let snapshot = input.finish(jiff::Timestamp::now().as_second());
     let mut text = render(&args, &snapshot);

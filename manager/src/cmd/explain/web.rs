@@ -12,6 +12,7 @@ use serde_json::Value;
 use service_controllers::check::{Scope, check};
 use service_controllers::explain::{self, Kind, Question, Snapshot, Subject};
 use service_controllers::input::Input;
+use service_controllers::verdict::EndpointOptions;
 use service_page::{Explainer, Later, Refused};
 use tokio::{runtime::Handle, sync::Semaphore, task::spawn_blocking};
 
@@ -24,13 +25,14 @@ const MAX_CONCURRENT: usize = 2;
 pub(crate) struct ClusterExplainer {
     client: Client,
     max_endpoints_per_slice: usize,
+    options: EndpointOptions,
     permits: Semaphore,
 }
 
 impl ClusterExplainer {
-    /// Creates an explainer that reads through `client`. `max_endpoints_per_slice` must match the controllers' setting.
-    pub(crate) fn new(client: Client, max_endpoints_per_slice: usize) -> Self {
-        Self { client, max_endpoints_per_slice, permits: Semaphore::new(MAX_CONCURRENT) }
+    /// Creates an explainer that reads through `client`. The other arguments must match the controllers' settings.
+    pub(crate) fn new(client: Client, max_endpoints_per_slice: usize, options: EndpointOptions) -> Self {
+        Self { client, max_endpoints_per_slice, options, permits: Semaphore::new(MAX_CONCURRENT) }
     }
 
     async fn respond(&self, subject: Subject) -> Result<Value, Refused> {
@@ -38,7 +40,7 @@ impl ClusterExplainer {
             max_endpoints_per_slice: self.max_endpoints_per_slice,
             now: Timestamp::now().as_second(),
         };
-        let (client, handle) = (self.client.clone(), Handle::current());
+        let (client, options, handle) = (self.client.clone(), self.options.clone(), Handle::current());
         // The semaphore is never closed, so this cannot fail.
         let _permit = self.permits.acquire().await;
         let explaining = spawn_blocking(move || {
@@ -50,6 +52,7 @@ impl ClusterExplainer {
                 handle.block_on(load::from_server(&client, subject))?
             };
             let mut snapshot = input.finish(question.now);
+            snapshot.index.options = options;
             snapshot.omit_pod_messages();
             explanation(&snapshot, &question)
         });

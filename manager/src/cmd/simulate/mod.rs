@@ -65,6 +65,7 @@ pub(super) async fn run(args: SimulateArgs, flags: SimulateFlags) -> Result<(), 
         None
     };
     let mut simulator = load_simulator(&args, client.as_ref()).await?;
+    simulator.input().snapshot().index.options = flags.endpoints.options();
     simulator.input().set_node_port_range(flags.service_node_port_range);
     let filter = ServiceFilter { namespace: args.namespace, selector: args.selector };
     let progress = Progress::new("Services planned");

@@ -18,7 +18,7 @@ use service_tests::{
         load::{LoadRequest, percentile, send_all},
         readiness::SliceWatch,
         usage,
-        workload::Workload,
+        workload::{Workload, first_pod_of_revision},
     },
     servers::{
         api_server::ranges,
@@ -87,7 +87,11 @@ pub(crate) async fn compare(assets: &Path) -> BenchResult<()> {
     let mut new_pods = workload.pods..;
     let mut rng = StdRng::seed_from_u64(1);
     let mut first_turn_costs = None;
-    for line in std::io::stdin().lines() {
+    for (turn, line) in std::io::stdin().lines().enumerate() {
+        // A complete rollout replaces the pods with those of a new revision.
+        if replaced == workload.pods {
+            new_pods = first_pod_of_revision(turn)..;
+        }
         let line = line?;
         let (name, command) = parse_turn(&line)?;
         pods.shuffle(&mut rng);

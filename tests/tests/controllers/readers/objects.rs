@@ -68,8 +68,11 @@ impl Objects {
     async fn create_pod(&self, pod: &Pod) {
         let ports = json!([{"name": "web", "containerPort": pod.port},
             {"name": "other", "containerPort": pod.port + OTHER_PORT_OFFSET}]);
-        let object = json!({"metadata": {"name": pod.name, "labels": {"app": "web"}},
+        let mut object = json!({"metadata": {"name": pod.name, "labels": {"app": "web"}},
             "spec": {"nodeName": "node", "containers": [{"name": "c", "image": "x", "ports": ports}]}});
+        if let Some(revision) = pod.revision {
+            object["metadata"]["labels"]["pod-template-hash"] = revision.to_string().into();
+        }
         self.send("POST", "pods", &object).await;
     }
 

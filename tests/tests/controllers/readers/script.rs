@@ -41,6 +41,8 @@ pub(super) enum Phase {
 #[derive(Clone)]
 pub(super) struct Pod {
     pub name: String,
+    /// The label `pod-template-hash`. The pods of every third seed lack it.
+    pub revision: Option<u8>,
     pub ip: Ipv4Addr,
     /// The number of the container port `web`.
     pub port: u16,
@@ -94,6 +96,7 @@ pub(super) fn generate(seed: u64) -> [Vec<Step>; 3] {
         workload: Workload::default(),
         states: Vec::new(),
         last_id: 0,
+        revision: (seed % 3 != 2).then_some(0),
         port: 8000,
     };
     let mut changes = [
@@ -119,6 +122,7 @@ struct Generator {
     /// The states that the workload passes through during the current change.
     states: Vec<Workload>,
     last_id: u8,
+    revision: Option<u8>,
     /// The container port of new pods.
     port: u16,
 }
@@ -156,7 +160,9 @@ impl Generator {
             }
             Change::SecondPort => self.workload.ports.has_second_port ^= true,
             Change::TargetPort => self.workload.ports.targets_other_port ^= true,
-            Change::ReuseNames => self.replace_pods(|old, new| new.name = old.name),
+            Change::ReuseNames => {
+                self.replace_pods(|old, new| (new.name, new.revision) = (old.name, old.revision))
+            }
             Change::ReuseAddresses => self.replace_pods(|old, new| new.ip = old.ip),
             Change::RemoveSelector => self.workload.is_selector_removed = true,
             Change::Idle => {}
@@ -175,6 +181,7 @@ impl Generator {
 
     /// Replaces all pods in waves. Old pods terminate only after their successors are ready.
     fn roll_out(&mut self) {
+        self.next_revision();
         let old = self.shuffled_pods();
         for wave in old.chunks(self.rng.random_range(2..=old.len())) {
             for _ in wave {
@@ -192,6 +199,7 @@ impl Generator {
     /// Deletes three pods, and then adds a successor for each. `inherit` copies the name or the address of the deleted pod to its
     /// successor.
     fn replace_pods(&mut self, inherit: impl Fn(Pod, &mut Pod)) {
+        self.next_revision();
         let ids = self.shuffled_pods();
         let deleted: Vec<Pod> = ids[..3].iter().filter_map(|id| self.workload.pods.remove(id)).collect();
         self.record();
@@ -200,12 +208,17 @@ impl Generator {
         }
     }
 
+    fn next_revision(&mut self) {
+        self.revision = self.revision.map(|revision| revision + 1);
+    }
+
     fn add_pod(&mut self, phase: Phase) -> &mut Pod {
         self.last_id += 1;
         let id = self.last_id;
         // As in a Deployment, the order of the names is not the order of creation.
-        let name = format!("{}{id}", self.rng.random_range('a'..='z'));
-        let pod = Pod { name, ip: Ipv4Addr::new(10, 1, 0, id), port: self.port, phase };
+        let name = format!("web-{}-{}{id}", self.revision.unwrap_or(0), self.rng.random_range('a'..='z'));
+        let pod =
+            Pod { name, revision: self.revision, ip: Ipv4Addr::new(10, 1, 0, id), port: self.port, phase };
         self.workload.pods.entry(id).or_insert(pod)
     }
 

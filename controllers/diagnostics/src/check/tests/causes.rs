@@ -162,6 +162,37 @@ fn a_wrong_probe_port_is_reported_before_the_unready_pods() {
     assert_first(&[STORED_SERVICE, &failing].join("\n"), "", "Problem ProbePortNotDeclared");
 }
 
+#[rstest]
+#[case::liveness(&[], "probable cause: Liveness probe failed: 404.")]
+#[case::startup(&["Liveness => Startup"], "probable cause: Startup probe failed")]
+#[case::later_events_were_dropped(&["10:05:10 => 10:01:00"], "probable cause: Liveness")]
+#[case::fails_during_shutdown(&["exitCode: 0 => exitCode: 1"], "probable cause: Liveness")]
+#[case::restarted(&["waiting: {reason: CrashLoopBackOff} => running: {startedAt: '2026-01-01T10:05:30Z'}"], "probable cause: Liveness")]
+#[case::was_ready_since(&["waiting: {reason: CrashLoopBackOff} => running: {startedAt: '2026-01-01T10:05:15Z'}"], "last warning")]
+#[case::crashes_for_a_new_reason(&["exitCode: 0 => exitCode: 1", "10:05:10 => 10:01:00"], "last warning")]
+#[case::crashes_while_starting(&["exitCode: 0 => exitCode: 1", "Liveness => Startup"], "last warning")]
+#[case::out_of_memory(&["exitCode: 0 => exitCode: 137, reason: OOMKilled"], "last warning")]
+#[case::image_is_gone(&["CrashLoopBackOff => ImagePullBackOff"], "last warning")]
+#[case::other_container(&["{main} => {sidecar}"], "last warning")]
+#[case::earlier_pod(&["uid: p, fieldPath => uid: q, fieldPath"], "last warning")]
+fn the_probe_that_kills_a_container_is_named(#[case] edits: &[&str], #[case] expected: &str) {
+    let pod = POD.replace(
+        "'True'}]",
+        "'False', lastTransitionTime: '2026-01-01T10:05:20Z'}], containerStatuses: [{name: main, \
+         state: {waiting: {reason: CrashLoopBackOff}}, lastState: {terminated: {exitCode: 0, startedAt: '2026-01-01T10:05:00Z'}}}]",
+    );
+    let event = |name: &str, time: &str, message: &str| {
+        format!(
+            "{{apiVersion: v1, kind: Event, metadata: {{name: {name}}}, type: Warning, message: '{message}', lastTimestamp: '2026-01-01T{time}Z', \
+             involvedObject: {{kind: Pod, namespace: default, name: web-5d-x, uid: p, fieldPath: 'spec.containers{{main}}'}}}}"
+        )
+    };
+    let probe = event("a", "10:05:10", "Liveness probe failed: 404");
+    let back_off = event("b", "10:06:00", "Back-off restarting failed container");
+    let objects = super::codes::edited(&[STORED_SERVICE, &pod, &probe, &back_off], edits);
+    assert_first(&objects, "", &format!("Problem NoReadyEndpoint: {expected}"));
+}
+
 #[test]
 fn restarts_and_events_on_endpoints_are_notes() {
     let pod = POD.replace("podIP", "containerStatuses: [{restartCount: 12}], podIP");

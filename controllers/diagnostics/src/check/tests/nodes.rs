@@ -71,6 +71,25 @@ fn a_published_endpoint_on_a_failed_node_is_reported(#[case] edits: &[&str]) {
     assert_eq!(slice.findings[0].reason, "NodeNotReady");
 }
 
+#[rstest]
+#[case(&[UNREACHABLE, MARKED_NOT_READY], "Problem EndpointsKept")]
+#[case(&[MARKED_NOT_READY], "Problem EndpointsKept")]
+#[case(&[UNREACHABLE, MARKED_NOT_READY, EVICTED], "Problem EndpointsKept")]
+#[case(&[NOT_READY, CRASHING], "Problem NoReadyEndpoint")]
+fn a_service_with_kept_endpoints_is_never_healthy(#[case] edits: &[&str], #[case] expected: &str) {
+    let mut snapshot = input(Subject::All, &edited(&[STORED_SERVICE, POD, NODE, SLICE], edits), "").finish(0);
+    snapshot.index.options.keep_during_node_disruption = true;
+    let question = Question::default();
+    let first = check(&snapshot, &Scope::default(), &question).findings.remove(0);
+    assert_eq!(format!("{} {}", first.severity, first.code), expected);
+
+    let of_pod = explain::of_pod(&snapshot, "default", "web-5d-x", &question).unwrap().findings;
+    let of_slice = explain::of_slice(&snapshot, "default", "web-1", &question).unwrap().findings;
+    for findings in [of_pod, of_slice] {
+        assert_eq!(findings[0].reason == "EndpointsKept", first.code == "EndpointsKept");
+    }
+}
+
 const POD_CIDR_IN_SERVICE_CIDR: &str = "10.1.0.0/24 => 10.96.7.0/24";
 
 #[rstest]

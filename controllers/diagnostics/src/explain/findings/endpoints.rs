@@ -255,10 +255,24 @@ fn has_unpublished_pod(case: &Case<'_, '_>) -> bool {
         && case.pods.iter().any(|pod| pod.ready && is_old(pod.ready_since))
 }
 
+/// Whether the controllers might keep endpoints, although this command was not told so.
+fn may_have_kept_endpoints(case: &Case<'_, '_>) -> bool {
+    let index = &case.snapshot.index;
+    let mut details = case.pods.iter().filter_map(|pod| index.pod_details(&case.key.0, &pod.name));
+    !index.options.keep_during_node_disruption
+        && case.explanation.counts.ready == 0
+        && details.any(|details| details.is_unconfirmed)
+}
+
 fn check_drift(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let is_unpublished = has_unpublished_pod(case);
-    let effect =
-        if is_unpublished { " No ready pod is published, so the Service gets no traffic." } else { "" };
+    let effect = if is_unpublished {
+        " No ready pod is published, so the Service gets no traffic."
+    } else if may_have_kept_endpoints(case) {
+        " If the controllers run with --keep-endpoints-during-node-disruption, pass that flag here too."
+    } else {
+        ""
+    };
     let count =
         |state: SliceState| case.explanation.slices.iter().filter(|slice| slice.state == state).count();
     let changes = listed(case.explanation.slices.iter().filter_map(|slice| {

@@ -7,12 +7,13 @@
 use std::collections::BTreeSet;
 
 use super::Case;
-use crate::cache::{Slice, SliceManager};
+use crate::cache::{Service, Slice, SliceManager};
 use crate::explain::code::Code;
 use crate::explain::details::ForeignSlice;
 use crate::explain::finding::Finding;
 use crate::explain::report::PodState;
 use crate::explain::snapshot::Snapshot;
+use crate::verdict::EndpointRules;
 use crate::words::{counted, listed};
 
 /// A ready endpoint on a Node that is not ready.
@@ -27,6 +28,9 @@ struct AffectedEndpoint {
 pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     let (snapshot, (namespace, name)) = (case.snapshot, case.key);
     let in_namespace = snapshot.index.namespace(namespace).filter(|_| !case.service.external_name)?;
+    if let Some(kept) = kept_endpoints(snapshot, case.service) {
+        return Some(kept);
+    }
     let mut affected = Vec::new();
     if case.service.selects_pods() && snapshot.knows_state_of_pods(case.service) {
         let ready = case.explanation.pods.iter().filter(|pod| pod.state == PodState::Ready);
@@ -53,6 +57,19 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
             .flat_map(|slice| affected_in_foreign_slice(snapshot, slice)),
     );
     finding(affected)
+}
+
+/// The finding for a Service whose endpoints are kept during a node disruption. It is a problem, because no pod is known to work.
+pub(in crate::explain) fn kept_endpoints(snapshot: &Snapshot, service: &Service) -> Option<Finding> {
+    let rules = EndpointRules::new(&snapshot.index, service);
+    let (_, pods) = rules.kept().first()?;
+    Some(Code::EndpointsKept.problem(format!(
+        "No pod of Service {} is known to be ready. Its traffic still goes to {} ({}), which may be dead: the kubelet has stopped reporting on {}.",
+        service.name,
+        counted(pods.len(), "pod"),
+        listed(pods.iter().map(|pod| &pod.name)),
+        listed(pods.iter().filter_map(|pod| pod.node.as_ref()))
+    )))
 }
 
 /// The finding for a slice of the EndpointSlice controller or of the mirroring controller.

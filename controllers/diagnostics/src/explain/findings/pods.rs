@@ -58,11 +58,16 @@ fn check_readiness(case: &Case<'_, '_>) -> Option<Finding> {
     Some(if node_failure.is_some() { finding.with_fix(Fix::InspectNode) } else { finding })
 }
 
-/// Describes why a pod is not ready, from its status and its latest warning Event. The status alone does not say why a probe or a mount
+/// Describes why a pod is not ready, from its status and its warning Events. The status alone does not say why a probe or a mount
 /// fails.
 fn cause(case: &Case<'_, '_>, pod: &PodVerdict) -> String {
     let id = ObjectId { kind: "Pod".to_owned(), key: (case.key.0.clone(), pod.name.clone()) };
     let from_status = pod.message.trim_end_matches('.');
+    if let Some(probe) = case.snapshot.killing_probe(&case.key.0, &pod.name)
+        && !matches!(pod.reason, Reason::Terminating | Reason::TerminalPhase)
+    {
+        return format!("{from_status}; {probe}");
+    }
     match case.snapshot.warnings.get(&id).filter(|event| !pod.message.contains(&event.message)) {
         Some(event) => {
             format!("{from_status}; last warning: {}", event.message.trim_end().trim_end_matches('.'))

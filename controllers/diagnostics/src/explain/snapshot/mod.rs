@@ -25,6 +25,7 @@ use super::claims;
 use super::details::{ForeignSlice, PodDetail};
 use super::kind::Kind;
 use super::pending::missing_values;
+use super::probe_kills::ProbeFailure;
 use super::related::{Key, ObjectId, Related, selects};
 use super::report::EventFacts;
 use super::wire::{EventWire, HistoryWire};
@@ -143,6 +144,8 @@ pub struct Snapshot {
     pub(super) events: BTreeMap<HistoryKey, Vec<EventFacts>>,
     /// The latest warning Event of each pod, and of each Service or its Endpoints.
     pub(super) warnings: BTreeMap<ObjectId, EventFacts>,
+    /// The failed liveness and startup probes, by the pod's namespace and name.
+    probe_failures: BTreeMap<(String, String), Vec<ProbeFailure>>,
     /// The names of the slices in `foreign`, by Service.
     pub(super) foreign_by_service: BTreeMap<Key, BTreeSet<String>>,
     /// If the subject is an address: for each Service, an EndpointSlice or Endpoints object that lists the address.
@@ -464,6 +467,12 @@ impl Snapshot {
         }
         let event_name = std::mem::take(&mut wire.metadata.name);
         let event = EventFacts::from(wire);
+        if let Some(failure) = ProbeFailure::read(&object, &event) {
+            self.probe_failures
+                .entry((object.namespace.clone(), object.name.clone()))
+                .or_default()
+                .push(failure);
+        }
         let key = (if kind == "ServiceCIDR" { String::new() } else { object.namespace }, object.name);
         if object.kind == "EndpointSlice" {
             let event =

@@ -17,7 +17,7 @@ use crate::index::PodFact;
 use crate::index::slice_set::SliceSet;
 use crate::keys;
 use crate::objects::{
-    ContainerPortWire, MetaWire, NodeStatusWire, NodeWire, Pairs, PodSpecWire, PodWire, partial,
+    ContainerPortWire, MetaWire, NodeStatusWire, NodeWire, Pairs, PodSpecWire, PodWire, WatchedPod, partial,
 };
 use crate::text::{Labels, Text};
 
@@ -165,6 +165,10 @@ impl Snapshot {
             }
             // A pod status that cannot be decoded, for example after manual edits, is ignored. That only makes the explanation less
             // specific.
+            if let Ok(watched) = read::<WatchedPod>(json) {
+                self.index.open_namespace(&key.0);
+                self.index.apply_pod_details(&watched);
+            }
             self.pods.extend(read::<PodDetailWire>(json).map(|detail| (key, PodDetail::from(detail))));
         }
         Ok(())
@@ -190,6 +194,17 @@ impl Snapshot {
         for event in events.chain(warnings) {
             event.message = format!("{} (see kubectl describe pod)", event.reason);
         }
+        for failure in self.probe_failures.values_mut().flatten() {
+            failure.event.message = format!("{} (see kubectl describe pod)", failure.summary);
+        }
+    }
+
+    /// Quotes the Event of the probe for which the kubelet has probably killed a container of this pod.
+    pub(in crate::explain) fn killing_probe(&self, namespace: &str, name: &str) -> Option<String> {
+        let key = (namespace.to_owned(), name.to_owned());
+        let (pod, failures) = (self.pods.get(&key)?, self.probe_failures.get(&key)?);
+        let event = pod.exits.iter().find_map(|exit| exit.cause(&pod.uid, failures))?;
+        Some(format!("probable cause: {}", event.message.trim_end().trim_end_matches(['.', ':'])))
     }
 
     /// Completes the index. Call this once all objects are added. If the Nodes were not read, every node named by a pod or slice is

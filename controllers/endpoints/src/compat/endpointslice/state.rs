@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::HashMap;
+use service_controllers_runtime::report::warnings::Warnings;
 use tokio::time::Instant;
 
 use super::events::ServiceEvents;
@@ -48,6 +49,7 @@ struct ServiceState {
     pending: Option<Seconds>,
     tracker: SliceTracker,
     events: ServiceEvents,
+    warnings: Option<Warnings>,
     /// When the slices are packed, if there could be fewer.
     repack_at: Option<Instant>,
 }
@@ -85,7 +87,7 @@ impl State {
     /// Requeues the Services that have a warning, to emit it again if it still applies.
     pub(crate) fn repeat_warnings(&mut self, out: &mut Outbox) {
         for (key, state) in &mut self.services {
-            if state.events.forget_warnings() {
+            if state.warnings.take().is_some() {
                 state.dirty.all(true, Event::Time, None);
                 out.ask(WHO, &key.namespace, &key.name, Urgency::Settle);
             }
@@ -287,11 +289,18 @@ impl ServiceState {
         let incremental = self.is_incremental();
         self.observe(service, pods);
         let plan = self.plan(service, pods, slices, around, incremental);
-        let left_out = self.events.left_out(service, pods, &plan, self.dirty.changed());
+        let mut warnings = self.warnings.take().unwrap_or_default();
+        out.notes.extend(self.events.for_plan(
+            service,
+            pods,
+            index,
+            &plan,
+            self.dirty.changed(),
+            &mut warnings,
+        ));
+        self.warnings = warnings.end_reconcile(true).map(|_| warnings);
         let trigger = self.dirty.clear();
         self.pending = self.pending.filter(|_| !plan.writes.is_empty());
-        let incomplete = self.events.incomplete_zones(service, pods, index);
-        out.notes.extend(self.events.hints(service, &plan).into_iter().chain(left_out).chain(incomplete));
         (trigger, plan)
     }
 

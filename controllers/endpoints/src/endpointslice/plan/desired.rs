@@ -1,9 +1,9 @@
 //! Turns the pods of a Service into the endpoints that it should have.
 //!
 //! A selected pod is an endpoint if it has an address and a Node, and its phase is neither Succeeded nor Failed. This rule is in
-//! [`verdict::in_slices`], because the diagnostics need it too. That function also sets the three conditions:
+//! [`EndpointRules::conditions`], because the diagnostics need it too. That function also sets the three conditions:
 //!
-//! * `serving` is the pod's Ready condition.
+//! * `serving` is the pod's Ready condition. It is also true for an endpoint that is kept during a node disruption.
 //! * `terminating` is true once the pod has a deletion timestamp.
 //! * `ready` is true if the pod is serving and not terminating. With `publishNotReadyAddresses`, it is always true, and the pod
 //!   needs no Node.
@@ -21,7 +21,7 @@ use crate::cache::{
 use crate::endpointslice::inputs::{Inputs, Scope};
 use crate::target_ports;
 use crate::text::Text;
-use crate::verdict::{self, Conditions, LeftOut};
+use crate::verdict::{Conditions, EndpointRules, LeftOut};
 
 /// The desired endpoints of a Service in one IP family.
 #[derive(Debug, Default)]
@@ -45,21 +45,26 @@ pub(super) struct PortGroup {
 }
 
 impl DesiredEndpoints {
-    pub(super) fn new(inputs: &Inputs<'_>, scope: &Scope<'_>, family: AddressType) -> Self {
+    pub(super) fn new(
+        inputs: &Inputs<'_>,
+        rules: &EndpointRules<'_>,
+        scope: &Scope<'_>,
+        family: AddressType,
+    ) -> Self {
         let pods = match scope {
             Scope::All(pods) => pods,
             Scope::Pods { changed, .. } => &changed.iter().filter_map(|(_, pod)| *pod).collect(),
         };
         let mut desired = Self::default();
         for pod in pods {
-            desired.add(inputs, family, pod);
+            desired.add(inputs, rules, family, pod);
         }
         desired
     }
 
-    fn add(&mut self, inputs: &Inputs<'_>, family: AddressType, pod: &Pod) {
+    fn add(&mut self, inputs: &Inputs<'_>, rules: &EndpointRules<'_>, family: AddressType, pod: &Pod) {
         let node = pod.node.as_ref().and_then(|name| inputs.nodes.get(name));
-        let verdict = verdict::in_slices(inputs.service, pod, node.is_some(), family);
+        let verdict = rules.conditions(pod, node.is_some(), family);
         if matches!(verdict, Err(LeftOut::TerminalPhase | LeftOut::NoAddress)) {
             return;
         }

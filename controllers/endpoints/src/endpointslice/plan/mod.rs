@@ -12,6 +12,7 @@ mod draft;
 pub mod hints;
 mod leftover;
 mod packer;
+mod revisions;
 mod writes;
 
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use crate::cache::{AddressType, Slice};
 pub use crate::compat::endpointslice::repack;
 use crate::requests::slices::SliceWrite;
 use crate::text::Text;
+use crate::verdict::EndpointRules;
 
 /// The writes for a Service, and the facts that its metrics and Events report.
 #[derive(Clone, Debug, Default)]
@@ -51,19 +53,25 @@ pub struct SlicePlan {
     pub without_node: Vec<Text>,
 }
 
+/// [`with_rules`] with the default options.
+#[must_use]
+pub fn plan(inputs: &Inputs<'_>, scope: &Scope<'_>) -> Option<SlicePlan> {
+    with_rules(inputs, &EndpointRules::with_defaults(inputs.service), scope)
+}
+
 /// Plans the slices of a Service that has a selector.
 ///
 /// Returns `None` if an incremental plan would create or delete a slice. The caller then needs a full plan, because only a plan of all pods
 /// can decide whether an empty placeholder slice is needed and whether a slice can be reused.
 #[must_use]
-pub fn plan(inputs: &Inputs<'_>, scope: &Scope<'_>) -> Option<SlicePlan> {
+pub fn with_rules(inputs: &Inputs<'_>, rules: &EndpointRules<'_>, scope: &Scope<'_>) -> Option<SlicePlan> {
     let mut plan = SlicePlan::default();
     let families = inputs.service.slice_families();
     for &family in families {
-        let mut desired = DesiredEndpoints::new(inputs, scope, family);
+        let mut desired = DesiredEndpoints::new(inputs, rules, scope, family);
         plan.without_node.append(&mut desired.without_node);
 
-        let mut drafts = packer::pack(inputs, scope, family, desired, &mut plan);
+        let mut drafts = packer::pack(inputs, rules, scope, family, desired, &mut plan);
         match scope {
             Scope::All(_) => packer::ensure_placeholder(inputs.service, &mut drafts),
             Scope::Pods { .. } if drafts.iter().any(Draft::is_created_or_deleted) => return None,

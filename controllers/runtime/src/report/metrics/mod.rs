@@ -39,6 +39,10 @@ pub trait Measured: Send + Sync {
     fn sizes(&self) -> Sizes;
     /// Counts the selected pods that are not endpoints, and the Services whose slices and Endpoints disagree.
     fn oddities(&self) -> Oddities;
+    /// Counts the Services whose endpoints are kept during a node disruption.
+    fn services_with_kept_endpoints(&self) -> usize {
+        0
+    }
     /// The number of keys that wait in a controller's queue, and the total number of keys that were ever added to it.
     fn queue(&self, controller: Controller) -> (usize, u64);
 }

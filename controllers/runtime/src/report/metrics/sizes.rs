@@ -75,6 +75,12 @@ impl Collector for Source {
         encode_caches(&mut encoder, &sizes)?;
         encode_slices(&mut encoder, "endpoint_slice_controller", sizes.slices)?;
         encode_slices(&mut encoder, "endpoint_slice_mirroring_controller", sizes.mirrors)?;
+        encode_gauge(
+            &mut encoder,
+            "service_controller_services_with_kept_endpoints",
+            "Services that send traffic only to pods whose kubelets have stopped reporting",
+            measured.services_with_kept_endpoints(),
+        )?;
         encode_oddities(&mut encoder, &measured.oddities())
     }
 }

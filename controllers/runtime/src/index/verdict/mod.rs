@@ -1,7 +1,10 @@
 //! Decides whether a selected pod is an endpoint of its Service, and with which conditions. This module does no I/O.
 //!
-//! The controllers and the diagnostic commands both call these functions, so they always reach the same verdict about a pod.
+//! The controllers and the diagnostic commands both call [`EndpointRules::conditions`], so they always reach the same verdict about a pod.
 
+mod rules;
+
+pub use self::rules::{EndpointOptions, EndpointRules};
 use crate::cache::{AddressType, Pod, Service};
 use crate::text::Address;
 
@@ -55,7 +58,7 @@ pub struct Conditions {
     pub terminating: bool,
 }
 
-/// The conditions of a pod's endpoint in the slices of one IP family. `node_exists` is whether the pod's Node exists.
+/// [`EndpointRules::conditions`] with the default options.
 ///
 /// # Errors
 /// Returns the reason if the pod is not an endpoint in that family.
@@ -65,29 +68,16 @@ pub fn in_slices(
     node_exists: bool,
     family: AddressType,
 ) -> Result<Conditions, LeftOut> {
-    can_serve(service, pod, node_exists)?;
-    if !pod.ips.iter().any(|ip| family.holds(ip)) {
-        return Err(LeftOut::NoAddressOfFamily);
-    }
-    Ok(Conditions {
-        ready: service.publish_not_ready || (pod.ready && !pod.terminating),
-        serving: pod.ready,
-        terminating: pod.terminating,
-    })
+    EndpointRules::with_defaults(service).conditions(pod, node_exists, family)
 }
 
-/// Why a pod is in no slice of a Service, or `None` if it is an endpoint in at least one IP family.
+/// [`EndpointRules::left_out`] with the default options.
 #[must_use]
 pub fn left_out(service: &Service, pod: &Pod, node_exists: bool) -> Option<LeftOut> {
-    let mut reason = None;
-    for family in service.slice_families() {
-        reason = Some(in_slices(service, pod, node_exists, *family).err()?);
-    }
-    reason
+    EndpointRules::with_defaults(service).left_out(pod, node_exists)
 }
 
-/// Whether a pod is a ready address in the Service's Endpoints object, which has only the primary IP family. `has_ports` is whether the pod
-/// has any of the Service's target ports.
+/// [`EndpointRules::in_endpoints`] with the default options.
 ///
 /// # Errors
 /// Returns the reason if the object omits the pod.
@@ -97,18 +87,7 @@ pub fn in_endpoints(
     node_exists: bool,
     has_ports: bool,
 ) -> Result<bool, LeftOut> {
-    can_serve(service, pod, node_exists)?;
-    if pod.terminating && !service.publish_not_ready {
-        return Err(LeftOut::Terminating);
-    }
-    if endpoints_address(service, pod).is_none() {
-        return Err(LeftOut::NoAddressOfFamily);
-    }
-    let needs_no_port = service.ports.is_empty() && service.headless;
-    if !has_ports && !needs_no_port {
-        return Err(LeftOut::NamedPortMissing);
-    }
-    Ok(service.publish_not_ready || pod.ready)
+    EndpointRules::with_defaults(service).in_endpoints(pod, node_exists, has_ports)
 }
 
 /// The IP family of a Service's `Endpoints`, which is the Service's primary family.
@@ -121,15 +100,4 @@ pub fn endpoints_family(service: &Service) -> AddressType {
 #[must_use]
 pub fn endpoints_address<'a>(service: &Service, pod: &'a Pod) -> Option<&'a Address> {
     pod.ips.iter().find(|ip| service.families.first().is_none_or(|family| family.holds(ip)))
-}
-
-/// Checks the requirements that an endpoint must meet in every IP family. With `publishNotReadyAddresses`, a pod needs no Node.
-fn can_serve(service: &Service, pod: &Pod, node_exists: bool) -> Result<(), LeftOut> {
-    match &pod.node {
-        _ if pod.finished => Err(LeftOut::TerminalPhase),
-        _ if pod.ips.is_empty() => Err(LeftOut::NoAddress),
-        _ if service.publish_not_ready || node_exists => Ok(()),
-        Some(_) => Err(LeftOut::NodeUnknown),
-        None => Err(LeftOut::NoNode),
-    }
 }
