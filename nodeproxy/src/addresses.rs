@@ -7,7 +7,7 @@ use netlink_bindings::{
     builtin::Nlmsghdr,
     rt_addr::{Ifaddrmsg, OpGetaddrDump, Request},
     traits::NetlinkRequest as _,
-    utils::push_header,
+    utils::{find_attr, push_header},
 };
 use rustix::io::Errno;
 use service_api::address::Family;
@@ -24,6 +24,7 @@ const GET_LINK: u16 = 18;
 const DELETE_ADDRESS: u16 = 21;
 const GET_ADDRESS: u16 = 22;
 const GET_ROUTE: u16 = 26;
+const GET_RULE: u16 = 34;
 pub(crate) const DUMP: u16 = 0x301;
 pub(crate) const ACKNOWLEDGED: u16 = 5;
 const IFINFOMSG_LENGTH: usize = 16;
@@ -31,8 +32,10 @@ const IFINFOMSG_INDEX: std::ops::Range<usize> = 4..8;
 const IFA_LOCAL: u16 = 2;
 const IFLA_IFNAME: u16 = 3;
 const RTMSG_LENGTH: usize = 12;
+const RTMSG_SOURCE_PREFIX: usize = 2;
 const RTMSG_TYPE: usize = 7;
 const RTA_DST: u16 = 1;
+const RTA_SRC: u16 = 2;
 const RTN_LOCAL: u8 = 2;
 
 /// All addresses of the network namespace of the calling thread.
@@ -67,6 +70,19 @@ pub(crate) fn has_local_route(routes: &mut Socket, ip: IpAddr) -> bool {
         local = route.get(RTMSG_TYPE) == Some(&RTN_LOCAL);
     });
     local
+}
+
+/// The source ranges of the policy routing rules, as in `ip rule add from RANGE`.
+pub(crate) fn source_routed_ranges() -> Result<Vec<IpNet>, SocketError> {
+    // A rule's header and source attribute have the same layout as those of a route.
+    let source = |rule: &[u8]| {
+        let ip = from_bytes(find_attr(rule.get(RTMSG_LENGTH..)?, RTA_SRC)?)?;
+        IpNet::new(ip, *rule.get(RTMSG_SOURCE_PREFIX)?).ok()
+    };
+    let mut ranges = Vec::new();
+    let request = message(GET_RULE, DUMP, &[0; RTMSG_LENGTH]);
+    Socket::route()?.request(&request, |_, rule| ranges.extend(source(rule)))?;
+    Ok(ranges)
 }
 
 /// The index of an interface, if it exists.

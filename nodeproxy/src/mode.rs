@@ -10,7 +10,7 @@ pub enum Mode {
     Nftables,
     /// Blocks only ports that belong to a Service.
     Iptables,
-    /// Blocks what mode `iptables` blocks, and also the unused ports of cluster IPs. If a Service with a `Local` traffic policy has no
-    /// endpoint on this node, its traffic goes to the endpoints of other nodes.
+    /// Blocks what mode `iptables` blocks, and also the unused ports of cluster IPs. A `Local` traffic policy applies to all clients,
+    /// but if the Service has no endpoint on this node, its traffic goes to the endpoints of other nodes.
     Ipvs,
 }

@@ -1,5 +1,6 @@
 //! The fields of Services, EndpointSlices and Nodes that the announcer caches.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Node, NodeAddress, Service};
@@ -12,7 +13,7 @@ use service_allocators::load_balancer::{
 use service_api::service::spec_of;
 use service_client::watch::cache::ObjectName;
 
-use crate::plan::candidates::{CachedNode, EndpointState};
+use crate::plan::candidates::{CachedNode, EndpointState, ServiceInputs};
 use crate::plan::condition::NO_ANNOUNCER;
 use crate::plan::model::NodeId;
 
@@ -35,6 +36,7 @@ pub(super) struct CachedService {
     pub(super) resource_version: Option<String>,
     pub(super) labels: Labels,
     pub(super) addresses: Vec<IpAddr>,
+    ports: Vec<String>,
     pub(super) is_local: bool,
     pub(super) health_check_port: Option<u16>,
     /// The names of the pools from which the addresses were assigned.
@@ -50,14 +52,50 @@ pub(super) struct CachedService {
 #[derive(Debug, PartialEq)]
 pub(super) struct CachedSlice {
     pub(super) service: ObjectName,
-    pub(super) is_ipv4: bool,
-    pub(super) endpoints: Vec<(NodeId, EndpointState)>,
+    is_ipv4: bool,
+    ports: Vec<String>,
+    endpoints: Vec<(NodeId, EndpointState)>,
+}
+
+impl CachedService {
+    /// Returns what each node can serve at one of the Service's addresses, given the Service's slices.
+    pub(super) fn inputs<'a>(
+        &'a self,
+        slices: impl Iterator<Item = &'a CachedSlice>,
+        address: IpAddr,
+    ) -> ServiceInputs<'a> {
+        let slices: Vec<_> =
+            slices.filter(|slice| self.is_local && slice.is_ipv4 == address.is_ipv4()).collect();
+        let ports_in = |slice: &'a CachedSlice| slice.ports.iter().filter(|port| self.ports.contains(port));
+        // Just after a port was renamed, no slice has it. Giving up the address then would break established connections.
+        let are_outdated = slices.iter().all(|slice| ports_in(slice).next().is_none());
+        let mut best = BTreeMap::new();
+        let mut served_ports: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for slice in slices.into_iter().filter(|slice| are_outdated || ports_in(slice).next().is_some()) {
+            for &(node, state) in &slice.endpoints {
+                let best_so_far = best.entry(node).or_insert(state);
+                *best_so_far = state.max(*best_so_far);
+                for port in ports_in(slice).filter(|_| state.serves()) {
+                    served_ports.entry(node).or_default().insert(port.as_str());
+                }
+            }
+        }
+        ServiceInputs { labels: &self.labels, local_endpoints: self.is_local.then_some(best), served_ports }
+    }
+}
+
+/// The key by which a proxy matches a Service's port with a slice's port.
+fn port_key(name: Option<&str>, protocol: Option<&str>) -> String {
+    format!("{}/{}", name.unwrap_or_default(), protocol.unwrap_or("TCP"))
 }
 
 impl Scope {
     pub(super) fn to_cached_service(&self, service: Service) -> Option<CachedService> {
         is_served(&service, self.class.as_deref()).then(|| CachedService {
             addresses: virtual_addresses(&service).into_iter().filter(|ip| is_unicast(*ip)).collect(),
+            ports: (spec_of(&service).ports.iter().flatten())
+                .map(|port| port_key(port.name.as_deref(), port.protocol.as_deref()))
+                .collect(),
             is_local: spec_of(&service).external_traffic_policy.as_deref() == Some("Local"),
             health_check_port: spec_of(&service).health_check_node_port.and_then(|port| port.try_into().ok()),
             pools: recorded_pools(&service).map(str::to_owned).collect(),
@@ -118,6 +156,7 @@ const fn is_unicast(address: IpAddr) -> bool {
     !(address.is_unspecified() || address.is_multicast() || address.is_loopback())
 }
 
+/// Returns `None` for a slice that gets no traffic, such as that of the pods that lack a named target port.
 pub(super) fn to_cached_slice(slice: EndpointSlice) -> Option<CachedSlice> {
     let service = slice.metadata.labels?.remove(SERVICE_NAME_LABEL)?;
     let is_ipv4 = match &*slice.address_type {
@@ -138,5 +177,8 @@ pub(super) fn to_cached_slice(slice: EndpointSlice) -> Option<CachedSlice> {
     endpoints.sort_unstable();
     endpoints.dedup();
     let service = ObjectName::new(slice.metadata.namespace.unwrap_or_default(), service);
-    Some(CachedSlice { service, is_ipv4, endpoints })
+    let numbered = slice.ports.iter().flatten().filter(|port| port.port.is_some());
+    let ports: Vec<_> =
+        numbered.map(|port| port_key(port.name.as_deref(), port.protocol.as_deref())).collect();
+    (!ports.is_empty()).then_some(CachedSlice { service, is_ipv4, ports, endpoints })
 }

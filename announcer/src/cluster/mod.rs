@@ -1,5 +1,7 @@
 //! The part of the announcer that uses the API server: the caches, and the writer of the `Announced` condition.
 
+#[cfg(test)]
+mod agreement;
 mod cached;
 mod state;
 mod writer;

@@ -27,9 +27,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::cached::{self, CachedService, CachedSlice, Scope};
 use crate::metrics::AnnouncerMetrics;
-use crate::plan::candidates::{
-    CachedNode, Eligibility, EndpointState, Obstacle, ServiceInputs, find_candidates,
-};
+use crate::plan::candidates::{CachedNode, Eligibility, EndpointState, Obstacle, find_candidates};
 use crate::plan::condition::{
     AddressState, ConditionContent, NO_ADVERTISEMENT, WritingProcess, decide_condition,
 };
@@ -157,10 +155,8 @@ impl State {
             self.slices_by_service.extend(new.clone().map(|service| (service, name)));
             let services = old.iter().chain(&new).filter_map(|service| self.services.get_key_value(service));
             for (name, service) in services.filter(|(_, service)| service.is_local) {
-                // If Services share an address, this Service's condition can change even though the address's candidates stay the same.
-                if service.addresses.iter().any(|address| self.services_using(*address).count() > 1) {
-                    self.enqueue(name, Event::AddressChanged);
-                }
+                // The condition can change even though the address's candidates stay the same.
+                self.enqueue(name, Event::AddressChanged);
                 self.outdated.extend(&service.addresses);
                 self.changed.notify_one();
             }
@@ -313,11 +309,8 @@ impl State {
         if let Some((name, _)) = self.nodes.iter().find(|(_, node)| node.addresses.contains(&address)) {
             return Err(Obstacle::NodeAddress(name.to_string()));
         }
-        let service_inputs = services.iter().map(|(name, service)| ServiceInputs {
-            labels: &service.labels,
-            local_endpoints: service.is_local.then(|| self.best_endpoints_by_node(name, address)),
-        });
-        let service_inputs: Vec<_> = service_inputs.collect();
+        let service_inputs: Vec<_> =
+            services.iter().map(|(name, service)| service.inputs(self.slices_of(name), address)).collect();
         let own_node_id = NodeId::of(&self.scope.node_name);
         let seed = services.first().map_or(0, |(name, _)| xxh3_64(name.to_string().as_bytes()));
         let unrestricted = [Advertisement::default()];
@@ -345,23 +338,9 @@ impl State {
         Ok(found)
     }
 
-    /// The best endpoint of a Service on each node, in the IP family of `address`.
-    fn best_endpoints_by_node(
-        &self,
-        service: &ObjectName,
-        address: IpAddr,
-    ) -> BTreeMap<NodeId, EndpointState> {
+    fn slices_of(&self, service: &ObjectName) -> impl Iterator<Item = &CachedSlice> {
         let entries = self.slices_by_service.range((service.clone(), ObjectName::new("", ""))..);
-        let slices =
-            entries.take_while(|(owner, _)| owner == service).filter_map(|(_, name)| self.slices.get(name));
-        let mut best = BTreeMap::new();
-        for (node, endpoint) in
-            slices.filter(|slice| slice.is_ipv4 == address.is_ipv4()).flat_map(|slice| &slice.endpoints)
-        {
-            let best_so_far = best.entry(*node).or_insert(*endpoint);
-            *best_so_far = EndpointState::max(*best_so_far, *endpoint);
-        }
-        best
+        entries.take_while(move |(owner, _)| owner == service).filter_map(|(_, name)| self.slices.get(name))
     }
 
     pub(super) fn set_election_results(&mut self, election_results: Vec<(IpAddr, ElectionResult)>) {
@@ -467,18 +446,11 @@ impl State {
             let mut candidates = eligibility.iter().flat_map(|eligibility| &eligibility.candidates);
             let holder = holder
                 .filter(|holder| service.is_local && candidates.any(|candidate| candidate.node == *holder));
-            let serves = |node| {
-                self.best_endpoints_by_node(name, address).get(&node).is_some_and(|best| best.serves())
-            };
-            let is_held_for_other_services = holder.is_some_and(|holder| !serves(holder));
+            let serves =
+                |node| service.inputs(self.slices_of(name), address).served_ports.contains_key(&node);
+            let holder_lacks_endpoint = holder.is_some_and(|holder| !serves(holder));
             let (obstacle, advertisements) = (eligibility.as_ref().err(), advertisements.as_deref());
-            Some(AddressState {
-                address,
-                obstacle,
-                election_result,
-                advertisements,
-                is_held_for_other_services,
-            })
+            Some(AddressState { address, obstacle, election_result, advertisements, holder_lacks_endpoint })
         });
         let states: Vec<_> = states.collect();
         if states.is_empty() && self.membership.is_reporter {

@@ -45,6 +45,8 @@ pub(crate) struct ServiceInputs<'a> {
     pub(crate) labels: &'a Labels,
     /// The best endpoint on each node, if the Service has `externalTrafficPolicy: Local`.
     pub(crate) local_endpoints: Option<BTreeMap<NodeId, EndpointState>>,
+    /// Under that policy, the Service's ports for which each node has a serving endpoint. Nodes without any are omitted.
+    pub(crate) served_ports: BTreeMap<NodeId, BTreeSet<&'a str>>,
 }
 
 /// Why no node may announce an address.
@@ -126,12 +128,14 @@ pub(crate) fn find_candidates<'a>(
             weight,
         };
         let served_services = endpoints.count();
-        selected.push((served_services, Candidate { node: node.id, placement }));
+        let ports = services.iter().filter_map(|service| service.served_ports.get(&node.id));
+        let served_ports: usize = ports.map(BTreeSet::len).sum();
+        selected.push(((served_services, served_ports), Candidate { node: node.id, placement }));
     }
-    // The candidates are the nodes that can serve the most `Local` Services. They need not serve all of them, so a shared address stays
-    // announced even if one of its Services has no endpoints.
+    // The candidates are the nodes that can serve the most `Local` Services, and then the most ports. They need not serve all of them,
+    // so an address stays announced even if one of its Services or ports has no endpoints.
     let most_served = selected.iter().map(|(served, _)| *served).max().ok_or(Obstacle::NoEligibleNode)?;
-    if most_served == 0 && services.iter().all(|service| service.local_endpoints.is_some()) {
+    if most_served == (0, 0) && services.iter().all(|service| service.local_endpoints.is_some()) {
         let is_on_ineligible_node = services
             .iter()
             .flat_map(|service| &service.local_endpoints)

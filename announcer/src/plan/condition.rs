@@ -37,8 +37,8 @@ pub(crate) struct AddressState<'a> {
     pub(crate) election_result: &'a ElectionResult,
     /// The advertisements of the address's pool, or `None` if that pool is no longer known.
     pub(crate) advertisements: Option<&'a [Advertisement]>,
-    /// Whether the holder cannot serve this Service, and is a candidate only because of other Services that share the address.
-    pub(crate) is_held_for_other_services: bool,
+    /// Whether the holder cannot serve this Service. It is then a candidate because it serves other Services or ports.
+    pub(crate) holder_lacks_endpoint: bool,
 }
 
 /// The content of the condition.
@@ -124,12 +124,10 @@ fn describe(state: &AddressState<'_>, writer: &WritingProcess<'_>) -> Option<(&'
             "externalTrafficPolicy is Local, and no node has a serving endpoint".to_owned(),
         ),
         (None, ElectionResult::Electing) => return None,
-        (None, ElectionResult::Held { .. } | ElectionResult::HeldBy(..))
-            if state.is_held_for_other_services =>
-        {
+        (None, ElectionResult::Held { .. } | ElectionResult::HeldBy(..)) if state.holder_lacks_endpoint => {
             let message = format!(
-                "{address} is announced for another Service that shares it, but externalTrafficPolicy is Local, and \
-                 this Service has no serving endpoint on the announcing node"
+                "{address} is announced, but externalTrafficPolicy is Local, and this Service has no serving endpoint on the announcing \
+                 node. Either another Service shares the address, or the EndpointSlices have none of this Service's ports"
             );
             return Some(("NoLocalEndpoint", message));
         }

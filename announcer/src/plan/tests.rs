@@ -1,5 +1,7 @@
 use std::time::Duration;
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 use service_allocators::load_balancer::{Advertisement, Labels, Pool};
 
@@ -29,6 +31,7 @@ fn candidates(
     let labels = Labels::new();
     let service_inputs = services.iter().map(|endpoints| ServiceInputs {
         labels: &labels,
+        served_ports: BTreeMap::new(),
         local_endpoints: endpoints
             .map(|all| all.iter().map(|(node, state)| (NodeId(*node), *state)).collect()),
     });
@@ -189,7 +192,7 @@ fn only_the_holder_of_the_first_address_or_a_connected_reporter_writes_the_condi
             obstacle: None,
             advertisements: None,
             election_result,
-            is_held_for_other_services: false,
+            holder_lacks_endpoint: false,
         });
         let membership = Membership { has_joined: true, peers, blocked_peers: 0, has_link, is_reporter };
         let writer = WritingProcess {

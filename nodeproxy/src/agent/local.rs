@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Returns the Service's health check node port, with the number of ready local endpoints.
-pub(super) fn health_port(service: &ServiceInfo, slices: Option<&Slices>) -> Option<Wanted> {
+pub fn health_port(service: &ServiceInfo, slices: Option<&Slices>) -> Option<Wanted> {
     let port = service.health_port?;
     let endpoints = service.cluster_ips.iter().map(|ip| {
         let family = Family::of(*ip);

@@ -46,6 +46,7 @@ use crate::{
 };
 use event_loop::Agent;
 use listeners::Listeners;
+pub use local::health_port;
 pub use preflight::{PreflightError, preflight};
 pub use rehearsal::rehearse;
 pub(crate) use schedulers::SchedulerProblem;

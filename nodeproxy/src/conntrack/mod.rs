@@ -61,7 +61,7 @@ impl Front {
     }
 }
 
-/// The serving endpoints of each frontend.
+/// The serving endpoints of each frontend. In this module, a ready endpoint always counts as serving.
 pub type Fronts = BTreeMap<Front, BTreeSet<Place>>;
 
 /// The addresses of a conntrack entry.
@@ -89,8 +89,9 @@ fn fronts_in_mode(mode: Mode, service: &ServiceInfo, slices: Option<&Slices>) ->
         for ip in &service.cluster_ips {
             let family = Family::of(*ip);
             let mut serving = of_port(slices, port, family);
-            serving.retain(|_, endpoint| endpoint.serving);
-            let prefers_local = mode == Mode::Ipvs && serving.values().any(|endpoint| endpoint.local);
+            serving.retain(|_, endpoint| endpoint.keeps_flows());
+            let prefers_local =
+                mode == Mode::Ipvs && serving.values().any(|endpoint| endpoint.local && endpoint.is_usable());
             let endpoints_for_policy = |is_local: bool| -> BTreeSet<Place> {
                 let only_local = is_local && prefers_local;
                 serving

@@ -25,7 +25,8 @@ pub struct UdpServices {
 }
 
 impl UdpServices {
-    pub(crate) fn in_mode(mode: Mode) -> Self {
+    /// Creates an empty set for a proxy in this mode.
+    pub fn in_mode(mode: Mode) -> Self {
         Self { mode, ..Self::default() }
     }
 

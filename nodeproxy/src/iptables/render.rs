@@ -361,9 +361,13 @@ impl Port<'_> {
     }
 
     fn write_masquerade_rule(&self, collector: &mut RuleCollector<'_>, chain: &str) {
-        let all = collector.known.settings.masquerade_all;
-        let from =
-            if all { Some(String::new()) } else { collector.non_pod_match().map(|from| format!("{from} ")) };
+        let from = if collector.known.settings.masquerade_all {
+            Some(String::new())
+        } else if collector.known.cluster.mode() == Mode::Ipvs && collector.pod_matches().is_empty() {
+            Some("-m addrtype --src-type LOCAL ".to_owned())
+        } else {
+            collector.non_pod_match().map(|from| format!("{from} "))
+        };
         if let Some(from) = from {
             let rule = format!(
                 "{} {} {from}-j KUBE-MARK-MASQ",
@@ -490,10 +494,13 @@ impl Port<'_> {
             collector.add(external_chain, format!("-j {cluster_chain}"));
             return;
         }
+        // IPVS has one list of endpoints for all clients of a frontend.
+        let internal_chain =
+            if collector.known.cluster.mode() == Mode::Ipvs { local_chain } else { cluster_chain };
         for pods in collector.pod_matches() {
             collector.add(
                 external_chain,
-                format!("{} {pods} -j {cluster_chain}", external_comment("pod traffic")),
+                format!("{} {pods} -j {internal_chain}", external_comment("pod traffic")),
             );
         }
         let from_node = "-m addrtype --src-type LOCAL";
@@ -503,7 +510,7 @@ impl Port<'_> {
         );
         collector.add(
             external_chain,
-            format!("{} {from_node} -j {cluster_chain}", external_comment("route LOCAL traffic")),
+            format!("{} {from_node} -j {internal_chain}", external_comment("route LOCAL traffic")),
         );
         if !self.choice.local.is_empty() {
             collector.add(external_chain, format!("-j {local_chain}"));

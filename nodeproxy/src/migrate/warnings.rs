@@ -12,6 +12,7 @@ use super::{
     plan::{Inventory, Jump, KUBE_MARK_MASQ},
 };
 use crate::{
+    addresses,
     config::{Backend, LocalTraffic, Mode},
     iptables::Tool,
     sync::Known,
@@ -53,6 +54,7 @@ impl Replacement<'_> {
 
     fn ipvs_warnings(self) -> Vec<String> {
         let usage = ipvs::usage().unwrap_or_default();
+        let Known { cluster, settings, .. } = self.known;
         let checks = [
             (
                 true,
@@ -64,6 +66,13 @@ impl Replacement<'_> {
                 "IPVS traffic passes the firewall's INPUT chain, but this proxy's traffic bypasses INPUT, so a takeover opens \
                  the node ports and load balancers that INPUT blocks; use loadBalancerSourceRanges or nodePortAddresses, or filter in \
                  prerouting",
+            ),
+            (
+                cluster.mode() != Mode::Ipvs
+                    && settings.local_traffic == LocalTraffic::Unknown
+                    && !settings.masquerade_all,
+                "with IPVS, the node's own connections to cluster IPs are masqueraded. In this mode they are not, so they fail if pods \
+                 cannot reply to the address of the node's default route; use mode ipvs, or set clusterCIDR",
             ),
             (
                 !has_nftables(),
@@ -106,6 +115,7 @@ impl Replacement<'_> {
             .map(|(_, text)| text.to_owned())
             .chain(firewalls)
             .chain(excluded)
+            .chain(source_routing_warning())
             .chain(self.traffic_policy_warnings())
             .collect()
     }
@@ -181,6 +191,18 @@ impl Replacement<'_> {
              {port} of {key}; if load balancers check these ports, open the ports for TCP in the node's firewall; {WARNING_PERSISTS}"
         ))
     }
+}
+
+/// Warns if a routing rule matches the source address of a Service's replies. With IPVS, all such addresses are on the node's interfaces.
+fn source_routing_warning() -> Option<String> {
+    let (ranges, local) = (addresses::source_routed_ranges().ok()?, addresses::of_interfaces().ok()?);
+    let range = ranges.iter().find(|range| local.iter().any(|ip| !ip.is_loopback() && range.contains(ip)))?;
+    Some(format!(
+        "`ip rule` routes packets from {range} by their source address. IPVS routes a reply by the address that the client connected to, \
+         but after a takeover the reply is routed by the pod's address, so node ports and load balancers can fail. Mark the replies in \
+         mangle PREROUTING with `-m conntrack --ctdir REPLY --ctorigdst {range}`, route by that mark, and do not use a strict \
+         rp_filter. Do the same for other such rules; {WARNING_PERSISTS}"
+    ))
 }
 
 fn nat_warnings<Id>(tool: Tool, nat: &Inventory<Id>) -> Vec<String> {

@@ -87,6 +87,10 @@ fn find_frontends(
         {
             let mut frontend = empty(*key);
             collect_endpoints(snapshot, chain, false, &mut frontend, &mut BTreeSet::new());
+            // In mode `ipvs`, all clients use the chain of the local endpoints.
+            if frontend.endpoints.is_empty() {
+                frontend.endpoints = frontend.external.take().unwrap_or_default();
+            }
             found.insert(*key, frontend);
         }
     }

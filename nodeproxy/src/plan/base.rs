@@ -72,6 +72,12 @@ pub(crate) fn plan_base_in(
         if &*chain.name == PRE_DNAT && guard_loopback {
             chain.rules.insert(0, loopback_guard());
         }
+        // The node chose its source address by the route to the cluster IP, so the endpoint may be unable to reply to it. kube-proxy's
+        // mode `ipvs` masquerades this traffic even if it cannot recognize pods.
+        if &*chain.name == "nat-output" && mode == Mode::Ipvs && view.pod_traffic(true).is_none() {
+            let rule = Rule::new([to_cluster_ips(), Statement::Mark(view.settings.mark)]);
+            chain.rules.insert(0, rule.because("masquerade clusterIP traffic from the node"));
+        }
         if NAT_ENTRY_CHAINS.contains(&&*chain.name) {
             if layout == RuleLayout::Shared {
                 chain.rules.push(Rule::new([Statement::Jump(ENTRY_CHAIN.into())]));
@@ -167,19 +173,26 @@ fn serves_loopback(view: View<'_>) -> bool {
             if nets.iter().any(|net| net.addr().is_ipv4() && net.addr().is_loopback()))
 }
 
-fn to_loopback(family: Family, negated: bool) -> Statement {
+fn is_loopback(side: Side, family: Family, negated: bool) -> Statement {
     let net = match family {
         Family::V4 => IpNet::new(Ipv4Addr::new(127, 0, 0, 0).into(), 8),
         Family::V6 => IpNet::new(Ipv6Addr::LOCALHOST.into(), 128),
     };
-    Statement::AddressIn { side: Side::Destination, negated, nets: net.into_iter().collect() }
+    Statement::AddressIn { side, negated, nets: net.into_iter().collect() }
 }
 
 /// Without this rule, `route_localnet` lets neighbours reach ports that are bound to 127.0.0.1 (CVE-2020-8558).
+/// As with kube-proxy, a loopback source is exempt, because WSL 2 relays loopback traffic through another interface.
 fn loopback_guard() -> Rule {
     let from_outside = Statement::Interface { negated: true, name: "lo".to_owned(), prefix: false };
-    Rule::new([from_outside, to_loopback(Family::V4, false), Statement::Drop])
-        .because("block incoming localnet connections")
+    let other_source = is_loopback(Side::Source, Family::V4, true);
+    Rule::new([
+        from_outside,
+        is_loopback(Side::Destination, Family::V4, false),
+        other_source,
+        Statement::Drop,
+    ])
+    .because("block incoming localnet connections")
 }
 
 fn by_port(container: Container) -> Statement {
@@ -269,7 +282,7 @@ fn node_ports_rule(all_addresses: bool, check_is_local: bool, view: View<'_>, ac
             statements.push(Statement::AddressIsLocal(Side::Destination));
         }
         if !serves_loopback(view) {
-            statements.push(to_loopback(view.family, true));
+            statements.push(is_loopback(Side::Destination, view.family, true));
         }
     } else {
         statements.push(Statement::AddressInSet {

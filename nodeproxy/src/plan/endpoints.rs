@@ -94,7 +94,7 @@ pub fn choose(
         choice.any = !choice.cluster.is_empty();
     }
     if uses_local {
-        choice.any |= endpoints.values().any(|endpoint| endpoint.ready || serves_while_terminating(endpoint));
+        choice.any |= endpoints.values().any(|endpoint| endpoint.is_usable());
         choice.local = ready_or_terminating(endpoints, |endpoint| endpoint.local, |endpoint| endpoint.local);
     }
     let local = |address: &&Place| endpoints.get(address).is_some_and(|endpoint| endpoint.local);
@@ -102,10 +102,6 @@ pub fn choose(
     choice.here.sort_unstable();
     choice.here.dedup();
     choice
-}
-
-const fn serves_while_terminating(endpoint: &EndpointInfo) -> bool {
-    endpoint.serving && endpoint.terminating
 }
 
 /// Returns the ready endpoints that match `wanted`. If there are none, returns the serving, terminating endpoints that match
@@ -120,7 +116,7 @@ fn ready_or_terminating(
     };
     let ready = places(&|endpoint| endpoint.ready && wanted(endpoint));
     if ready.is_empty() {
-        places(&|endpoint| serves_while_terminating(endpoint) && terminating_wanted(endpoint))
+        places(&|endpoint| endpoint.serving && endpoint.terminating && terminating_wanted(endpoint))
     } else {
         ready
     }

@@ -39,20 +39,23 @@ pub struct View<'a> {
 impl View<'_> {
     /// The rules for traffic to an external address or node port, given the chains for all endpoints and for local endpoints.
     ///
-    /// Pods and the node itself bypass `externalTrafficPolicy: Local`: a load balancer could have sent their traffic to any node.
+    /// Pods and the node itself bypass `externalTrafficPolicy: Local`: a load balancer could have sent their traffic to any node. Without
+    /// the chain `cluster`, they follow the policy too.
     fn external_rules(&self, policy_local: bool, cluster: Option<&Name>, local: Option<&Name>) -> Vec<Rule> {
         let mark = Statement::Mark(self.settings.mark);
         let mut rules = Vec::new();
-        if !policy_local {
-            rules.push(Rule::new([mark]).because("masquerade"));
-        } else if let Some(cluster) = cluster {
-            let to_all = Statement::Goto(cluster.clone());
-            if let Some(from_pods) = self.pod_traffic(false) {
-                rules.push(Rule::new([from_pods, to_all.clone()]).because("short-circuit pod traffic"));
-            }
+        if policy_local {
+            let to_all = |from| cluster.map(|chain| Rule::new([from, Statement::Goto(chain.clone())]));
             let from_node = Statement::AddressIsLocal(Side::Source);
+            rules.extend(
+                self.pod_traffic(false)
+                    .and_then(to_all)
+                    .map(|rule| rule.because("short-circuit pod traffic")),
+            );
             rules.push(Rule::new([from_node.clone(), mark]).because("masquerade local traffic"));
-            rules.push(Rule::new([from_node, to_all]).because("short-circuit local traffic"));
+            rules.extend(to_all(from_node).map(|rule| rule.because("short-circuit local traffic")));
+        } else {
+            rules.push(Rule::new([mark]).because("masquerade"));
         }
         let target = if policy_local { local } else { cluster };
         rules.extend(target.map(|chain| Rule::new([Statement::Goto(chain.clone())])));

@@ -139,8 +139,11 @@ impl PortPlan<'_> {
                 _ => (Container::ServiceIps, Container::NoEndpointServices),
             };
             let Choice { cluster, local, .. } = &self.choice;
-            let endpoints =
-                if policy == Policy::Internal && self.service.internal_local { local } else { cluster };
+            let endpoints = match policy {
+                Policy::Internal if self.service.internal_local => local,
+                Policy::ExternalLocal if self.mode == Mode::Ipvs => local,
+                _ => cluster,
+            };
             let external = (policy == Policy::ExternalLocal).then_some(local);
             if external.unwrap_or(endpoints).is_empty() {
                 let comment = Some(self.names().comment.clone());
@@ -277,7 +280,9 @@ impl PortPlan<'_> {
         if !self.choice.any || !from_outside(self.service, self.port) {
             return;
         }
-        let cluster = (!self.choice.cluster.is_empty()).then(|| &self.names().cluster);
+        // IPVS has one list of endpoints for all clients of a frontend.
+        let only_local = self.mode == Mode::Ipvs && self.service.external_local;
+        let cluster = (!only_local && !self.choice.cluster.is_empty()).then(|| &self.names().cluster);
         let local = (!self.choice.local.is_empty()).then(|| &self.names().local);
         let rules = self.view.external_rules(self.service.external_local, cluster, local);
         fragment.chains.push(Chain::new(self.names().external.clone(), rules));

@@ -152,7 +152,7 @@ impl Cluster {
 
     /// Sets the mode in which the Services are served.
     #[must_use]
-    pub(crate) const fn with_mode(mut self, mode: Mode) -> Self {
+    pub const fn with_mode(mut self, mode: Mode) -> Self {
         self.mode = mode;
         self
     }

@@ -79,6 +79,16 @@ pub(super) fn endpoints_without_node(wire: &SliceWire) -> Vec<IpAddr> {
 }
 
 impl EndpointInfo {
+    /// Whether the rules may choose this endpoint for a new connection.
+    pub(crate) const fn is_usable(&self) -> bool {
+        self.ready || (self.serving && self.terminating)
+    }
+
+    /// Whether existing flows may stay on this endpoint. With `publishNotReadyAddresses`, an endpoint can be ready but not serving.
+    pub(crate) const fn keeps_flows(&self) -> bool {
+        self.ready || self.serving
+    }
+
     fn read(wire: &EndpointWire, family: Family, node: &str) -> Option<Self> {
         let ip = parse_lenient(wire.addresses.first()?).filter(|ip| Family::of(*ip) == family)?;
         let hints = wire.hints.as_ref();

@@ -18,6 +18,7 @@ mod node;
 mod node_proxy;
 mod overlaps;
 mod proxy_faults;
+mod routing;
 mod sandbox;
 mod traffic;
 mod tutorials;

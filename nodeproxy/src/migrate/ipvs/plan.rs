@@ -105,7 +105,7 @@ impl<'a> Services<'a> {
         });
         let endpoints =
             ports.into_iter().flatten().flat_map(|(key, port)| of_port(cluster.slices(key), port, family));
-        endpoints.filter(|(_, endpoint)| endpoint.serving).map(|(address, _)| address).collect()
+        endpoints.filter(|(_, endpoint)| endpoint.keeps_flows()).map(|(address, _)| address).collect()
     }
 }
 

@@ -8,7 +8,7 @@ use service_tests::eventually::eventually;
 use super::lan::{
     Traffic, V4, responders, serve, socket, until_only_responder, until_reached, until_reached_on_port,
 };
-use super::site::{Server, Site, fetch, until_metric};
+use super::site::{SERVICES, SLICES, Server, Site, fetch, until_metric};
 use crate::node::until_logged;
 
 #[tokio::test]
@@ -104,4 +104,30 @@ async fn a_shared_address_has_one_holder_while_the_pods_of_one_service_restart()
         (site.condition("one").await == expected && site.condition("two").await == expected).then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn a_local_address_is_on_the_node_that_serves_its_ports() {
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": [format!("{V4}/32")]})).await;
+    let worker = json!({"metadata": {"name": "worker", "labels": {"kubernetes.io/service-name": "web"}},
+        "addressType": "IPv4", "endpoints": [{"addresses": ["192.0.2.12"], "nodeName": "n2"}]});
+    site.send("POST", SLICES, worker).await;
+    site.create_service("web", json!({"spec": {"externalTrafficPolicy": "Local"}})).await;
+    site.until_condition("web", "False NoLocalEndpoint").await;
+    site.set_endpoints("web", &[("n1", "ready")]).await;
+    assert_eq!(site.until_holder("web", V4).await, "n1");
+
+    // The address stays while the slices lag behind a renamed port.
+    let ports = json!([{"name": "http", "port": 80}, {"name": "https", "port": 443}]);
+    site.send("PATCH", &format!("{SERVICES}/web"), json!({"spec": {"ports": ports}})).await;
+    site.until_condition("web", "none of this Service's ports").await;
+    site.send("PATCH", &format!("{SLICES}/web-ipv4"), json!({"ports": [ports[0]]})).await;
+    assert_eq!(site.until_holder("web", V4).await, "n1");
+    assert!(!site.announcers["n1"].output().contains("no longer announcing"));
+
+    site.send("PATCH", &format!("{SLICES}/worker"), json!({"ports": ports})).await;
+    until_only_responder(V4, "n2").await;
 }

@@ -28,7 +28,7 @@ const NETWORK: &str = "
     }
     attach server 10.244.1 fd00:244:0:1; attach pod 10.244.2 fd00:244:0:2; attach outside 192.0.2 2001:db8
     ip route add default via 192.0.2.2; ip route add default via 2001:db8::2";
-/// This configuration has no `clusterCIDR`, so the proxy's own rules do not masquerade connections to cluster IPs.
+/// This configuration has no `clusterCIDR`, so only the node's own connections to cluster IPs are masqueraded.
 const IPVS_CONFIG: &str = "mode: ipvs\nipvs: {strictARP: true}";
 const DRAINING: &str = "draining IPVS";
 const DRAINED: &str = "removed kube-ipvs0";

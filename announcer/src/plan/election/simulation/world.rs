@@ -274,6 +274,7 @@ impl World {
         let cached_nodes: Vec<_> = cached_nodes.collect();
         let service = ServiceInputs {
             labels: &Labels::new(),
+            served_ports: BTreeMap::new(),
             local_endpoints: self.services[&address].endpoints.clone(),
         };
         let seed = xxhash_rust::xxh3::xxh3_64(address.to_string().as_bytes());
