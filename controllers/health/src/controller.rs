@@ -82,11 +82,6 @@ impl Reconciler<ObjectName> for HealthController {
         }
         Ok(plan.is_limited.then_some(LIMITED_RETRY))
     }
-
-    fn repeat_warnings(&self) {
-        self.reporter.forget_warnings();
-        self.enqueue_all();
-    }
 }
 
 impl HealthController {

@@ -20,7 +20,7 @@ pub(crate) struct Reporter {
     reported: Mutex<BTreeMap<ObjectName, Reported>>,
 }
 
-/// The warnings and the unhealthy endpoints that were reported for a Service and still apply.
+/// The warnings and the unhealthy endpoints of a Service's last plan, for noticing a recovery.
 #[derive(Default)]
 struct Reported {
     warnings: BTreeSet<EventContent>,
@@ -35,8 +35,8 @@ impl Reporter {
     pub(crate) fn report(&self, attempt: &Attempt<ObjectName>, plan: &Plan) {
         let service = attempt.key();
         let before = self.replace(service, plan);
-        for warning in plan.warnings.difference(&before.warnings) {
-            attempt.event(warning_event(service, warning));
+        for warning in &plan.warnings {
+            attempt.warn_about_object(warning_event(service, warning));
         }
         for notice in resolved(&before.warnings, plan) {
             let slice = EndpointSlice { metadata: metadata(service, &notice), ..EndpointSlice::default() };
@@ -47,13 +47,6 @@ impl Reporter {
         }
         for endpoint in &plan.unhealthy {
             self.metrics.unhealthy.get_or_create(&labels(service, *endpoint)).set(1);
-        }
-    }
-
-    /// Makes the next reconcile of each Service emit its warnings again, before their Events expire.
-    pub(crate) fn forget_warnings(&self) {
-        for reported in self.reported.lock().values_mut() {
-            reported.warnings.clear();
         }
     }
 

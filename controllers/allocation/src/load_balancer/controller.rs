@@ -20,7 +20,7 @@ use service_controllers_runtime::report::trigger::Event;
 use service_controllers_runtime::startup::Runtime;
 
 use super::metrics::LoadBalancerMetrics;
-use super::plan::service::{ASSIGNED, Decision};
+use super::plan::service::Decision;
 use super::plan::{pool, service};
 use super::state::{Caches, State};
 use crate::allocation::WantedCondition;
@@ -63,24 +63,17 @@ pub fn add_to(runtime: &mut Runtime, settings: Settings) {
         let selectors = Selectors { fields: Some(format!("metadata.namespace={namespace}")), labels: None };
         runtime.follow_kind(selectors, &state, State::metallb_pool_event);
     }
-    let services = ServiceReconciler {
-        state: Arc::clone(&state),
-        patcher: runtime.patcher(),
-        reported: Mutex::default(),
-    };
+    let services = ServiceReconciler { state: Arc::clone(&state), patcher: runtime.patcher() };
     runtime.add_reconciler(service_queue, services);
     runtime.add_reconciler(
         pool_queue,
-        PoolReconciler { state, patcher: runtime.patcher(), reported: Mutex::default() },
+        PoolReconciler { state, patcher: runtime.patcher(), levels: Mutex::default() },
     );
 }
 
 struct ServiceReconciler {
     state: Arc<Mutex<State>>,
     patcher: Patcher,
-    /// The message of the last Event about each Service. The Service's condition usually records that message too, but a Service
-    /// that belongs to another controller may not have our condition.
-    reported: Mutex<BTreeMap<ObjectName, String>>,
 }
 
 impl Reconciler<ObjectName> for ServiceReconciler {
@@ -90,10 +83,7 @@ impl Reconciler<ObjectName> for ServiceReconciler {
 
     async fn reconcile(&self, attempt: &Attempt<ObjectName>) -> Outcome {
         let (name, now) = (attempt.key(), Timestamp::now());
-        let Some((service, decision)) = self.decide(name, now) else {
-            self.reported.lock().remove(name);
-            return Ok(None);
-        };
+        let Some((service, decision)) = self.decide(name, now) else { return Ok(None) };
         if let Some(patch) = decision.patch {
             attempt.decided(|| {
                 decision
@@ -110,14 +100,14 @@ impl Reconciler<ObjectName> for ServiceReconciler {
                 .merge(attempt, (Resource::Services, service.as_ref()), Some("status"), patch)
                 .await?
             {
+                attempt.keep_warnings();
                 return Ok(None);
             }
         }
-        if let Some((reason, message)) = decision.event
-            && self.reported.lock().insert(name.clone(), message.clone()).as_ref() != Some(&message)
-        {
-            let event = if reason == ASSIGNED { ObjectEvent::normal } else { ObjectEvent::warning };
-            attempt.event(event(service.as_ref(), reason, message));
+        if let Some((reason, message)) = decision.warning {
+            attempt.warn_about_object(ObjectEvent::warning(service.as_ref(), reason, message));
+        } else if let Some((reason, message)) = decision.event {
+            attempt.event(ObjectEvent::normal(service.as_ref(), reason, message));
         }
         Ok(decision.recheck_at.map(|at| Duration::from_secs((at - now.as_second()).max(1).unsigned_abs())))
     }
@@ -163,8 +153,8 @@ impl ServiceReconciler {
 struct PoolReconciler {
     state: Arc<Mutex<State>>,
     patcher: Patcher,
-    /// For each pool, the faults (invalid entries and overlaps) and the level of usage that have already been reported in Events.
-    reported: Mutex<BTreeMap<ObjectName, (Vec<String>, Level)>>,
+    /// The last level of usage of each pool.
+    levels: Mutex<BTreeMap<ObjectName, Level>>,
 }
 
 impl Reconciler<ObjectName> for PoolReconciler {
@@ -181,13 +171,13 @@ impl Reconciler<ObjectName> for PoolReconciler {
             let usage = caches.allocator(now.as_second()).usage(kind, &name.name, now.as_second());
             metrics.set_pool(kind, &name.name, usage.as_ref());
             let Some(usage) = usage else {
-                self.reported.lock().remove(name);
+                self.levels.lock().remove(name);
                 return Ok(None);
             };
             let (native_pool, metallb) =
                 (caches.native_pools.get(name).cloned(), caches.metallb_pools.get(name).cloned());
             let stored = native_pool.as_ref().map(pool::stored_level).unwrap_or_default();
-            let level = self.reported.lock().entry(name.clone()).or_insert((Vec::new(), stored)).1;
+            let level = *self.levels.lock().entry(name.clone()).or_insert(stored);
             let conditions = pool::conditions(
                 &name.name,
                 &usage,
@@ -197,7 +187,7 @@ impl Reconciler<ObjectName> for PoolReconciler {
             (native_pool, metallb, usage, conditions)
         };
         // The conditions are `Ready`, `Filling` (how full the pool is) and `Compliant`, in that order.
-        let events = self.new_events(name, &usage, &conditions[1]);
+        let events = self.new_events(attempt, &usage, &conditions[1]);
         attempt.decided(|| format!("{}, {}", conditions[0].summary(), conditions[1].message));
         attempt.hold_back(POOL_INTERVAL);
         if let Some(object) = native_pool {
@@ -223,18 +213,17 @@ impl PoolReconciler {
     /// The Events for new faults, and for a rise in the level of usage.
     fn new_events(
         &self,
-        name: &ObjectName,
+        attempt: &Attempt<ObjectName>,
         usage: &service_allocators::load_balancer::Usage,
         filling: &WantedCondition,
     ) -> Vec<(&'static str, String)> {
         let level = crate::allocation::usage_level_of_reason(&filling.reason);
-        let faults = usage.faults.iter().map(|fault| fault.message.clone()).collect();
-        let (reported_faults, before) =
-            self.reported.lock().insert(name.clone(), (faults, level)).unwrap_or_default();
-        let new_faults =
-            usage.faults.iter().filter(|fault| !reported_faults.contains(&fault.message)).take(5);
+        let before = self.levels.lock().insert(attempt.key().clone(), level).unwrap_or_default();
+        let mut new_faults: Vec<_> =
+            usage.faults.iter().filter(|fault| attempt.warnings().state(&fault.message)).collect();
+        new_faults.truncate(5);
         let usage_event = (level > before).then(|| (level.reason(), filling.message.clone()));
-        new_faults.map(|fault| (fault.reason, fault.message.clone())).chain(usage_event).collect()
+        new_faults.iter().map(|fault| (fault.reason, fault.message.clone())).chain(usage_event).collect()
     }
 
     async fn apply(

@@ -17,8 +17,8 @@ use crate::allocation::writes::now;
 use crate::controller::Controller;
 use crate::ledger::{Ledger, LedgerCache};
 
-/// Violations, each with the time at which its Event is due; the time is `None` once the Event has been emitted.
-type Schedule = Vec<(Violation, Option<Instant>)>;
+/// Violations, each with the time from which it is reported.
+type Schedule = Vec<(Violation, Instant)>;
 
 /// The violations that an audit has seen.
 #[derive(Debug, Default)]
@@ -32,11 +32,6 @@ fn violations(controller: Controller, cache: &LedgerCache, key: &ServiceKey) -> 
 }
 
 impl PolicyAudit {
-    /// Forgets all violations, so that their Events are emitted again.
-    pub(crate) fn forget(&self) {
-        self.0.lock().clear();
-    }
-
     /// Whether the Service has violations, or had violations at its last audit.
     pub(crate) fn has_or_had_violations(
         &self,
@@ -58,17 +53,18 @@ impl PolicyAudit {
         let (mut schedule, now) = (Schedule::new(), Instant::now());
         for violation in found {
             // The delay lets the watches of namespaces and pools catch up with the watch of Services.
-            let mut due = previous_schedule
+            let due = previous_schedule
                 .iter()
                 .find(|(seen, _)| *seen == violation)
-                .map_or(Some(now + REPORT_DELAY), |(_, due)| *due);
-            if due.take_if(|due| *due <= now).is_some() {
+                .map_or(now + REPORT_DELAY, |(_, due)| *due);
+            if due <= now {
                 let message = format!("{violation}; {}", violation.remedy());
-                attempt.emit(service_warning(controller, key, uid.clone(), violation.reason(), message));
+                let event = service_warning(controller, key, uid.clone(), violation.reason(), message);
+                attempt.warn(event, (violation.value, &violation.object));
             }
             schedule.push((violation, due));
         }
-        let next = schedule.iter().filter_map(|(_, due)| *due).min();
+        let next = schedule.iter().map(|(_, due)| *due).filter(|due| *due > now).min();
         self.0.lock().insert(key.clone(), schedule);
         next.map(|due| due - now)
     }

@@ -13,7 +13,6 @@ use service_allocators::{Finding, ServiceKey};
 use service_client::api::Answer;
 use service_client::text::Uid;
 use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::reconcile::{Attempt, Outcome, Reconciler};
 use service_controllers_runtime::report::note::Note;
 use service_controllers_runtime::report::trigger::Event;
@@ -57,14 +56,13 @@ pub(crate) struct Audit {
 }
 
 /// The state of a finding.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TrackedFinding {
     reason: &'static str,
     /// The time at which the finding will have persisted long enough to be reported and repaired.
     due: Instant,
-    reported: bool,
-    /// Whether its Event is about to expire and has to be emitted again.
-    needs_repeat: bool,
+    /// Its Event, once fresh reads have confirmed the finding.
+    event: Option<Note>,
 }
 
 impl Reconciler for Audit {
@@ -81,20 +79,11 @@ impl Reconciler for Audit {
             Subject::One(service) => {
                 let next_policy_check = (self.repair != Repair::Off)
                     .then(|| self.policy.reconcile(attempt, &self.ledger, &service));
-                let next_audit = self.audit(attempt, &service).await?;
-                Ok(next_audit.into_iter().chain(next_policy_check.flatten()).min())
+                let next_audit = self.audit(attempt, &service).await;
+                self.warn_of_findings(attempt, &service);
+                Ok(next_audit?.into_iter().chain(next_policy_check.flatten()).min())
             }
         }
-    }
-
-    fn repeat_warnings(&self) {
-        self.policy.forget();
-        self.findings
-            .lock()
-            .values_mut()
-            .flat_map(BTreeMap::values_mut)
-            .for_each(|tracked| tracked.needs_repeat = true);
-        self.queues.enqueue_everything(self.controller, Urgency::Now, Event::Time);
     }
 }
 
@@ -103,7 +92,7 @@ impl Audit {
     pub(crate) fn counts(&self) -> BTreeMap<&'static str, usize> {
         let mut counts = BTreeMap::new();
         for tracked in
-            self.findings.lock().values().flat_map(BTreeMap::values).filter(|tracked| tracked.reported)
+            self.findings.lock().values().flat_map(BTreeMap::values).filter(|tracked| tracked.event.is_some())
         {
             *counts.entry(tracked.reason).or_default() += 1;
         }
@@ -154,7 +143,7 @@ impl Audit {
         if let Some(wait) = self.track(key, &plan.findings) {
             return Ok(Some(wait));
         }
-        self.report(attempt, key, &plan.findings);
+        self.mark_confirmed(key, &plan.findings);
         if self.repair == Repair::Safe {
             attempt.decided(|| plan.summary());
             self.repair(attempt, &plan).await?;
@@ -170,8 +159,7 @@ impl Audit {
             let tracked = |finding| TrackedFinding {
                 reason: messages::reason(cache, finding),
                 due: now + REPORT_DELAY,
-                reported: false,
-                needs_repeat: false,
+                event: None,
             };
             findings.iter().map(|finding| (messages::identity(finding), tracked(finding))).collect()
         });
@@ -202,19 +190,26 @@ impl Audit {
         Ok(self.server.refresh_service(&self.ledger, key).await? && is_current)
     }
 
-    /// Emits one Event for each finding that has not been reported.
-    fn report(&self, attempt: &Attempt, key: &ServiceKey, findings: &[Finding]) {
+    fn mark_confirmed(&self, key: &ServiceKey, findings: &[Finding]) {
         for finding in findings {
             let event = self.ledger.with(|cache| self.event(cache, finding));
             let mut all = self.findings.lock();
             let tracked = all
                 .get_mut(key)
                 .and_then(|service_findings| service_findings.get_mut(&messages::identity(finding)));
-            let Some(tracked) = tracked else { continue };
-            if (!tracked.reported || tracked.needs_repeat) && self.repair != Repair::Off {
-                attempt.emit(event);
+            if let Some(tracked) = tracked {
+                tracked.event = Some(event);
             }
-            (tracked.reported, tracked.needs_repeat) = (true, false);
+        }
+    }
+
+    fn warn_of_findings(&self, attempt: &Attempt, key: &ServiceKey) {
+        for (identity, tracked) in self.findings.lock().get(key).into_iter().flatten() {
+            if let Some(event) = &tracked.event
+                && self.repair != Repair::Off
+            {
+                attempt.warn(event.clone(), identity);
+            }
         }
     }
 

@@ -28,6 +28,8 @@ pub(crate) struct Decision {
     pub(crate) patch: Option<Value>,
     /// The reason and message of our condition, if they are new.
     pub(crate) event: Option<(&'static str, String)>,
+    /// The reason and message of the Service's problem, whether or not it is new.
+    pub(crate) warning: Option<(&'static str, String)>,
     /// The addresses that are ours once the patch is stored. `None` means that our addresses do not change.
     pub(crate) addresses: Option<Vec<IpAddr>>,
     /// Whether the Service would take an address that became free.
@@ -82,7 +84,7 @@ pub(crate) fn decide(
             && ownership.addresses.is_empty()
             && rival.is_none()
         {
-            return Decision { event: Some((OTHER_CONTROLLER, message)), ..Decision::default() };
+            return Decision { warning: Some((OTHER_CONTROLLER, message)), ..Decision::default() };
         }
         let decision =
             condition_decision(service, !is_foreign && !stored.is_empty(), (OTHER_CONTROLLER, message), now);
@@ -142,7 +144,7 @@ pub(crate) fn decide(
     Decision { addresses: Some(addresses), is_waiting: assignment.is_waiting, recheck_at, ..decision }
 }
 
-/// Sets our condition, and emits an Event if its reason or message is new.
+/// Sets our condition, and decides its Event.
 fn condition_decision(
     service: &Service,
     is_true: bool,
@@ -152,10 +154,11 @@ fn condition_decision(
     let is_unchanged = condition(service, ASSIGNED_CONDITION)
         .is_some_and(|old| old.reason == reason && old.message == message);
     let event = (!is_unchanged).then(|| (reason, message.clone()));
+    let warning = (reason != ASSIGNED).then(|| (reason, message.clone()));
     let condition = WantedCondition { kind: ASSIGNED_CONDITION, is_true, reason: reason.to_owned(), message };
     let updated = with_condition(conditions(service), condition, None, now);
     let patch = (updated != conditions(service)).then(|| json!({"status": {"conditions": updated}}));
-    Decision { patch, event, ..Decision::default() }
+    Decision { patch, event, warning, ..Decision::default() }
 }
 
 fn conditions(service: &Service) -> &[Condition] {
