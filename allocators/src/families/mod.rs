@@ -109,9 +109,12 @@ pub(crate) fn is_unchanged_prefer_dual_stack(old: &ServiceSpec, new: &ServiceSpe
         && families(old) == families(new)
 }
 
-/// Whether a stored Service is `PreferDualStack` and already has its `ipFamilies` filled in. Only an update may then change the families.
-pub(crate) fn is_prefer_dual_stack_with_families(stored: &ServiceSpec) -> bool {
-    policy(stored) == PREFER_DUAL_STACK && !families(stored).is_empty()
+/// Whether the API server has filled in the `ipFamilyPolicy` and `ipFamilies` of a stored Service. Only an update may then change them.
+pub(crate) fn are_filled_in(stored: &ServiceSpec) -> bool {
+    matches!(
+        (stored.ip_family_policy.as_deref(), families(stored).len()),
+        (Some(SINGLE_STACK), 1) | (Some(PREFER_DUAL_STACK), 1 | 2) | (Some(REQUIRE_DUAL_STACK), 2)
+    )
 }
 
 /// The default `ipFamilyPolicy`. An update keeps the old policy, so that a Service never changes between single-stack and dual-stack unless

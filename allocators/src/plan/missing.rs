@@ -66,10 +66,10 @@ impl Allocations {
     /// check node port. Values from `reusable` are used first, if the ranges and pools still allow them.
     ///
     /// The values that the Service already has are not checked; that is the job of [`crate::audit()`]. A
-    /// `PreferDualStack` Service keeps its `ipFamilies`, even if the cluster has gained or lost a family since it was stored.
+    /// Service keeps the `ipFamilies` with which it was stored, because only the API server knows which families it supports.
     ///
     /// # Errors
-    /// If no value is free, or the cluster lacks one of its families. The Service is then left unchanged.
+    /// If no value is free, for example because one of its families has no range. The Service is then left unchanged.
     pub fn plan_missing(
         &self,
         service: &mut Service,
@@ -78,7 +78,7 @@ impl Allocations {
     ) -> Result<(), PlanError> {
         let mut spec = service.spec.clone().unwrap_or_default();
         fill_cluster_ips(&mut spec);
-        if !families::is_prefer_dual_stack_with_families(&spec) {
+        if !families::are_filled_in(&spec) {
             families::fill_in(&mut spec, None, self.families).map_err(PlanError::Invalid)?;
         }
 

@@ -28,7 +28,7 @@ pub struct LabArgs {
     )]
     pub service_node_port_range: NodePortRange,
     /// Which ports may share a node port. `service`: only ports of one Service, as upstream. `protocol`: also ports of different
-    /// Services, if their protocols differ.
+    /// Services, if their protocols differ. The allocation and audit controllers support `protocol` in the lab, but not in `run`.
     #[arg(long, env = "SCM_NODE_PORT_SHARING", value_name = "MODE", default_value = "service")]
     pub node_port_sharing: NodePortSharing,
     /// When cluster IPs and node ports are allocated: `transaction` while the Service is stored, as upstream;

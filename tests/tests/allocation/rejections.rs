@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use http::{Method, Request, Response};
 use k8s_openapi::api::core::v1::{Event, Service};
+use k8s_openapi::api::networking::v1::ServiceCIDR;
 use kube::api::{DeleteParams, ListParams, PostParams};
 use kube::client::Body;
 use kube::{Api, Client};
@@ -147,5 +148,54 @@ async fn a_reserved_node_port_that_is_assigned_by_position_gets_a_warning() {
 
     assert_eq!(settled_node_port(&client).await, 30003);
     assert_warning(&client, "AmbiguousReservation", "port a got the reserved node port 30003").await;
+    leader.abort();
+}
+
+/// The messages of all Events after `wait`, oldest first.
+async fn messages_after(client: &Client, wait: Duration) -> Vec<String> {
+    sleep(wait).await;
+    let events = Api::<Event>::all(client.clone()).list(&ListParams::default()).await.unwrap().items;
+    events.into_iter().filter_map(|event| event.message).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lasting_rejection_is_one_event_although_its_message_varies() {
+    let lab = lab(&["10.96.0.0/24"], "30000-30009");
+    let client = client(&lab);
+    create_pool(&client, 30001, json!({"coolDownSeconds": 3600, "fallback": "Forbidden"})).await;
+    for (name, port) in [("first", 30000), ("second", 30001)] {
+        create(&client, name, json!([{"port": 80, "nodePort": port}])).await;
+        services(&client).delete(name, &DeleteParams::default()).await.unwrap();
+    }
+    let leader = start_leader(client.clone());
+    create(&client, "web", json!([{"port": 80}])).await;
+
+    let messages = messages_after(&client, Duration::from_mins(2)).await;
+    assert!(matches!(&messages[..], [only] if only.contains("is cooling down")), "{messages:#?}");
+    leader.abort();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pending_service_gets_a_new_event_when_another_family_is_full() {
+    let lab = lab(&["10.96.0.0/29", "fd00::/125"], "30000-30009");
+    let client = client(&lab);
+    let leader = start_leader(client.clone());
+    let fillers = ["IPv4"; 5].into_iter().chain(["IPv6"; 7]);
+    for (number, family) in fillers.enumerate() {
+        let filler =
+            service(&format!("filler-{number}"), &json!({"ipFamilies": [family], "ports": [{"port": 80}]}));
+        services(&client).create(&PostParams::default(), &filler).await.unwrap();
+    }
+    wait_until_consistent(&client).await;
+    let web = service("web", &json!({"ipFamilyPolicy": "RequireDualStack", "ports": [{"port": 80}]}));
+    services(&client).create(&PostParams::default(), &web).await.unwrap();
+    assert_eq!(messages_after(&client, Duration::from_mins(1)).await.len(), 1);
+
+    let cidr = json!({"metadata": {"name": "extra"}, "spec": {"cidrs": ["10.97.0.0/24"]}});
+    let cidr: ServiceCIDR = serde_json::from_value(cidr).unwrap();
+    Api::all(client.clone()).create(&PostParams::default(), &cidr).await.unwrap();
+    let messages = messages_after(&client, Duration::from_mins(1)).await;
+    assert!(matches!(&messages[..], [_, new] if new.contains("fd00::/125")), "{messages:#?}");
+    assert_eq!(messages_after(&client, Duration::from_mins(30)).await[2..], messages[1..]);
     leader.abort();
 }

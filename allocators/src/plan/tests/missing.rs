@@ -144,3 +144,14 @@ fn check_requests_chooses_nothing_and_accepts_a_full_range() {
     spec["ipFamilyPolicy"] = json!("SingleStack");
     assert_eq!(pending, service("web", spec));
 }
+
+#[rstest]
+#[case("RequireDualStack", &["IPv4", "IPv6"])]
+#[case("SingleStack", &["IPv6"])]
+fn plan_missing_trusts_the_families_that_the_server_stored(#[case] policy: &str, #[case] families: &[&str]) {
+    let mut cluster = single_stack_cluster();
+    cluster.ledger.addresses.set_range("added", &["fd00::/120".parse().unwrap()], RangeState::Ready).unwrap();
+    let spec = json!({"ipFamilyPolicy": policy, "ipFamilies": families});
+    let filled = fill_missing(&cluster, spec, &TakenBefore::default()).unwrap();
+    assert!(filled["clusterIPs"][families.len() - 1].as_str().unwrap().starts_with("fd00::"), "{filled}");
+}

@@ -22,6 +22,8 @@ pub struct Hints {
     pub leaked: Vec<Value>,
     /// Allocated values whose Service is not stored. They are freed if that Service's request fails.
     pub unconfirmed: Vec<Value>,
+    /// Addresses that are still allocated to a deleted Service of the same name. The caller can transfer them to this Service.
+    pub inherited: Vec<Value>,
     /// True if the Service will never be stored. The API server may then leak its values, so they are chosen from outside all pools
     /// if possible.
     pub disposable: bool,
@@ -60,5 +62,6 @@ pub(super) static NO_HINTS: Hints = Hints {
     avoided: Vec::new(),
     leaked: Vec::new(),
     unconfirmed: Vec::new(),
+    inherited: Vec::new(),
     disposable: false,
 };

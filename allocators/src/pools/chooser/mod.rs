@@ -174,7 +174,8 @@ impl<'a, R: Rng> Chooser<'a, R> {
         skip_lists: &[Vec<Key>],
     ) -> Option<Value> {
         // A value that the Service had before comes first if it suits this port (see `Fit`), and last otherwise.
-        self.previous_value(wanted, pool, Fit::SamePosition)
+        self.inherited_value(wanted, pool)
+            .or_else(|| self.previous_value(wanted, pool, Fit::SamePosition))
             .or_else(|| {
                 self.first_suitable(&self.hints.preferred, wanted, |value_pool| value_pool == Some(pool))
             })

@@ -53,7 +53,7 @@ impl<R: Rng> Chooser<'_, R> {
         let pool = self.pools.reserving_pool(&self.service, value, self.now)?;
         let is_available = match wanted.reusability_of(value, &self.service) {
             Reuse::NotApplicable => return None,
-            Reuse::Taken => false,
+            Reuse::Taken => self.hints.inherited.contains(&value),
             Reuse::Available => true,
         };
         let stored_fit = match value {

@@ -14,6 +14,16 @@ use crate::pools::ports::Fit;
 use crate::pools::{PoolId, Value};
 
 impl<R: Rng> Chooser<'_, R> {
+    /// An address of the pool that a deleted Service of the same name has not released yet.
+    pub(super) fn inherited_value(&self, wanted: Wanted<'_>, pool: PoolId) -> Option<Value> {
+        self.hints.inherited.iter().copied().find(|value| {
+            value.kind() == wanted.kind()
+                && self.pools.pool_containing(*value) == Some(pool)
+                && wanted.reusability_of(*value, &self.service) != Reuse::NotApplicable
+                && self.is_permitted(*value)
+        })
+    }
+
     /// Searches the pool for a value that was released by a Service of the same name.
     ///
     /// [`Fit`] rates how well a value's earlier use matches the port that needs a node port now. The best fit wins, and the most recent

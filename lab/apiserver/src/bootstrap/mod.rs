@@ -130,6 +130,7 @@ pub enum Keeper {
 pub async fn keep(api: Arc<Api>, settings: Settings, keeper: Keeper, closing: CancellationToken) {
     let kinds = [
         (NETWORKING, "servicecidrs"),
+        (service_api::crds::GROUP, "nodeportranges"),
         ("", "namespaces"),
         ("", "services"),
         ("", "endpoints"),
@@ -141,10 +142,12 @@ pub async fn keep(api: Arc<Api>, settings: Settings, keeper: Keeper, closing: Ca
         Keeper::First => SyncMode::Primary,
         Keeper::Another => SyncMode::Additional,
     };
+    let mut resync = tokio::time::interval_at(tokio::time::Instant::now() + RESYNC_INTERVAL, RESYNC_INTERVAL);
+    resync.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             () = closing.cancelled() => return,
-            () = tokio::time::sleep(RESYNC_INTERVAL) => {}
+            _ = resync.tick() => {}
             Some(batch) = events.next() => {
                 if !batch.iter().any(|event| is_relevant(event)) {
                     continue;

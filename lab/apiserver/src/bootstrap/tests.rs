@@ -280,3 +280,34 @@ async fn an_edit_is_reverted_while_the_server_runs() {
     closing.cancel();
     reconcile_task.await.unwrap();
 }
+
+#[rstest]
+#[case::by_the_watch(true, 2)]
+#[case::by_the_resync(false, 12)]
+#[tokio::test(start_paused = true)]
+async fn the_default_node_port_range_is_recreated_despite_unrelated_events(
+    #[case] is_watched: bool,
+    #[case] seconds: u32,
+) {
+    let (lab, _) = lab(&["10.96.0.0/12"]);
+    let api = Arc::new(lab.into_api());
+    let settings = settings(&["10.96.0.0/12"], 6443);
+    let task = tokio::spawn(keep(Arc::clone(&api), settings, Keeper::First, CancellationToken::new()));
+    if is_watched {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    let ranges = (service_api::crds::GROUP, "nodeportranges");
+    let id = api.registry.id(ranges.0, ranges.1).unwrap();
+    let local = crate::local::Local::new(Arc::clone(&api), "test");
+    let range = local.get(ranges, "", "kubernetes").unwrap();
+    commit(&api.store, "a deletion", |tx| tx.delete(id, "", "kubernetes", range).map_err(ApiError::from))
+        .unwrap();
+    assert!(local.get(ranges, "", "kubernetes").is_none());
+    for second in 0..seconds {
+        let relabel = |object: &mut Value| object["metadata"]["labels"]["second"] = json!(second.to_string());
+        local.update(("", "namespaces"), ("", "default"), relabel).unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert!(local.get(ranges, "", "kubernetes").is_some());
+    task.abort();
+}

@@ -3,13 +3,15 @@
 //! IPAddress and NodePort objects. `MODE_SEEDS` selects the seeds, as a count or a range.
 //!
 //! The controller is paused for a few requests at a time. Those requests therefore run into Services that still wait for an address or a
-//! node port (a "value"), and into values that the controller has not released yet.
+//! node port (a "value"), and into values that the controller has not released yet. In between, ranges come and go, and a Service of a
+//! pool with a cool-down is recreated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use http::StatusCode;
 use kube::Client;
 use kube::client::Body;
@@ -27,14 +29,14 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
-use super::requests::{Request, Verb, define_rules};
+use super::requests::{COOLED, Request, Verb, define_rules, random_range};
 use super::{CRDS, DUAL_STACK, Lab, NETWORKING, SERVICES};
 
 const REQUESTS_PER_SEED: usize = 150;
 
 /// An address or a node port of the labs' ranges.
 static VALUE: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"\b(10\.96\.0\.\d+|fd00::[0-9a-f]+|30[01]\d\d)\b").unwrap());
+    LazyLock::new(|| Regex::new(r"\b(10\.96\.[01]\.\d+|fd00::[0-9a-f]+|30[01]\d\d)\b").unwrap());
 
 /// Returns a placeholder for the range or pool from which an address or port was chosen at random.
 ///
@@ -96,6 +98,17 @@ async fn state(lab: &Lab) -> (BTreeMap<String, Value>, Vec<String>) {
     (services, lines)
 }
 
+/// Holds back a response while the controller is paused, so that a watch delivers several changes together.
+fn gated_body(body: axum::body::Body, gate: watch::Receiver<bool>) -> axum::body::Body {
+    axum::body::Body::from_stream(body.into_data_stream().then(move |chunk| {
+        let mut gate = gate.clone();
+        async move {
+            let _ = gate.wait_for(|may_run| *may_run).await;
+            chunk
+        }
+    }))
+}
+
 /// The two labs that one seed runs against: one lab for each allocation mode.
 struct Labs {
     transaction: Lab,
@@ -138,7 +151,11 @@ impl Labs {
             let (mut gate, router) = (gate.clone(), router.clone());
             async move {
                 let _ = gate.wait_for(|may_run| *may_run).await;
-                router.oneshot(request).await
+                let response = router.oneshot(request).await;
+                let pauses_watches = seed.is_multiple_of(2);
+                response.map(|response| {
+                    if pauses_watches { response.map(|body| gated_body(body, gate)) } else { response }
+                })
             }
         });
         let settings = Settings { sharing, ..crate::settings() };
@@ -180,6 +197,36 @@ impl Labs {
         self.stored = stored;
         self.pending.clear();
         self.releasing.clear();
+    }
+
+    /// Deletes the range from both labs if it exists, and otherwise creates it.
+    async fn toggle_range(&mut self, collection: &str, range: &Value) {
+        self.settle().await;
+        self.history.push(format!("toggle {range}"));
+        let path = format!("{collection}/{}", range["metadata"]["name"].as_str().unwrap());
+        for lab in [&self.transaction, &self.reconcile] {
+            if !lab.call("DELETE", &path, "application/json", &Value::Null).await.0.is_success() {
+                lab.call_ok("POST", collection, range).await;
+            }
+        }
+        self.settle().await;
+    }
+
+    /// Deletes a Service and creates it again before the controller runs. It must keep its values in both labs.
+    async fn recreate(&mut self, create: &Request, tally: &mut Tally) {
+        let before = self.values_of(create.name).await;
+        self.send(&Request { verb: Verb::Delete, ..create.clone() }, tally).await;
+        self.send(create, tally).await;
+        self.settle().await;
+        assert_eq!(self.values_of(create.name).await, before, "{}", self.history.join("\n"));
+    }
+
+    async fn values_of(&self, name: &str) -> [Vec<String>; 2] {
+        let path = format!("{SERVICES}/{name}");
+        [
+            values(&self.transaction.call_ok("GET", &path, &Value::Null).await),
+            values(&self.reconcile.call_ok("GET", &path, &Value::Null).await),
+        ]
     }
 
     /// Whether this update has a different result before and after the controller has run. These cases are documented.
@@ -257,8 +304,18 @@ async fn random_requests_have_the_same_result_in_both_modes() {
     for seed in seeds_in("MODE_SEEDS", 3) {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut labs = Labs::start(seed).await;
+        let spec = json!({"type": "NodePort", "ipFamilyPolicy": "PreferDualStack", "ports": [{"port": 80}]});
+        let cooled = Request::new(Verb::Create, COOLED, spec);
+        labs.send(&cooled, &mut tally).await;
         labs.settle().await;
         for _ in 0..REQUESTS_PER_SEED {
+            if rng.random_bool(0.04) {
+                labs.recreate(&cooled, &mut tally).await;
+            }
+            if rng.random_bool(0.04) {
+                let (collection, range) = random_range(&mut rng);
+                labs.toggle_range(&collection, &range).await;
+            }
             let request = Request::random(&mut rng, |name| labs.stored.contains_key(name));
             if rng.random_bool(0.1) || labs.depends_on_timing(&request) {
                 labs.settle().await;
@@ -266,6 +323,12 @@ async fn random_requests_have_the_same_result_in_both_modes() {
             labs.send(&request, &mut tally).await;
         }
         labs.settle().await;
+        let events = labs.reconcile.list("/api/v1/events").await;
+        assert!(
+            events.is_empty(),
+            "{}\nthe controller disagreed with the lab: {events:#?}",
+            labs.history.join("\n")
+        );
         labs.controller.abort();
     }
     println!("{tally:?}");

@@ -17,6 +17,8 @@ const POOL_MEMBER: &str = "gold";
 /// If an update adds such a pair of ports, the mode `transaction` allocates two node ports. In the mode `reconcile`, the controller cannot
 /// distinguish that update from a create, so it allocates one node port for both.
 const DNS: &str = "dns";
+/// The only Service of the ServicePool with a cool-down. It is never updated, only recreated.
+pub(super) const COOLED: &str = "cooled";
 const NAMES: [&str; 6] = ["a", "b", "c", "d", POOL_MEMBER, DNS];
 
 const VALID_IPV4: [&str; 3] = ["10.96.0.2", "10.96.0.3", "10.96.0.4"];
@@ -79,6 +81,25 @@ pub(super) async fn define_rules(lab: &Lab) {
         "addresses": ["10.96.0.128/26"], "nodePorts": [{"firstPort": 30150, "lastPort": 30199}],
     });
     create(CRDS, "servicepools", "gold", gold).await;
+    let cooled = json!({
+        "serviceSelector": {"matchLabels": {"app": COOLED}}, "exclusive": true, "coolDownSeconds": 3600,
+        "addresses": ["10.96.0.192/28", "fd00::c0/124"], "nodePorts": [{"firstPort": 30140, "lastPort": 30149}],
+        "reservations": [{"namespace": "default", "name": COOLED, "address": "fd00::c7"}],
+    });
+    create(CRDS, "servicepools", "cooled", cooled).await;
+    // This range keeps the ports valid while the default range is deleted.
+    create(CRDS, "nodeportranges", "migrated", range(30000, 30199, "Dynamic")).await;
+}
+
+/// The collection and the manifest of a range that can be created or deleted at any time.
+pub(super) fn random_range(rng: &mut StdRng) -> (String, Value) {
+    let ports = format!("{CRDS}/nodeportranges");
+    let (collection, name, spec) = match rng.random_range(0..3) {
+        0 => (ports, "kubernetes", json!({"firstPort": 30000, "lastPort": 30199})),
+        1 => (ports, "closed", json!({"firstPort": 30020, "lastPort": 30079, "role": "Excluded"})),
+        _ => (format!("{NETWORKING}/servicecidrs"), "extra", json!({"cidrs": ["10.96.1.0/25"]})),
+    };
+    (collection, json!({"metadata": {"name": name}, "spec": spec}))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -38,18 +38,24 @@ pub(super) fn fill_in_values(
     // values go there.
     let mut hints = Hints::default();
     hints.leaked = rejected.to_vec();
+    hints.inherited = inherited_addresses(cache, key, uid)
+        .filter(|record| !record.is_being_deleted())
+        .filter_map(Record::value)
+        .collect();
     let mut plan_with = |reusable: &TakenBefore| {
         let chooser = Chooser::new(cache.pool_state(), pending, cache.labels(key.namespace()), now, rng);
-        let mut source =
-            ReasonTracker { source: chooser.with_hints(&hints), reason: Reason::AllocationFailed };
+        let mut source = ReasonTracker {
+            source: chooser.with_hints(&hints),
+            reason: Reason::AllocationFailed,
+            cause: None,
+        };
         let mut service = pending.clone();
-        match cache.allocations().plan_missing(&mut service, reusable, &mut source) {
-            Ok(()) => Ok(service),
-            Err(PlanError::Internal(message)) => Err(Problem { reason: source.reason, message }),
-            Err(error @ PlanError::Invalid(_)) => {
-                Err(Problem { reason: source.reason, message: error.to_string() })
-            }
-        }
+        let message = match cache.allocations().plan_missing(&mut service, reusable, &mut source) {
+            Ok(()) => return Ok(service),
+            Err(PlanError::Internal(message)) => message,
+            Err(error @ PlanError::Invalid(_)) => error.to_string(),
+        };
+        Err(Problem { reason: source.reason, message, cause: source.cause })
     };
     // A value that another Service has requested in the meantime is left to that Service.
     let reusable_records = || {
@@ -66,6 +72,19 @@ pub(super) fn fill_in_values(
     plan_with(&values_of_unchanged_ports).or_else(|problem| {
         let all = reusable_values(reusable_records());
         if all == values_of_unchanged_ports { Err(problem) } else { plan_with(&all) }
+    })
+}
+
+/// The IPAddresses in pools that are left from a deleted Service of the same name, and that no other Service has requested.
+pub(super) fn inherited_addresses<'a>(
+    cache: &'a LedgerCache,
+    key: &'a ServiceKey,
+    uid: &'a Uid,
+) -> impl Iterator<Item = &'a Record> {
+    cache.records_of(key).filter(move |record| {
+        let is_inheritable = |value| cache.is_in_a_pool(value) && !cache.is_held_by_another(value, key);
+        record.parent_uid.as_ref().is_some_and(|parent| parent != uid)
+            && record.address().map(Value::Address).is_some_and(is_inheritable)
     })
 }
 
@@ -101,11 +120,13 @@ fn is_for_another_port(record: &Record, pending: &Service) -> bool {
 struct ReasonTracker<S> {
     source: S,
     reason: Reason,
+    cause: Option<String>,
 }
 
 impl<S: Source> Source for ReasonTracker<S> {
     fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
         let chosen = self.source.choose_address(ledger, family);
+        self.cause = chosen.as_ref().err().map(|error| format!("{family}: {error}"));
         if chosen == Err(AddressError::Full) {
             self.reason = Reason::ServiceCidrFull;
         }
@@ -123,6 +144,7 @@ impl<S: Source> Source for ReasonTracker<S> {
         except: &[u16],
     ) -> Result<u16, PortError> {
         let chosen = self.source.choose_port_for(port, ledger, except);
+        self.cause = chosen.as_ref().err().map(ToString::to_string);
         if chosen == Err(PortError::Full) {
             self.reason = Reason::PortRangeFull;
         }

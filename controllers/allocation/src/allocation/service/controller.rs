@@ -10,13 +10,13 @@ use parking_lot::Mutex;
 use service_allocators::ServiceKey;
 use service_allocators::pools::Value;
 use service_client::api::RequestError;
+use service_client::cause::Cause;
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::reconcile::{Attempt, Error, Outcome, Reconciler};
 use service_controllers_runtime::report::trigger::Event;
 
 use super::apply::{Applied, Writer};
 use super::plan::{self, Plan};
-use super::problem::Reason;
 use super::rejections::Rejections;
 use crate::allocation::work::{Queues, Subject, service_warning};
 use crate::allocation::writes::{Server, now};
@@ -38,8 +38,6 @@ pub(crate) struct AllocationController {
     /// The audit controllers of this process that emit Events. If one of them also detects a problem, this controller does not
     /// report that problem. The audit's report is more reliable, because the audit confirms it first.
     audits: BTreeSet<Controller>,
-    /// For each Service, its UID and the current problems that have already been reported.
-    reported: Mutex<HashMap<ServiceKey, (Uid, BTreeSet<Reason>)>>,
     /// For each Service whose last patch was rejected, its UID and its history of rejections.
     rejections: Mutex<HashMap<ServiceKey, (Uid, Rejections)>>,
 }
@@ -58,15 +56,11 @@ impl Reconciler for AllocationController {
             }
         }
     }
-
-    fn repeat_warnings(&self) {
-        self.reported.lock().clear();
-    }
 }
 
 impl AllocationController {
     pub(crate) fn new(server: Server, ledger: Ledger, queues: Queues, audits: BTreeSet<Controller>) -> Self {
-        Self { server, ledger, queues, audits, reported: Mutex::default(), rejections: Mutex::default() }
+        Self { server, ledger, queues, audits, rejections: Mutex::default() }
     }
 
     /// Plans and applies the writes for a Service. A write that loses a race corrects the cache, and the next plan starts from the
@@ -83,8 +77,9 @@ impl AllocationController {
                 }
                 Applied::UntilConflict => {}
                 Applied::UntilRejection { code, message } => {
-                    self.handle_rejection(writer, &plan, &message).await;
-                    return Err(RequestError::Rejected { code, message }.into());
+                    let error = RequestError::Rejected { code, message: message.clone() };
+                    self.handle_rejection(writer, &plan, &message, &Cause::of(&error)).await;
+                    return Err(error.into());
                 }
             }
         }
@@ -113,17 +108,12 @@ impl AllocationController {
     }
 
     /// Reports a rejected patch, releases its values so that the next plan chooses other values, and delays that plan.
-    async fn handle_rejection(&self, writer: Writer<'_>, plan: &Plan, message: &str) {
+    async fn handle_rejection(&self, writer: Writer<'_>, plan: &Plan, message: &str, cause: &Cause) {
         let Writer { attempt, key, .. } = writer;
         let Some((uid, _)) = &plan.service_version else { return };
         let warning = format!("the API server rejected the allocation controller's update: {message}");
-        attempt.emit(service_warning(
-            Controller::Allocation,
-            key,
-            uid.clone(),
-            "AllocationRejected",
-            warning,
-        ));
+        let event = service_warning(Controller::Allocation, key, uid.clone(), "AllocationRejected", warning);
+        attempt.warn(event, cause);
 
         let withdrawn = self.withdraw_choice(writer, plan).await;
         // Our own writes cause watch events, which would end the backoff of the work queue.
@@ -155,23 +145,20 @@ impl AllocationController {
         pause
     }
 
-    /// Emits an Event for each problem that the Service did not have after its last reconcile.
     fn report_problems(&self, attempt: &Attempt, key: &ServiceKey, plan: &Plan) {
-        let previous = self.reported.lock().remove(key);
-        let Some((uid, _)) = plan.service_version.as_ref().filter(|_| !plan.problems.is_empty()) else {
-            return;
-        };
-        let reported =
-            previous.filter(|(owner, _)| owner == uid).map(|(_, reasons)| reasons).unwrap_or_default();
+        let Some((uid, _)) = &plan.service_version else { return };
+        // A released value may solve the problem. The release enqueues the Service again.
+        if !plan.problems.is_empty() && !plan.releases.is_empty() {
+            return attempt.keep_warnings();
+        }
         for problem in &plan.problems {
             let is_audited = problem.reason.audit().is_some_and(|audit| self.audits.contains(&audit));
-            if !is_audited && !reported.contains(&problem.reason) {
+            if !is_audited {
                 let (reason, message) = (problem.reason.as_str(), problem.message.clone());
-                attempt.emit(service_warning(Controller::Allocation, key, uid.clone(), reason, message));
+                let event = service_warning(Controller::Allocation, key, uid.clone(), reason, message);
+                attempt.warn(event, problem.cause.as_ref().unwrap_or(&problem.message));
             }
         }
-        let reasons = plan.problems.iter().map(|problem| problem.reason).collect();
-        self.reported.lock().insert(key.clone(), (uid.clone(), reasons));
     }
 
     /// Enqueues the Services that need a write, have a problem or wait for a record.

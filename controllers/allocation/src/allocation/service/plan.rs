@@ -28,13 +28,15 @@ use service_allocators::ServiceKey;
 use service_allocators::pools::{Allocated, Seconds, Value, values_of};
 use service_api::service::spec_of;
 
-use super::choose::fill_in_values;
+use super::choose::{fill_in_values, inherited_addresses};
 use super::problem::Problem;
 use crate::allocation::desired::{DesiredRecord, desired_records};
 use crate::ledger::{CachedService, CachedVersion, LedgerCache, Record, RecordKind};
 
 /// The annotation that lists the values most recently released by a Service.
 const RELEASED: &str = "service-control-plane.io/released";
+/// For this many seconds after its creation, a recreated Service waits for its previous address if a finalizer delays the release.
+const FINALIZER_WAIT: u64 = 5;
 
 /// The writes for a Service, in the order in which they are sent, and what to report.
 #[derive(Debug, Default)]
@@ -115,6 +117,11 @@ impl Planner<'_> {
     /// Plans the patch that gives a pending Service all of its values. Returns the Service as it will be after that patch.
     fn choose_missing_values(&mut self, rejected: &[Value], rng: &mut impl Rng) -> Option<CachedService> {
         let (pending, uid) = (self.service.pending()?, &self.service.uid);
+        let is_new = self.now.abs_diff(self.service.created) < FINALIZER_WAIT;
+        if is_new && inherited_addresses(self.cache, self.key, uid).any(Record::is_being_deleted) {
+            self.plan.awaits_release = true;
+            return None;
+        }
         let complete = match fill_in_values(self.cache, self.key, uid, pending, rejected, self.now, rng) {
             Ok(complete) => complete,
             Err(problem) => {

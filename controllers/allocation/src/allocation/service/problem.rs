@@ -11,6 +11,8 @@ use crate::ledger::{Record, RecordKind};
 pub(super) struct Problem {
     pub(super) reason: Reason,
     pub(super) message: String,
+    /// What identifies the problem, if its message has counts that vary while it lasts.
+    pub(super) cause: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,7 +55,7 @@ impl Problem {
         let message = format!(
             "Cluster IP {address} is not within any configured Service CIDR; please recreate service, or create a ServiceCIDR that contains it"
         );
-        Self { reason: Reason::ClusterIpOutOfRange, message }
+        Self { reason: Reason::ClusterIpOutOfRange, message, cause: None }
     }
 
     /// The Service has a value whose record belongs to another object.
@@ -67,6 +69,6 @@ impl Problem {
             |holder| format!("Service {holder}"),
         );
         let message = format!("{noun} {} was assigned to {holder}; please recreate service", record.name);
-        Self { reason, message }
+        Self { reason, message, cause: None }
     }
 }

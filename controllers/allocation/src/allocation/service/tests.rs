@@ -244,6 +244,46 @@ fn remove_record_cools_down_only_a_node_port_that_a_service_had(
     });
 }
 
+/// Recreates `web` in a pool with this spec. The records of the deleted Service still exist.
+fn recreate_in_pool(cache: &mut LedgerCache, mut spec: Value) {
+    spec["serviceSelector"] = json!({});
+    spec["addresses"] = json!(["10.96.0.64/26"]);
+    cache.set_pool(serde_json::from_value(json!({"metadata": {"name": "gold"}, "spec": spec})).unwrap());
+    store_records(cache, "web", "a", &complete_spec());
+    cache.set_service(&service("web", "b", &pending_spec()), 0);
+}
+
+#[rstest]
+#[case::cool_down(json!({"coolDownSeconds": 300}), "10.96.0.77")]
+#[case::reserved(json!({"reservations": [{"namespace": "shop", "name": "web", "address": "10.96.0.77"}]}), "10.96.0.77")]
+#[case::another_is_reserved(json!({"reservations": [{"namespace": "shop", "name": "web", "address": "10.96.0.99"}]}), "10.96.0.99")]
+fn decide_does_not_count_the_address_of_a_deleted_namesake_as_taken(
+    #[case] pool: Value,
+    #[case] expected: &str,
+) {
+    with_cache(|cache| {
+        recreate_in_pool(cache, pool);
+        let plan = plan(cache, "web");
+        assert_eq!(released(&plan).contains(&"10.96.0.77"), expected != "10.96.0.77");
+        assert_eq!(plan.patch.unwrap()["spec"]["clusterIP"], expected);
+    });
+}
+
+#[test]
+fn decide_waits_only_briefly_for_the_finalizer_of_the_previous_address() {
+    with_cache(|cache| {
+        recreate_in_pool(cache, json!({"coolDownSeconds": 300}));
+        let mut address = cache.record(RecordKind::Address, "10.96.0.77").unwrap().clone();
+        address.going = true;
+        cache.set_record(address, 0);
+
+        let waiting = plan(cache, "web");
+        assert!(waiting.awaits_release && waiting.patch.is_none(), "{waiting:?}");
+        let later = decide(cache, &key("web"), &[], 5, &mut rand::rng());
+        assert_ne!(later.patch.unwrap()["spec"]["clusterIP"].as_str().unwrap(), "10.96.0.77");
+    });
+}
+
 #[rstest]
 #[case::the_port("nodePort: Invalid value: 30011: denied", &["30011"])]
 #[case::the_address("failed to allocate IP 10.96.0.5.", &["10.96.0.5"])]

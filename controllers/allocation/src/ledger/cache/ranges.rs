@@ -75,12 +75,7 @@ impl LedgerCache {
             tracing::warn!(nodeportrange = name, "NodePortRange has no valid ports");
         }
         if name == DEFAULT_RANGE && range.metadata.deletion_timestamp.is_some() {
-            self.live.ledger.ports.set_range(
-                DEFAULT_RANGE,
-                self.ranges.configured_ports,
-                Role::Dynamic,
-                None,
-            );
+            self.restore_configured_ports();
         }
         self.ranges.ports.insert(name, range.clone());
         self.on_range_update(is_status_only);
@@ -90,14 +85,18 @@ impl LedgerCache {
         self.live.remove_port_range(name);
         self.ranges.ports.remove(name);
         if name == DEFAULT_RANGE {
-            self.live.ledger.ports.set_range(
-                DEFAULT_RANGE,
-                self.ranges.configured_ports,
-                Role::Dynamic,
-                None,
-            );
+            self.restore_configured_ports();
         }
         self.on_range_spec_change();
+    }
+
+    /// Returns to `--service-node-port-range` after the default NodePortRange was deleted. The allocation controller does not, because its
+    /// API server accepts only the ports of the remaining ranges until it publishes a new default range.
+    fn restore_configured_ports(&mut self) {
+        if self.mode != Mode::Allocate {
+            let ports = self.ranges.configured_ports;
+            self.live.ledger.ports.set_range(DEFAULT_RANGE, ports, Role::Dynamic, None);
+        }
     }
 
     /// ServicePools by name.
