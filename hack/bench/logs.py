@@ -5,18 +5,22 @@ Usage: SCM_BINARY=path hack/bench/logs.py [LINES]    (default: 100000)
 
 The lines are spread over four files, which `logs --object ADDRESS` merges: a plain log, journalctl's formats
 short and json, and a CRI log in which every line is split. `--timeline` then draws a Service with a fixed number of
-changes, and one that has all other lines, whose memory may grow. Each figure is the lowest of three runs.
+changes, and one that has all other lines, whose memory may grow. The last case reads the four logs as pods, from
+a simulated API server on loopback. Each figure is the lowest of three runs, which alternate between the two sizes.
 """
 
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 PODS = 101
@@ -34,6 +38,7 @@ CASES = {
     "address": ["--object", "10.1.0.1:8080", "-o", "json"],
     "timeline, few changes": ["--object", "quiet", "--timeline"],
     "timeline, many changes": ["--object", "web", "--timeline"],
+    "timeline, from a cluster": ["--object", "quiet", "--timeline", "--from-cluster"],
 }
 
 
@@ -54,10 +59,44 @@ def log_line(number: int) -> str:
     )
 
 
-def run(flags: list[str], files: list[Path], lines: int) -> tuple[float, float]:
+def write_logs(directory: Path, lines: int) -> None:
+    directory.mkdir()
+    for first, (name, wrap) in enumerate(WRAPPERS.items()):
+        with (directory / name).open("w") as log:
+            log.writelines(wrap(log_line(number)) + "\n" for number in range(first, lines, len(WRAPPERS)))
+
+
+def serve_logs(directory: Path) -> None:
+    """Serves each log as that of a pod until the script exits, and writes a kubeconfig into the directory."""
+    status = {"containerStatuses": [{"name": "service-controller-manager", "state": {"running": {}}}]}
+    pods = [{"metadata": {"namespace": "kube-system", "name": name}, "status": status} for name in WRAPPERS]
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            *_, parent, resource = self.path.split("?")[0].split("/")
+            self.send_response_only(200)
+            self.end_headers()
+            if resource == "log" and parent in WRAPPERS:
+                with (directory / parent).open("rb") as log:
+                    shutil.copyfileobj(log, self.wfile)
+            else:
+                self.wfile.write(json.dumps({"kind": "List", "items": pods if resource == "pods" else []}).encode())
+
+    server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    kubeconfig = {
+        "current-context": "bench",
+        "contexts": [{"name": "bench", "context": {"cluster": "bench"}}],
+        "clusters": [{"name": "bench", "cluster": {"server": f"http://127.0.0.1:{server.server_port}"}}],
+    }
+    (directory / "kubeconfig").write_text(json.dumps(kubeconfig))
+
+
+def run(flags: list[str], directory: Path, lines: int) -> tuple[float, float]:
     """The CPU seconds and peak MiB of one run, whose output must be complete and in order."""
     with tempfile.TemporaryFile() as output:
-        command = [os.environ["SCM_BINARY"], "logs", *flags, *map(str, files)]
+        files = [] if "--from-cluster" in flags else [str(directory / name) for name in WRAPPERS]
+        command = [os.environ["SCM_BINARY"], "logs", f"--kubeconfig={directory}/kubeconfig", *flags, *files]
         child = subprocess.Popen(command, stdout=output)
         # ru_maxrss would include this script's memory from before the exec. A process that has exited has no VmHWM.
         peak = 0.0
@@ -75,29 +114,31 @@ def run(flags: list[str], files: list[Path], lines: int) -> tuple[float, float]:
     return usage.ru_utime + usage.ru_stime, peak
 
 
-def measure(case: str, lines: int) -> tuple[float, float]:
-    """Prints a row of the table, and returns its CPU seconds and peak MiB."""
-    with tempfile.TemporaryDirectory() as directory:
-        files = [Path(directory, name) for name in WRAPPERS]
-        for first, file in enumerate(files):
-            with file.open("w") as log:
-                log.writelines(WRAPPERS[file.name](log_line(number)) + "\n" for number in range(first, lines, len(files)))
-        runs = [run(CASES[case], files, lines) for _ in range(3)]
-    cpu, peak = min(cpu for cpu, _ in runs), min(peak for _, peak in runs)
-    print(f"| {case} | {lines:,} | {cpu:.2f} s | {peak:.1f} MiB |")
-    return cpu, peak
+def measure(case: str, inputs: dict[int, Path]) -> None:
+    """Prints the rows of one case. `inputs` has the directory for each number of lines."""
+    rounds = [{lines: run(CASES[case], directory, lines) for lines, directory in inputs.items()} for _ in range(3)]
+    figures = []
+    for lines in inputs:
+        cpu, peak = min(runs[lines][0] for runs in rounds), min(runs[lines][1] for runs in rounds)
+        print(f"| {case} | {lines:,} | {cpu:.2f} s | {peak:.1f} MiB |")
+        figures.append((cpu, peak))
+    (small_cpu, small_peak), (large_cpu, large_peak) = figures
+    print(f"| {case} | Ratio | {large_cpu / small_cpu:.1f} | {large_peak / small_peak:.2f} |")
+    has_grown = large_peak > small_peak + MEMORY_NOISE_MIB and case != "timeline, many changes"
+    if large_cpu > MAX_CPU_RATIO * small_cpu or has_grown:
+        sys.exit(f"ten times the input took over {MAX_CPU_RATIO} times the CPU, or more memory")
 
 
 def main() -> None:
-    lines = int(sys.argv[1]) if len(sys.argv) > 1 else 100_000
+    small = int(sys.argv[1]) if len(sys.argv) > 1 else 100_000
     print("| Case | Lines | CPU | Peak memory |\n| --- | --- | --- | --- |")
-    for case in CASES:
-        small_cpu, small_peak = measure(case, lines)
-        large_cpu, large_peak = measure(case, 10 * lines)
-        print(f"| {case} | Ratio | {large_cpu / small_cpu:.1f} | {large_peak / small_peak:.2f} |")
-        has_grown = large_peak > small_peak + MEMORY_NOISE_MIB and case != "timeline, many changes"
-        if large_cpu > MAX_CPU_RATIO * small_cpu or has_grown:
-            sys.exit(f"ten times the input took over {MAX_CPU_RATIO} times the CPU, or more memory")
+    with tempfile.TemporaryDirectory() as root:
+        inputs = {lines: Path(root, str(lines)) for lines in (small, 10 * small)}
+        for lines, directory in inputs.items():
+            write_logs(directory, lines)
+            serve_logs(directory)
+        for case in CASES:
+            measure(case, inputs)
 
 
 if __name__ == "__main__":

@@ -13,12 +13,16 @@ impl From<&PlaceArgs> for Place {
     }
 }
 
+/// Whether no kubeconfig was found, and this process does not run in a pod.
+pub(crate) fn lacks_kubeconfig(error: &ClusterError) -> bool {
+    matches!(error, ClusterError::InCluster(InClusterError::ReadEnvironmentVariable(_)))
+        && std::env::var_os("KUBERNETES_SERVICE_HOST").is_none()
+}
+
 /// Returns the error's message. If the server is unreachable or no kubeconfig was found, the message also says what to do next.
 pub(crate) fn with_next_step(error: &ClusterError) -> String {
     // Outside a pod, advice about a pod's environment only misleads.
-    if matches!(error, ClusterError::InCluster(InClusterError::ReadEnvironmentVariable(_)))
-        && std::env::var_os("KUBERNETES_SERVICE_HOST").is_none()
-    {
+    if lacks_kubeconfig(error) {
         // If `~/.kube/config` exists and there is still no configuration, the current command ignores that file by design.
         let has_default_file = std::env::home_dir().is_some_and(|home| home.join(".kube/config").is_file());
         if has_default_file && std::env::var_os("KUBECONFIG").is_none_or(|files| files.is_empty()) {

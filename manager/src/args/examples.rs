@@ -118,11 +118,12 @@ Examples:
 
 pub(super) const LOGS: &str = "\
 Examples:
-  # Show what happened to a Service, and then draw its timeline
-  service-controller-manager logs --object demo/hello run.log
+  # Show why a Service was down, from the logs of our pods in the current cluster
+  service-controller-manager logs --timeline --object shop/db
+  # Show its changes of the last ten minutes, and wait for more
+  service-controller-manager logs --object shop/db --since 10m --follow
+  # Read a file instead, such as the log of the lab
   service-controller-manager logs --object demo/hello --timeline run.log
-  # Show why the endpoints of a Service changed in the last ten minutes
-  kubectl logs -n kube-system -l app.kubernetes.io/name=service-controller-manager --tail=-1 | service-controller-manager logs --object demo/hello --since 10m
   # Show the reconcile behind an Event; the ID is in its annotation service-control-plane.io/reconcile-id
   service-controller-manager logs --id 4be1f0c3a2d59e77 controllers.log
   # Show lines about the Services and pods with a label

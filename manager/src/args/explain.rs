@@ -7,13 +7,14 @@ use service_api::labels::Selector;
 use service_controllers::explain::{Kind, Subject};
 
 use super::{LoggingArgs, PlaceArgs, selector};
+use crate::logs::ObjectName;
 
 /// Flags of `explain`.
 #[derive(Debug, Clone, PartialEq, Args)]
 pub struct ExplainArgs {
     /// The object to explain: `service demo/hello`, `pod demo/hello-1`, `endpointslice demo/hello-x7k2p`, `ip 10.96.0.10`,
-    /// `node-port 30080`, `servicecidr kubernetes`, `nodeportrange kubernetes` or `servicepool gold`. `svc/hello` works too.
-    /// `services` with -n, -l or -A explains several Services.
+    /// `node-port 30080`, `servicecidr kubernetes`, `nodeportrange kubernetes` or `servicepool gold`. `svc/hello`, a DNS name and a URL
+    /// work too. `services` with -n, -l or -A explains several Services.
     #[arg(value_name = "KIND NAME", required = true, num_args = 1..=2)]
     pub target: Vec<String>,
     /// Namespace of the object; also used for manifests that set no namespace. Defaults to the context's namespace.
@@ -142,6 +143,7 @@ impl ExplainArgs {
 
     fn subject_from_name(&self, default_namespace: &str) -> Result<Subject, SubjectError> {
         let (kind, name) = self.kind_and_name()?;
+        let name = name.as_str();
         let namespace_and_name = || -> Result<(String, String), SubjectError> {
             let (prefix, name) =
                 name.split_once('/').map_or((None, name), |(prefix, name)| (Some(prefix), name));
@@ -176,24 +178,24 @@ impl ExplainArgs {
         }
     }
 
-    fn kind_and_name(&self) -> Result<(String, &str), SubjectError> {
+    fn kind_and_name(&self) -> Result<(String, String), SubjectError> {
         let (kind, name) = match self.target.as_slice() {
             [kind, name] => (kind.as_str(), name.as_str()),
-            [address] if address.parse::<IpAddr>().is_ok() => ("ip", address.as_str()),
             [port] if port.parse::<u64>().is_ok() => ("node-port", port.as_str()),
-            [name] if !is_kind(name) && !name.contains(['/', '.', ':']) => ("service", name.as_str()),
-            [both] => match both.split_once('/') {
-                // As in the `probe` command, NAMESPACE/NAME refers to a Service.
-                Some((first, name)) if !is_kind(first) && !name.is_empty() && !name.contains('/') => {
-                    ("service", both.as_str())
-                }
-                parts => parts.unwrap_or((both, "")),
+            [kind] if is_kind(kind) => (kind.as_str(), ""),
+            [text] => match (text.split_once('/'), text.parse::<ObjectName>()) {
+                (Some((kind, name)), _) if is_kind(without_group(kind)) => (kind, name),
+                // A mistyped address must not be taken for a DNS name.
+                (_, Ok(object)) if object.address().is_some() || is_numeric(&object) => ("ip", text.as_str()),
+                (Some(("np", port)), _) if port.parse::<u16>().is_ok() => ("node-port", port),
+                (_, Ok(_)) => ("service", text.as_str()),
+                (parts, Err(_)) => parts.unwrap_or((text, "")),
             },
             _ => ("", ""),
         };
-        let kind = kind.to_lowercase();
+        let kind = without_group(kind).to_lowercase();
         if !name.is_empty() {
-            return Ok((kind, name));
+            return Ok(resolve_host(kind, name));
         }
         let example = match kind.as_str() {
             "ip" | "ipaddress" | "ipaddresses" => "10.96.0.10",
@@ -207,6 +209,30 @@ impl ExplainArgs {
         };
         Err(SubjectError::NoName(kind, example))
     }
+}
+
+/// Reduces a URL, a DNS name or an address with a port to the Service or the address, with the parser of `logs --object`.
+fn resolve_host(kind: String, name: &str) -> (String, String) {
+    match (kind.as_str(), name.parse::<ObjectName>()) {
+        ("service" | "services" | "svc" | "endpoints" | "ep", Ok(object)) => {
+            let from_dns = object.service_in_dns().map(|(namespace, name)| format!("{namespace}/{name}"));
+            ("service".to_owned(), from_dns.unwrap_or_else(|| object.to_string()))
+        }
+        ("ip" | "ipaddress" | "ipaddresses", Ok(object)) => (kind, object.to_string()),
+        _ => (kind, name.to_owned()),
+    }
+}
+
+fn is_numeric(object: &ObjectName) -> bool {
+    object.namespace.is_none()
+        && object.name.chars().all(|character| character.is_ascii_digit() || character == '.')
+}
+
+/// Removes the API group that `kubectl get -o name` appends to a kind.
+pub(crate) fn without_group(kind: &str) -> &str {
+    const GROUPS: [&str; 4] =
+        [".apps", ".discovery.k8s.io", ".networking.k8s.io", ".service-control-plane.io"];
+    GROUPS.iter().find_map(|group| kind.strip_suffix(group)).unwrap_or(kind)
 }
 
 /// Whether a word is one of the kinds that `explain` takes, or another kind that a user of kubectl may try.
@@ -276,6 +302,18 @@ mod tests {
     #[case(&["ip", "fd00::1"], Subject::Address("fd00::1".parse().unwrap()))]
     #[case(&["10.96.0.10"], Subject::Address("10.96.0.10".parse().unwrap()))]
     #[case(&["servicecidr", "kubernetes"], Subject::Cidr("kubernetes".to_owned()))]
+    #[case(&["hello.demo.svc.cluster.local."], service("demo", "hello"))]
+    #[case(&["service", "hello.demo"], service("demo", "hello"))]
+    #[case(&["http://hello.demo:80"], service("demo", "hello"))]
+    #[case(&["postgres://user:password@db-0.hello.demo.svc:5432/db"], service("demo", "hello"))]
+    #[case(&["ingress.demo.svc/healthz"], service("demo", "ingress"))]
+    #[case(&["hello:8080", "-n", "demo"], service("demo", "hello"))]
+    #[case(&["demo/hello:80"], service("demo", "hello"))]
+    #[case(&["ep/hello"], service("default", "hello"))]
+    #[case(&["10.96.0.10:53"], Subject::Address("10.96.0.10".parse().unwrap()))]
+    #[case(&["https://[fd00::1]:443/"], Subject::Address("fd00::1".parse().unwrap()))]
+    #[case(&["ipaddress.networking.k8s.io/fd00::1:80"], Subject::Address("fd00::1:80".parse().unwrap()))]
+    #[case(&["pod/a.b"], Subject::Pod { namespace: "default".to_owned(), name: "a.b".to_owned() })]
     fn valid_targets_are_parsed(#[case] arguments: &[&str], #[case] expected: Subject) {
         assert_eq!(subject(arguments).unwrap(), expected);
     }
@@ -302,6 +340,8 @@ mod tests {
     #[case(&["svc", "hello", "-l", "app=web"], "name cannot be provided when a selector is specified")]
     #[case(&["svc/hello", "-l", "app=web"], "name cannot be provided when a selector is specified")]
     #[case(&["ip", "-l", "app=web"], "works for services and pods, not ip")]
+    #[case(&["10.0.0.256:80"], "is not a valid IP address")]
+    #[case(&["hello.demo", "-n", "other"], "conflicts with --namespace")]
     fn invalid_targets_are_rejected_with_a_reason(#[case] arguments: &[&str], #[case] message: &str) {
         let error_text = subject(arguments).unwrap_err().to_string();
         assert!(error_text.contains(message), "{error_text}");

@@ -1,8 +1,14 @@
 //! The flags of `logs`, which select log lines and their output format.
 
-use std::{path::PathBuf, str::FromStr};
+use std::{
+    io::{self, IsTerminal as _},
+    path::PathBuf,
+    str::FromStr,
+};
 
-use clap::{ArgMatches, Args, Command, FromArgMatches as _, ValueEnum, error::ErrorKind};
+use clap::{
+    ArgMatches, Args, Command, FromArgMatches as _, ValueEnum, error::ErrorKind, parser::ValueSource,
+};
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 
 use super::{DurationError, GoDuration, PlaceArgs, output, selector};
@@ -11,7 +17,8 @@ use crate::logs::ObjectName;
 /// Arguments of `logs`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct LogsArgs {
-    /// Logs to merge by time, in any log format and optionally gzipped; `-` is standard input.
+    /// Logs to merge by time, in any log format and optionally gzipped; `-` is standard input. If no file is named and standard input
+    /// is a terminal, the logs are read from the cluster.
     #[arg(value_name = "FILE", default_value = "-")]
     pub files: Vec<PathBuf>,
     /// Show only lines about this object, address or node port, such as `shop/web`, `web.shop.svc`, `node/a`, `servicepool/gold`,
@@ -24,7 +31,7 @@ pub struct LogsArgs {
     /// Show only lines about objects in this namespace.
     #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE")]
     pub namespace: Option<String>,
-    /// The API server that resolves `--selector`.
+    /// The API server for `--from-cluster` and `--selector`.
     #[command(flatten)]
     pub place: PlaceArgs,
     /// Show only lines from this controller; the suffix `-controller` is optional.
@@ -60,6 +67,18 @@ pub(crate) struct LogsFlags {
     pub(crate) since: Option<Moment>,
     #[arg(skip)]
     pub(crate) wide: bool,
+    #[command(flatten)]
+    pub(crate) source: SourceFlags,
+}
+
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct SourceFlags {
+    /// Read the pods of the controllers, the webhook, the ledger and the load balancer controller, even if standard input is not a terminal.
+    #[arg(long, env = "SCM_FROM_CLUSTER")]
+    pub(crate) from_cluster: bool,
+    /// Keep printing new lines, also from restarted and new pods. Implies --from-cluster.
+    #[arg(short, long, env = "SCM_FOLLOW")]
+    pub(crate) follow: bool,
 }
 
 impl LogsFlags {
@@ -79,7 +98,21 @@ impl LogsFlags {
         let given = |id: &str| matches.get_raw(id)?.next()?.to_str();
         let conflict = |message: &str| Err(clap::Error::raw(ErrorKind::ArgumentConflict, message));
         let since = given("since").and_then(|text| text.parse().ok());
-        let flags = Self { since, wide: given("output") == Some("wide"), ..Self::from_arg_matches(matches)? };
+        let mut flags =
+            Self { since, wide: given("output") == Some("wide"), ..Self::from_arg_matches(matches)? };
+        let SourceFlags { from_cluster, follow } = flags.source;
+        if matches.value_source("files") == Some(ValueSource::DefaultValue) {
+            flags.source.from_cluster |= follow || io::stdin().is_terminal();
+        } else if from_cluster {
+            return conflict("--from-cluster cannot be used with files");
+        } else if follow {
+            return conflict(
+                "--follow reads the cluster; name a file without this flag, or pipe it from `tail -F`",
+            );
+        }
+        if follow && (flags.timeline || flags.until.is_some()) {
+            return conflict("--follow never ends, so it cannot be used with --timeline or --until");
+        }
         let now = Timestamp::now();
         if flags.since.zip(flags.until).is_some_and(|(since, until)| since.at(now) > until.at(now)) {
             return conflict("--since is later than --until, so no line can match");

@@ -33,6 +33,7 @@ pub use complaint::one_line;
 pub(crate) use complaint::usage_error;
 pub use controllers::{Controller, ControllerSelection, ControllersArg, SelectionError};
 pub use duration::{DurationError, GoDuration};
+pub(crate) use explain::without_group;
 pub use explain::{ColorMode, ExplainArgs, ExplainFormat, SubjectError};
 pub use lab::{AllocationMode, LabArgs, LabError, LabSettings};
 pub use logs::{LineLevel, LinesFormat, LogsArgs};

@@ -112,7 +112,7 @@ pub enum CommandError {
     /// A log cannot be read.
     #[error(transparent)]
     Logs(#[from] logs::ReadError),
-    /// The `--selector` of `logs` cannot be resolved.
+    /// `logs` cannot find the logs or the objects to show.
     #[error(transparent)]
     Select(#[from] logs::SelectError),
     /// The tracing configuration is invalid.
@@ -190,7 +190,7 @@ pub(crate) async fn run_with(command: Command, flags: AddedFlags) -> Result<(), 
             trace::start(&args.logging, true, None)?;
             ranges::run(args, flags.output).await
         }
-        Command::Logs(args) => logs::run(&args, flags.logs, flags.output == Some(ExplainFormat::Yaml)).await,
+        Command::Logs(args) => logs::run(args, flags.logs, flags.output == Some(ExplainFormat::Yaml)).await,
         Command::Completion(args) => shell::completion(args),
         Command::Man(args) => shell::man(&args),
     }

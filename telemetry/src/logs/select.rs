@@ -109,6 +109,12 @@ impl ObjectName {
         self.name.parse().ok().filter(|_| self.namespace.is_none() || self.cluster_kind() == Some(IP_ADDRESS))
     }
 
+    /// The namespace and the name of a Service, if the name has the form of its DNS name, such as `web.shop.svc`.
+    #[must_use]
+    pub fn service_in_dns(&self) -> Option<(String, String)> {
+        host::service_of(&self.name).filter(|_| self.namespace.is_none() && self.address().is_none())
+    }
+
     fn cluster_kind(&self) -> Option<ClusterKind> {
         ClusterKind::named(self.namespace.as_deref()?)
     }
@@ -232,9 +238,7 @@ impl FromIterator<ObjectName> for ObjectNames {
             let kind = object.cluster_kind();
             if let Some(address) = object.address() {
                 names.0.entry(Scope::Addresses).or_default().insert(address.to_string());
-            } else if object.namespace.is_none()
-                && let Some((namespace, service)) = host::service_of(&object.name)
-            {
+            } else if let Some((namespace, service)) = object.service_in_dns() {
                 names.0.entry(Scope::Namespace(namespace)).or_default().insert(service);
             }
             let scopes = [

@@ -53,7 +53,9 @@ fn installs_carries_traffic_survives_power_cuts_and_uninstalls() {
 #[ignore = "needs root and hack/install-tools.sh, or a kind cluster"]
 fn the_kind_guide_works_on_a_helm_installation() {
     let cluster = Cluster::start();
-    cluster.run_guide_section("Start a new cluster");
+    let install = commands("on-a-cluster.md", "Start a new cluster");
+    // On kind, the controllers are a Deployment.
+    cluster.sh(&format!("{} --set controllers.staticPod=false", install.trim_end()));
     cluster.sh(ADD_COMPONENTS);
     cluster.assert_conntrack_timeouts("n2");
     cluster.create_pool_and_wait();
@@ -69,6 +71,13 @@ fn the_kind_guide_works_on_a_helm_installation() {
     let page = guide::page("kind.md").replace("busybox:1.37", "busybox:local");
     guide::follow(&page, |command| cluster.try_sh(command));
     guide::follow(guide::section(&guide::page("log.md"), "On a cluster"), |command| cluster.try_sh(command));
+    let timeline =
+        cluster.sh("service-controller-manager logs --from-cluster --timeline --object default/web 2>&1");
+    for expected in
+        ["of service-controller-manager", "of service-webhook", "of service-ledger", "default/web: "]
+    {
+        assert!(timeline.contains(expected), "{timeline}");
+    }
     cluster.sh("kubectl -n kube-system rollout status deployments,daemonsets");
     serves_metrics(&cluster);
     scrapes::assert_alert_test_series_exist(&cluster);

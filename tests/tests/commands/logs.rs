@@ -22,7 +22,8 @@ const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 
 fn command() -> Command {
     let mut command = Command::new(BINARY);
-    clear_settings(&mut command).arg("logs").kill_on_drop(true);
+    // On an inherited terminal, `logs` would read the developer's cluster.
+    clear_settings(&mut command).arg("logs").stdin(Stdio::null()).kill_on_drop(true);
     command
 }
 
@@ -94,6 +95,28 @@ async fn a_timeline_shows_the_outage_and_the_time_that_the_log_does_not_cover() 
     assert!(!output.contains("OOMKilled"), "{output}");
 }
 
+/// The log of 0.6.0 was recorded. That of 0.5.0 is the same, without the lines and fields that this release did not have.
+#[tokio::test]
+async fn the_logs_of_earlier_releases_draw_whole_split_cut_and_filtered() {
+    let flags = ["--timeline", "--object=default/web"];
+    let last_outage = ["since 07:27:34  no ready endpoint for at least 31 s", "selector app=web -> app=wbe"];
+    for log in [include_str!("released-logs/0.5.0.txt"), include_str!("released-logs/0.6.0.txt")] {
+        let from_line = |text| log[..log.rfind(text).unwrap()].rfind('\n').unwrap() + 1;
+        let (earlier, later) = log.split_at(from_line("dual"));
+        for files in [&[log][..], &[later, earlier]] {
+            let (output, _) = logs(&flags, files).await;
+            has(&output, &["the Service was created", "07:27:29 to 07:27:32  no ready endpoint for 2.1 s"]);
+            has(&output, &last_outage);
+            assert!(!output.contains("not covered"), "{output}");
+        }
+        let (output, _) = logs(&flags, &[&log[from_line("now ready")..]]).await;
+        has(&output, &["until 07:27:32  no ready endpoint for an unknown time"]);
+        let (output, _) = logs(&[flags[0], flags[1], "--since=2027-01-02T07:28:06Z"], &[log]).await;
+        has(&output, &last_outage);
+        has(&output, &["The log ends at 2027-01-02 07:28:05 UTC"]);
+    }
+}
+
 #[tokio::test]
 async fn a_timeline_that_cannot_be_drawn_says_why() {
     for (flags, status, expected) in [
@@ -135,6 +158,67 @@ async fn an_unreadable_file_is_an_error_but_the_other_files_are_printed() {
     assert_eq!(output.status.code(), Some(1));
     has(&String::from_utf8_lossy(&output.stdout), &["INFO newest"]);
     has(&String::from_utf8_lossy(&output.stderr), &["cannot read removed.log", "cannot read 0.log.tmp"]);
+}
+
+#[tokio::test]
+async fn a_log_that_cannot_be_found_gives_one_error_with_the_next_step() {
+    let server = ApiServer::lab(BINARY, &["--controllers=none"]).await.unwrap();
+    let home = tempfile::tempdir().unwrap();
+    for (flags, status, expected) in [
+        (&["--from-cluster"][..], 1, "use --kubeconfig, or pass the log"),
+        (
+            &["--from-cluster", "--kubeconfig", &server.kubeconfig()],
+            1,
+            "for the lab or the systemd unit, pass the log",
+        ),
+        (&["shop/cart"], 1, "use --object shop/cart"),
+        (&["--from-cluster", "run.log"], 2, "cannot be used with files"),
+        (&["--follow", "--timeline", "--object=cart"], 2, "cannot be used with --timeline"),
+    ] {
+        let output = command().args(flags).env_clear().env("HOME", home.path()).output().await.unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert_eq!((output.status.code(), errors.matches("error:").count()), (Some(status), 1), "{errors}");
+        has(&errors, &[expected]);
+    }
+    // A kubeconfig alone does not select the cluster.
+    has(&logs(&["--kubeconfig", &server.kubeconfig()], &[]).await.1, &["the input is empty"]);
+    server.stop().await.unwrap();
+}
+
+/// The line of a successful write of `slices` or `endpoints`.
+fn write_line(second: u8, objects: &str, service: &str) -> String {
+    let controller = if objects == "slices" { "endpointslice" } else { objects };
+    format!(
+        "ts=2026-01-01T14:00:{second:02}Z level=info msg=\"wrote {objects}\" controller={controller}-controller \
+         namespace=shop service={service} trigger=\"pod a ready\" event=pod writes=1\n"
+    )
+}
+
+#[tokio::test]
+async fn only_the_default_output_hides_a_write_of_endpoints_that_repeats_a_write_of_slices() {
+    let writes = [
+        (0, "endpoints", "a"),
+        (0, "endpoints", "b"),
+        (0, "slices", "a"),
+        (10, "slices", "a"),
+        (10, "endpoints", "a"),
+        (20, "endpoints", "a"),
+    ];
+    let log = writes.map(|(second, objects, service)| write_line(second, objects, service)).concat();
+    let (output, _) = logs(&[], &[&log]).await;
+    let shown: Vec<&str> = output.lines().filter_map(|line| Some(line.split_once("shop/")?.1)).collect();
+    assert_eq!(shown, ["b wrote endpoints", "a wrote slices", "a wrote slices", "a wrote endpoints"]);
+    for flag in ["-owide", "-ojson", "--controller=endpoints"] {
+        assert_eq!(logs(&[flag], &[&log]).await.0.matches("wrote endpoints").count(), 4, "{flag}");
+    }
+}
+
+#[tokio::test]
+async fn a_streamed_write_of_endpoints_is_printed_although_no_line_follows() {
+    let mut process = command().stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    process.stdin.as_mut().unwrap().write_all(write_line(0, "endpoints", "a").as_bytes()).await.unwrap();
+    let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
+    has(&timeout(TIMEOUT, lines.next_line()).await.unwrap().unwrap().unwrap(), &["wrote endpoints"]);
 }
 
 #[tokio::test]

@@ -146,6 +146,32 @@ async fn the_log_explains_why_an_endpoint_was_removed() {
 }
 
 #[tokio::test]
+async fn the_log_names_a_changed_traffic_policy_and_the_unready_container() {
+    let cluster = start(&[]).await;
+    let changes = [
+        json!({"internalTrafficPolicy": "Local"}),
+        json!({"sessionAffinity": "ClientIP"}),
+        json!({"type": "NodePort", "internalTrafficPolicy": "Cluster", "externalTrafficPolicy": "Local"}),
+    ];
+    for spec in changes {
+        cluster.send("PATCH", &format!("{SERVICES}/hello"), &json!({"spec": spec})).await.unwrap();
+    }
+    cluster
+        .until_logged(&["internalTrafficPolicy Local -> Cluster, externalTrafficPolicy Cluster -> Local"])
+        .await
+        .unwrap();
+    let container = |name: &str, ready: bool| json!({"name": name, "ready": ready, "state": {"running": {}}});
+    let mut unready = status("10.1.0.5", false);
+    unready["status"]["containerStatuses"] = json!([container("c", true), container("exporter", false)]);
+    cluster.send("PATCH", &format!("{PODS}/web-1/status"), &unready).await.unwrap();
+    cluster.until_logged(&["web-1 (not ready: container exporter)"]).await.unwrap();
+    let (shown, _) = logs(&cluster.output(), &["--object", "hello"]);
+    assert!(shown.contains("traffic policy changed: internalTrafficPolicy Cluster -> Local\n"), "{shown}");
+    assert_eq!(shown.matches("traffic policy changed").count(), 2, "{shown}");
+    cluster.stop().await.unwrap();
+}
+
+#[tokio::test]
 async fn the_default_log_follows_a_pod_through_a_rollout() {
     let cluster = start(&[ONLY_SLICE_CONTROLLER]).await;
     cluster.until_logged(&[r#"endpoints="1 of 1 ready" joined="web-1 at 10.1.0.5 on n""#]).await.unwrap();

@@ -4,7 +4,7 @@
 use service_controllers::explain::{Kind, Question, Snapshot, Subject, range};
 
 use super::{ExplainError, load, missing_object_error, text};
-use crate::args::{ExplainArgs, ExplainFlags};
+use crate::args::{ExplainArgs, ExplainFlags, without_group};
 use crate::cluster::{self, Watched};
 use crate::cmd::CommandError;
 use crate::output::{format_output, to_stdout};
@@ -17,8 +17,9 @@ pub(super) fn target(arguments: &[String]) -> Option<(Kind, &str)> {
         [both] => both.split_once('/')?,
         _ => return None,
     };
-    let matches_kind =
-        |kind: &Kind| [kind.name(), kind.resource()].iter().any(|name| name.eq_ignore_ascii_case(word));
+    let matches_kind = |kind: &Kind| {
+        [kind.name(), kind.resource()].iter().any(|name| name.eq_ignore_ascii_case(without_group(word)))
+    };
     Some(([Kind::NodePortRange, Kind::ServicePool].into_iter().find(matches_kind)?, name))
 }
 

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use jiff::Timestamp;
+use service_controllers::report::format::LEADING;
 use tracing::Level;
 
 use crate::logs::{Line, Selection};
@@ -30,7 +31,7 @@ impl ProcessEvent {
             (Level::WARN, _) if has(&["watch", "lease"]) => Some(Self::Impaired),
             (Level::INFO, _) if has(&["watch", "lease"]) && has(&["lasted"]) => Some(Self::Recovered),
             (Level::INFO, "caches are filled") => Some(Self::Started),
-            (Level::INFO, "leading") => Some(Self::Leading),
+            (Level::INFO, LEADING) => Some(Self::Leading),
             (Level::INFO, "stopping") => Some(Self::Stopped),
             _ => None,
         }

@@ -1,35 +1,46 @@
-//! `logs`: merges this program's logs from files or a stream. It either prints the selected lines as they arrive, or draws a timeline.
+//! `logs`: merges this program's logs from files, a stream or a cluster. It prints the selected lines as they arrive, or draws a timeline.
 
 pub(super) mod drawing;
 mod filter;
 pub(super) mod history;
 mod merge;
+mod pods;
+mod printer;
+mod repeats;
 mod story;
 mod summary;
 
 use std::{
-    io::{self, BufWriter, IsTerminal as _, Write as _},
+    io::{self, Write as _},
     path::PathBuf,
+    time::Instant,
 };
 
 use jiff::Timestamp;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::Client;
+use parking_lot::Mutex;
 use serde::Deserialize;
-use service_client::source::printable;
+use service_client::{keys, source::printable};
 use service_controllers::explain::Kind;
+use tokio::runtime::Handle;
 use tracing::Level;
 
 use self::{
     filter::{Filter, Interruptions, Match},
     history::{History, TimelineError},
     merge::Merge,
-    story::HumanFormatter,
+    pods::PodLogError,
+    printer::Printer,
     summary::Summary,
 };
 use super::CommandError;
 use crate::{
-    args::{ColorMode, LineLevel, LinesFormat, LogFormat, LoggingArgs, LogsArgs, LogsFlags, Moment},
+    args::{
+        ColorMode, LineLevel, LinesFormat, LogFormat, LoggingArgs, LogsArgs, LogsFlags, Moment, without_group,
+    },
     cluster::{self, Watched},
-    logs::{Form, Line, ObjectName, ObjectNames, Selection, render, unreadable},
+    logs::{ObjectName, ObjectNames, Selection},
     objects::{
         Item,
         live::{FetchError, Fetched, ObjectRequest, fetch},
@@ -48,13 +59,32 @@ const DEFAULT_WIDTH: usize = 80;
 
 /// A log that cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot read {}: {source}", .file.display())]
+#[error("cannot read {}: {source}{}", .file.display(), self.hint())]
 pub struct ReadError {
     file: PathBuf,
     source: io::Error,
 }
 
-/// Why `--selector`, or the Service of `--timeline`, cannot be resolved.
+impl ReadError {
+    /// A user of kubectl may name the object where a file is expected.
+    fn hint(&self) -> String {
+        let name = self.file.to_string_lossy();
+        let may_be_object = self.source.kind() == io::ErrorKind::NotFound
+            && self
+                .file
+                .extension()
+                .is_none_or(|extension| ["log", "gz", "json", "txt"].iter().all(|known| extension != *known))
+            && !name.starts_with('.')
+            && name.parse::<ObjectName>().is_ok();
+        if may_be_object {
+            format!("; to select a Service or a pod, use --object {name}")
+        } else {
+            String::new()
+        }
+    }
+}
+
+/// Why the pods' logs, the objects of `--selector` or the Service of `--timeline` cannot be found.
 #[derive(Debug, thiserror::Error)]
 pub enum SelectError {
     /// No object matches.
@@ -79,35 +109,66 @@ pub enum SelectError {
     /// `--timeline` has nothing to draw.
     #[error(transparent)]
     Timeline(#[from] TimelineError),
+    /// No log can be read from the cluster.
+    #[error(transparent)]
+    Pods(#[from] PodLogError),
 }
 
 /// Prints the selected lines or the timeline. Afterwards, prints any notes about the input.
-pub(super) async fn run(args: &LogsArgs, flags: LogsFlags, yaml: bool) -> Result<(), CommandError> {
-    let (namespace, objects) = match &args.selector {
-        Some(_) => {
-            let (namespace, objects) = resolve_selector(args).await?;
+pub(super) async fn run(args: LogsArgs, flags: LogsFlags, yaml: bool) -> Result<(), CommandError> {
+    let needs_client = flags.source.from_cluster || args.selector.is_some();
+    let client = if needs_client { Some(connect(&args).await?) } else { None };
+    let (namespace, objects) = match client.as_ref().filter(|_| args.selector.is_some()) {
+        Some(client) => {
+            let (namespace, objects) = resolve_selector(client, &args).await?;
             (Some(namespace), Some(objects))
         }
-        None => (args.namespace.clone(), names_from_object_flag(args)),
+        None => (args.namespace.clone(), names_from_object_flag(&args)),
     };
     let now = Timestamp::now();
     let since = flags.since.or(args.since.map(Moment::Ago)).map(|since| since.at(now));
     let until = flags.until.map(|until| until.at(now));
-    let mut merge = Merge::open(&args.files);
-    let result = match (args.object.clone(), objects) {
-        (Some(object), Some(names)) if flags.timeline => {
-            draw(&mut merge, History::new(object, names, namespace), since, until, flags.wide)
-        }
-        (object, objects) => {
-            let address = object.and_then(|object| object.address());
-            let filter = Filter::new(selection(args, namespace, objects, since), until, address);
-            print(&mut merge, filter, Format::new(args.output, flags.wide, yaml), args)
-        }
+    let cluster = client.filter(|_| flags.source.from_cluster);
+    let mut sources = match &cluster {
+        Some(client) => Some(pods::open(client, flags.source.follow).await.map_err(SelectError::from)?),
+        None => None,
     };
-    match result {
+    // Reads block, and the runtime's only thread has to keep receiving the pods' logs.
+    let reading = tokio::task::spawn_blocking(move || {
+        let mut merge = sources.as_deref_mut().map_or_else(|| Merge::open(&args.files), Merge::of);
+        match (args.object.clone(), objects) {
+            (Some(object), Some(names)) if flags.timeline => draw(
+                &mut merge,
+                History::new(object, names, namespace),
+                cluster.as_ref(),
+                since,
+                until,
+                flags.wide,
+            ),
+            (object, objects) => {
+                let address = object.and_then(|object| object.address());
+                let filter = Filter::new(selection(&args, namespace, objects, since), until, address);
+                print(&mut merge, filter, Printer::new(args.output, flags.wide, yaml), &args, flags)
+            }
+        }
+    });
+    match reading.await.map_err(|error| CommandError::Output(error.into()))? {
         // A reader such as `head` has exited.
         Err(CommandError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         result => result,
+    }
+}
+
+async fn connect(args: &LogsArgs) -> Result<Client, CommandError> {
+    // Logging is started because the client logs warnings about the kubeconfig. The error is ignored, because a program that embeds this
+    // command may already have started logging.
+    let logging = LoggingArgs { verbosity: 0, vmodule: Vec::new(), log_format: LogFormat::Text };
+    let _ = trace::start(&logging, true, None);
+    match cluster::connect_as_kubectl(&args.place, Watched::default()).await {
+        Err(error) if cluster::lacks_kubeconfig(&error) && args.selector.is_none() => {
+            Err(SelectError::from(PodLogError::NoKubeconfig).into())
+        }
+        result => Ok(result?),
     }
 }
 
@@ -115,10 +176,13 @@ pub(super) async fn run(args: &LogsArgs, flags: LogsFlags, yaml: bool) -> Result
 fn print(
     merge: &mut Merge<'_>,
     mut filter: Filter,
-    format: Format,
+    printer: Printer,
     args: &LogsArgs,
+    flags: LogsFlags,
 ) -> Result<(), CommandError> {
-    let summary = print_lines(merge, &mut filter, format).map_err(CommandError::Output)?;
+    let summary = printer
+        .run(|printer| print_lines(merge, &mut filter, printer, args.output, flags))
+        .map_err(CommandError::Output)?;
     check_inputs(merge)?;
     let notes = summary.notes(filter.selection.is_about_something());
     print_notes(notes.into_iter().chain(summary.no_match_note(args)));
@@ -130,41 +194,41 @@ fn print(
 fn print_lines<'a>(
     merge: &mut Merge<'a>,
     filter: &mut Filter,
-    mut format: Format,
+    printer: &Mutex<Printer>,
+    output: LinesFormat,
+    flags: LogsFlags,
 ) -> io::Result<Summary<'a>> {
-    let mut out = BufWriter::new(io::stdout().lock());
-    let (mut summary, progress) = (Summary::default(), Progress::new("lines read"));
+    let mut summary = Summary::default();
+    let progress = (!flags.source.follow).then(|| Progress::new("lines read"));
     let has_subject = filter.selection.is_about_something();
     // Interruptions are lines about the controllers' restarts and failures. Only text output includes them, because a program that parses
     // the output expects only the lines that it selected.
-    let shows_interruptions = matches!(format.form, Form::Text { .. }) && filter.selection.id.is_none();
+    let shows_interruptions = output == LinesFormat::Text && filter.selection.id.is_none();
     let mut interruptions = Interruptions::default();
     loop {
         let mut flushed = Ok(());
-        let next = merge.next_entry(|| flushed = out.flush());
+        let next = merge.next_entry(|| flushed = printer.lock().flush(Some(Instant::now())));
         flushed?;
         let Some((_, file, entry)) = next else { break };
         let found = entry.as_ref().map_or(Match::Excluded, |line| filter.check(line));
         summary.count(file, &entry, found == Match::Selected);
-        progress.set(summary.read);
+        if let Some(progress) = &progress {
+            progress.set(summary.read);
+        }
         match (entry, found) {
             (Ok(line), Match::Selected) => {
-                format.write(&mut out, interruptions.take_deferred().iter().chain([&line]))?;
+                printer.lock().print(interruptions.take_deferred().into_iter().chain([line]).map(Ok))?;
             }
             (Ok(line), Match::OtherSubject) if shows_interruptions => {
-                format.write(&mut out, &interruptions.print_now_or_defer(line))?;
+                printer.lock().print(interruptions.print_now_or_defer(line).map(Ok))?;
             }
-            (Err(record), _) if !has_subject => {
-                out.write_all(format.prefix.as_bytes())?;
-                out.write_all(&unreadable(&record, format.form))?;
-            }
+            (Err(record), _) if !has_subject => printer.lock().print([Err(record)])?,
             _ => {}
         }
     }
     let (last, omitted) = interruptions.finish();
-    format.write(&mut out, &last)?;
+    printer.lock().print(last.into_iter().map(Ok))?;
     summary.omitted_interruptions = omitted;
-    out.flush()?;
     Ok(summary)
 }
 
@@ -172,6 +236,7 @@ fn print_lines<'a>(
 fn draw(
     merge: &mut Merge<'_>,
     mut history: History,
+    cluster: Option<&Client>,
     since: Option<Timestamp>,
     until: Option<Timestamp>,
     is_wide: bool,
@@ -183,6 +248,9 @@ fn draw(
         progress.set(summary.read);
     }
     drop(progress);
+    if let Some(client) = cluster {
+        Handle::current().block_on(confirm(client, &mut history));
+    }
     let found = history.finish(since, until);
     let text = found
         .map(|(service, timeline)| drawing::draw(&service, timeline, is_wide, Paint::of(ColorMode::Auto)));
@@ -194,6 +262,19 @@ fn draw(
     check_inputs(merge)?;
     print_notes(summary.notes(true));
     text.map(drop).map_err(|error| SelectError::from(error).into())
+}
+
+/// Gives the history the Service's current slices, which show whether its last logged state still holds.
+async fn confirm(client: &Client, history: &mut History) {
+    let Some((namespace, name)) = history.service() else { return };
+    let (selector, now) = (format!("{}={name}", keys::SERVICE_NAME), Timestamp::now());
+    let listed = pods::list::<EndpointSlice>(client, Kind::EndpointSlice, Some(namespace), &selector).await;
+    let cause = match listed {
+        Ok(slices) => return history.confirm(&slices, now),
+        Err(PodLogError::Denied(message)) => message,
+        Err(error) => error.to_string(),
+    };
+    print_notes([format!("warning: cannot check whether the last logged state still holds: {cause}")]);
 }
 
 /// Fails if an input could not be read. If several inputs failed, the last error is returned and the others are printed.
@@ -210,44 +291,6 @@ fn print_notes(notes: impl IntoIterator<Item = String>) {
     }
 }
 
-/// The output format of lines.
-struct Format {
-    form: Form,
-    /// The formatter of the default output. If it is set, it formats the recognized lines instead of `form`.
-    formatter: Option<HumanFormatter>,
-    prefix: &'static str,
-}
-
-impl Format {
-    fn new(output: LinesFormat, is_wide: bool, is_yaml: bool) -> Self {
-        let form = match output {
-            LinesFormat::Text => Form::Text { colours: io::stdout().is_terminal() },
-            LinesFormat::Json => Form::Json,
-            LinesFormat::Logfmt => Form::Logfmt,
-        };
-        let is_default_text = output == LinesFormat::Text && !is_wide;
-        let formatter =
-            is_default_text.then(|| HumanFormatter::new(Paint::of(ColorMode::Auto), terminal_width()));
-        // A JSON object is a YAML document.
-        Self { form, formatter, prefix: if is_yaml { "--- " } else { "" } }
-    }
-
-    fn write<'a>(
-        &mut self,
-        out: &mut impl io::Write,
-        lines: impl IntoIterator<Item = &'a Line>,
-    ) -> io::Result<()> {
-        for line in lines {
-            let text = match &mut self.formatter {
-                Some(formatter) => formatter.render(line),
-                None => render(line, self.form),
-            };
-            write!(out, "{}{text}", self.prefix)?;
-        }
-        Ok(())
-    }
-}
-
 /// The number of columns of standard output, or `None` if it is not a terminal.
 fn terminal_width() -> Option<usize> {
     let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
@@ -258,23 +301,17 @@ fn terminal_width() -> Option<usize> {
 fn names_from_object_flag(args: &LogsArgs) -> Option<ObjectNames> {
     let object = args.object.clone()?;
     // `svc/web` may also mean the object `web` in the namespace `svc`, so both interpretations match.
-    let is_kind = object.namespace.as_deref().is_some_and(|prefix| {
-        // `kubectl get -o name` appends the API group.
-        let prefix = prefix.trim_end_matches(".discovery.k8s.io");
-        KINDS.iter().any(|kind| prefix.eq_ignore_ascii_case(kind))
-    });
+    let is_kind = object
+        .namespace
+        .as_deref()
+        .is_some_and(|prefix| KINDS.iter().any(|kind| without_group(prefix).eq_ignore_ascii_case(kind)));
     let namespace = Some(args.namespace.as_deref().unwrap_or("default").to_owned());
     let by_kind = is_kind.then(|| ObjectName { namespace, name: object.name.clone() });
     Some(by_kind.into_iter().chain([object]).collect())
 }
 
 /// The namespace, and the Services and pods in it that match `--selector`.
-async fn resolve_selector(args: &LogsArgs) -> Result<(String, ObjectNames), CommandError> {
-    // Logging is started because the client logs warnings about the kubeconfig. The error is ignored, because a program that embeds this
-    // command may already have started logging.
-    let logging = LoggingArgs { verbosity: 0, vmodule: Vec::new(), log_format: LogFormat::Text };
-    let _ = trace::start(&logging, true, None);
-    let client = cluster::connect_as_kubectl(&args.place, Watched::default()).await?;
+async fn resolve_selector(client: &Client, args: &LogsArgs) -> Result<(String, ObjectNames), CommandError> {
     let namespace = args.namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
     let selector = args.selector.as_deref().unwrap_or_default();
     let mut names = Vec::new();
@@ -286,7 +323,7 @@ async fn resolve_selector(args: &LogsArgs) -> Result<(String, ObjectNames), Comm
             names.push(ObjectName { namespace: Some(namespace.clone()), name: object.metadata.name });
             Ok(())
         };
-        if let Fetched::Refused(why) = fetch(&client, &request, &mut sink).await.map_err(SelectError::from)? {
+        if let Fetched::Refused(why) = fetch(client, &request, &mut sink).await.map_err(SelectError::from)? {
             return Err(SelectError::Refused { kind: kind.resource(), why }.into());
         }
     }

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use jiff::{civil::Date, tz::TimeZone};
 use service_client::source::printable;
+use service_controllers::report::format::POLICY;
 use tracing::Level;
 
 use crate::{
@@ -22,7 +23,7 @@ const ERROR_FIELDS: [&str; 2] = ["error", "why"];
 const OBJECT_FIELDS: [&str; 6] =
     ["namespace", "service", "servicecidr", "servicepool", "pool", "nodeportrange"];
 /// The fields that only `-o wide` shows.
-const WIDE_ONLY_FIELDS: [&str; 11] = [
+const WIDE_ONLY_FIELDS: [&str; 14] = [
     "writes",
     "versions",
     "gathering",
@@ -34,6 +35,9 @@ const WIDE_ONLY_FIELDS: [&str; 11] = [
     "transitions",
     "newest",
     "unconfirmed_ms",
+    "event",
+    "changed",
+    "selected",
 ];
 /// The fields that are hidden in routine lines about an object. Warnings and errors show them, because they locate the problem.
 const FIELDS_HIDDEN_BELOW_WARN: [&str; 4] = ["controller", "slices", "objects", "rule"];
@@ -130,7 +134,7 @@ fn is_problem(line: &Line) -> bool {
 /// The line's message and its decision. For a warning or an error, the text of the error is included too.
 fn headline(line: &Line) -> String {
     let errors = ERROR_FIELDS.into_iter().filter(|_| is_problem(line));
-    let details = ["decision"].into_iter().chain(errors).filter_map(|name| line.field(name));
+    let details = ["decision", POLICY].into_iter().chain(errors).filter_map(|name| line.field(name));
     [line.message.as_str()].into_iter().chain(details).collect::<Vec<_>>().join(": ")
 }
 
@@ -138,7 +142,7 @@ fn headline(line: &Line) -> String {
 fn other_fields(line: &Line) -> String {
     let (has_object, is_problem) = (line.object().is_some(), is_problem(line));
     let is_omitted = |name: &str| {
-        ["decision", "trigger", "endpoints"].contains(&name)
+        ["decision", POLICY, "trigger", "endpoints"].contains(&name)
             || POD_LISTS.iter().any(|(list, _)| *list == name)
             || WIDE_ONLY_FIELDS.contains(&name)
             || (is_problem && ERROR_FIELDS.contains(&name))

@@ -104,6 +104,7 @@ async fn lists_and_watches_agree() {
     compare::<objects::WatchedPod>(&server, false).await;
     compare::<objects::NodeWire>(&server, false).await;
     compare::<objects::ServiceWire>(&server, false).await;
+    compare::<objects::WatchedService>(&server, false).await;
     compare::<Lean<Service>>(&server, false).await;
     for metadata_only in [false, true] {
         compare::<objects::SliceWire>(&server, metadata_only).await;

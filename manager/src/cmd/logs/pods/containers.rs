@@ -1,0 +1,105 @@
+//! Finds the containers of this project's components whose logs a kubelet still has.
+
+use std::{collections::BTreeSet, fmt};
+
+use futures::future::try_join_all;
+use k8s_openapi::api::core::v1::{ContainerState, Pod};
+use kube::{Client, ResourceExt as _};
+use service_controllers::explain::Kind;
+
+use super::{PodLogError, list};
+use crate::cmd::components::{CONTROLLERS, Component, LEDGER, LOAD_BALANCER, STATIC_POD_NAMESPACE, WEBHOOK};
+
+/// The components that log about Services and do not run on every Node.
+const COMPONENTS: [Component; 4] = [CONTROLLERS, WEBHOOK, LEDGER, LOAD_BALANCER];
+
+/// One run of a pod's main container.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Container {
+    pub(super) namespace: String,
+    pub(super) pod: String,
+    pub(super) name: &'static str,
+    pub(super) is_previous: bool,
+}
+
+impl Container {
+    pub(super) fn current(&self) -> Self {
+        Self { is_previous: false, ..self.clone() }
+    }
+}
+
+impl fmt::Display for Container {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let log = if self.is_previous { "previous log" } else { "log" };
+        write!(f, "the {log} of pod {}/{}", self.namespace, self.pod)
+    }
+}
+
+/// Searches all namespaces. If the user may not do that, searches the context's namespace and the default one of an installation.
+pub(super) async fn find(client: &Client) -> Result<BTreeSet<Container>, PodLogError> {
+    let denied = match find_in(client, None).await {
+        Err(denied @ PodLogError::Denied(_)) => denied,
+        result => return result,
+    };
+    let mut found = BTreeSet::new();
+    for namespace in [client.default_namespace(), STATIC_POD_NAMESPACE] {
+        match find_in(client, Some(namespace)).await {
+            Err(PodLogError::Denied(_)) => {}
+            result => found.extend(result?),
+        }
+    }
+    if found.is_empty() { Err(denied) } else { Ok(found) }
+}
+
+pub(super) async fn find_in(
+    client: &Client,
+    namespace: Option<&str>,
+) -> Result<BTreeSet<Container>, PodLogError> {
+    let mut lists = Vec::new();
+    for component in COMPONENTS {
+        for selector in component.selectors {
+            lists.push(async move {
+                let pods: Vec<Pod> = list(client, Kind::Pod, namespace, selector).await?;
+                Ok::<Vec<_>, PodLogError>(
+                    pods.iter().flat_map(|pod| runs(pod, component.container)).collect(),
+                )
+            });
+        }
+    }
+    Ok(try_join_all(lists).await?.into_iter().flatten().collect())
+}
+
+/// The runs of the container `name` that have a log.
+fn runs(pod: &Pod, name: &'static str) -> Vec<Container> {
+    let mut statuses = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
+    let Some(status) = statuses.find(|status| status.name == name) else { return Vec::new() };
+    let exit = |state: Option<&ContainerState>| state?.terminated.clone();
+    let previous_exit = exit(status.last_state.as_ref());
+    // Until a container has restarted, the kubelet serves the same log as the current and as the previous one.
+    let has_current = status.state.as_ref().is_none_or(|state| state.waiting.is_none());
+    let has_previous = previous_exit.is_some() && previous_exit != exit(status.state.as_ref());
+    let run = |is_previous| Container {
+        namespace: pod.namespace().unwrap_or_default(),
+        pod: pod.name_any(),
+        name,
+        is_previous,
+    };
+    [has_previous.then(|| run(true)), has_current.then(|| run(false))].into_iter().flatten().collect()
+}
+
+/// Says in one line which logs are read.
+pub(super) fn describe(containers: &[Container]) -> String {
+    let pods: BTreeSet<Container> = containers.iter().map(Container::current).collect();
+    let namespaces: BTreeSet<&str> = pods.iter().map(|pod| pod.namespace.as_str()).collect();
+    let counts = COMPONENTS.iter().filter_map(|component| {
+        let count = pods.iter().filter(|pod| pod.name == component.container).count();
+        (count > 0).then(|| format!("{count} of {}", component.name))
+    });
+    let previous = match containers.iter().filter(|container| container.is_previous).count() {
+        0 => String::new(),
+        1 => ", with 1 previous container".to_owned(),
+        count => format!(", with {count} previous containers"),
+    };
+    let namespaces = namespaces.into_iter().collect::<Vec<_>>().join(" and ");
+    format!("note: reading pods in {namespaces}: {}{previous}", counts.collect::<Vec<_>>().join(", "))
+}

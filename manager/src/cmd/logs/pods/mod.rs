@@ -1,0 +1,274 @@
+//! Streams the logs of this project's pods from a cluster.
+//!
+//! The existing logs are separate inputs, which the caller merges by time. A merge would wait for ever for a quiet pod, so `--follow`
+//! continues with one more input, which has the new lines of all pods in the order of their arrival.
+
+mod containers;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{self, Read},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::{
+    AsyncBufReadExt as _, AsyncReadExt as _, FutureExt as _, StreamExt as _, TryStreamExt as _,
+    future::{join_all, ready},
+    stream::{self, BoxStream, IntoAsyncRead},
+};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
+use kube::{Api, Client, api::LogParams};
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use service_client::{
+    error::{in_a_line, with_causes},
+    objects::stored,
+    source::{FetchError, Fetched, Item, Query, fetch},
+};
+use service_controllers::explain::Kind;
+use tokio::{
+    runtime::Handle,
+    sync::mpsc,
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+
+use self::containers::Container;
+use super::{merge::Source, print_notes};
+
+/// How long a kubelet may take to respond, or to continue an existing log. The API server itself would wait 30 s for a connection.
+const KUBELET_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often `--follow` looks for new pods and reopens the streams that have ended.
+const REOPEN_INTERVAL: Duration = Duration::from_secs(5);
+/// A longer line is passed on in pieces.
+const MAX_LINE_BYTES: u64 = 1 << 20;
+const MAX_QUEUED_LINES: usize = 64;
+const PASS_THE_LOG: &str = "for the lab or the systemd unit, pass the log as a file or through a pipe";
+
+/// Why no log can be read from the cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum PodLogError {
+    /// No cluster is configured.
+    #[error(
+        "no kubeconfig found; set KUBECONFIG or use --kubeconfig, or pass the log as a file or through a pipe"
+    )]
+    NoKubeconfig,
+    /// None of the components has a container that has started.
+    #[error(
+        "no pod of service-controller-manager has started in this cluster; check --context, or, {PASS_THE_LOG}"
+    )]
+    NoPods,
+    /// The API server denies a request, with this message.
+    #[error(
+        "{0}; you need permission to list pods and to get pods/log in the namespace of service-controller-manager"
+    )]
+    Denied(String),
+    /// Every log has failed. This describes the first failure.
+    #[error("{0}; pass the files in /var/log/pods of the pod's Node, or, {PASS_THE_LOG}")]
+    Unreadable(String),
+    /// A list has failed.
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+}
+
+type Lines = BoxStream<'static, io::Result<Vec<u8>>>;
+
+/// Opens all existing logs, and reports which of them are read. Read the sources on a thread that may block.
+pub(super) async fn open(client: &Client, follows: bool) -> Result<Vec<Source>, PodLogError> {
+    let found = containers::find(client).await?;
+    let logs = Arc::new(PodLogs {
+        client: client.clone(),
+        follows,
+        read_until: Mutex::default(),
+        failing: Mutex::default(),
+    });
+    let results = join_all(found.iter().map(|container| logs.open(container, false))).await;
+    let (mut sources, mut opened, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+    for (container, result) in found.iter().zip(results) {
+        match result {
+            Ok(lines) => {
+                sources.push(source(container.to_string(), lines, false));
+                opened.push(container.clone());
+            }
+            Err(error) => failures.push((container, error)),
+        }
+    }
+    if opened.is_empty() {
+        return Err(match failures.first() {
+            None => PodLogError::NoPods,
+            Some((_, error)) if error.kind() == io::ErrorKind::PermissionDenied => {
+                PodLogError::Denied(error.to_string())
+            }
+            Some((container, error)) => PodLogError::Unreadable(format!("cannot read {container}: {error}")),
+        });
+    }
+    print_notes([containers::describe(&opened)]);
+    for (container, error) in &failures {
+        logs.warn_once(&container.to_string(), error);
+    }
+    if follows {
+        let namespaces = found.iter().map(|container| container.namespace.clone()).collect();
+        // This block first runs when the source is read, which is after the existing logs have ended.
+        let lines = async move {
+            let (sender, mut receiver) = mpsc::channel(MAX_QUEUED_LINES);
+            tokio::spawn(logs.follow_all(namespaces, sender));
+            stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok)
+        };
+        sources.push(source("the followed logs".to_owned(), lines.flatten_stream().boxed(), true));
+    }
+    Ok(sources)
+}
+
+/// Lists the objects that match a label selector.
+pub(super) async fn list<T: DeserializeOwned>(
+    client: &Client,
+    kind: Kind,
+    namespace: Option<&str>,
+    selector: &str,
+) -> Result<Vec<T>, PodLogError> {
+    let query = Query::list(kind.path(namespace)).selected("labelSelector", selector);
+    let mut found = Vec::new();
+    let mut keep = |item: Item<'_>| stored::from_slice(item.json).map(|object| found.push(object));
+    match fetch(client, &query, &mut keep).await? {
+        Fetched::Whole | Fetched::NotFound => Ok(found),
+        Fetched::Refused(message) => Err(PodLogError::Denied(message)),
+    }
+}
+
+struct PodLogs {
+    client: Client,
+    /// Whether `--follow` was given. Each line then starts with the container runtime's timestamp, at which a later stream can resume.
+    follows: bool,
+    /// The newest timestamp that was read from each pod. The key is its current container.
+    read_until: Mutex<BTreeMap<Container, Timestamp>>,
+    /// The subjects of the warnings that still apply.
+    failing: Mutex<BTreeSet<String>>,
+}
+
+impl PodLogs {
+    /// Streams the lines of a container that have not been read yet.
+    async fn open(self: &Arc<Self>, container: &Container, follow: bool) -> io::Result<Lines> {
+        let (logs, key) = (Arc::clone(self), container.current());
+        let resume_after = self.read_until.lock().get(&key).copied();
+        let parameters = LogParams {
+            container: Some(container.name.to_owned()),
+            previous: container.is_previous,
+            follow,
+            timestamps: self.follows,
+            // The parameter is rounded to whole seconds.
+            since_time: resume_after.and_then(|time| time.checked_sub(SignedDuration::from_secs(1)).ok()),
+            ..LogParams::default()
+        };
+        let pods: Api<Pod> = Api::namespaced(self.client.clone(), &container.namespace);
+        let response = within(KUBELET_TIMEOUT, pods.log_stream(&container.pod, &parameters)).await?;
+        let body = Box::pin(response.map_err(|error| request_error(&error))?);
+        let max_silence = if follow { Duration::MAX } else { KUBELET_TIMEOUT };
+        let lines = stream::try_unfold(body, move |mut body| async move {
+            let mut line = Vec::new();
+            let length =
+                within(max_silence, (&mut body).take(MAX_LINE_BYTES).read_until(b'\n', &mut line)).await??;
+            io::Result::Ok((length > 0).then_some((line, body)))
+        });
+        Ok(lines.try_filter(move |line| ready(logs.record_line(&key, line, resume_after))).boxed())
+    }
+
+    /// Records how far a pod's log has been read, and returns whether the line is new.
+    fn record_line(&self, key: &Container, line: &[u8], resume_after: Option<Timestamp>) -> bool {
+        let first_word = line.split(|byte| *byte == b' ').next().filter(|_| self.follows);
+        let Some(time) = first_word.and_then(|word| str::from_utf8(word).ok()?.parse::<Timestamp>().ok())
+        else {
+            return resume_after.is_none();
+        };
+        self.read_until
+            .lock()
+            .entry(key.clone())
+            .and_modify(|newest| *newest = time.max(*newest))
+            .or_insert(time);
+        Some(time) > resume_after
+    }
+
+    /// Keeps one stream open for each of our pods in these namespaces, until the receiver is dropped.
+    async fn follow_all(self: Arc<Self>, namespaces: BTreeSet<String>, sender: mpsc::Sender<Vec<u8>>) {
+        let mut tasks: BTreeMap<Container, JoinHandle<()>> = BTreeMap::new();
+        while !sender.is_closed() {
+            tasks.retain(|_, task| !task.is_finished());
+            for namespace in &namespaces {
+                let found = containers::find_in(&self.client, Some(namespace)).await;
+                for container in self.report(&format!("the pods in {namespace}"), found).unwrap_or_default() {
+                    tasks.entry(container.current()).or_insert_with(|| {
+                        tokio::spawn(Arc::clone(&self).follow_one(container.current(), sender.clone()))
+                    });
+                }
+            }
+            sleep(REOPEN_INTERVAL).await;
+        }
+    }
+
+    async fn follow_one(self: Arc<Self>, container: Container, sender: mpsc::Sender<Vec<u8>>) {
+        let opened = self.open(&container, true).await;
+        let Some(mut lines) = self.report(&container.to_string(), opened) else { return };
+        // A broken stream is not reported, because the next one resumes at the same line.
+        while let Some(Ok(mut line)) = lines.next().await {
+            if !line.ends_with(b"\n") {
+                line.push(b'\n');
+            }
+            if sender.send(line).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Warns of an error, unless the last attempt to read `subject` failed too.
+    fn report<T>(&self, subject: &str, result: Result<T, impl std::error::Error>) -> Option<T> {
+        if result.is_ok() {
+            self.failing.lock().remove(subject);
+        }
+        result.inspect_err(|error| self.warn_once(subject, error)).ok()
+    }
+
+    fn warn_once(&self, subject: &str, error: &dyn std::error::Error) {
+        if self.failing.lock().insert(subject.to_owned()) {
+            print_notes([format!("warning: cannot read {subject}: {error}")]);
+        }
+    }
+}
+
+async fn within<T>(limit: Duration, future: impl Future<Output = T>) -> io::Result<T> {
+    timeout(limit, future).await.map_err(|_| {
+        io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("its kubelet did not respond within {} s", limit.as_secs()),
+        )
+    })
+}
+
+fn request_error(error: &kube::Error) -> io::Error {
+    match error {
+        kube::Error::Api(status) if status.code == 403 => {
+            io::Error::new(io::ErrorKind::PermissionDenied, in_a_line(&status.message))
+        }
+        kube::Error::Api(status) => io::Error::other(in_a_line(&status.message)),
+        error => io::Error::other(with_causes(error)),
+    }
+}
+
+fn source(name: String, lines: Lines, is_last: bool) -> Source {
+    let text = BlockingReader { lines: lines.into_async_read(), runtime: Handle::current() };
+    Source { name: name.into(), text: Box::new(text), is_last }
+}
+
+/// Lets a thread outside the runtime read a stream.
+struct BlockingReader {
+    lines: IntoAsyncRead<Lines>,
+    runtime: Handle,
+}
+
+impl Read for BlockingReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.runtime.block_on(self.lines.read(buffer))
+    }
+}
