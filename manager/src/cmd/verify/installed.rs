@@ -6,13 +6,18 @@ use service_client::source::Query;
 
 use super::api::{Api, items, name_of, text};
 use super::outcome::Outcome;
+use super::permissions::is_allowed;
+use crate::args::{Controller, ControllerSelection};
+use crate::cmd::components::{self, STATIC_POD_NAMESPACE, STATIC_POD_SELECTOR};
 
-pub(super) const CONTROLLERS: &str = "service-controller-manager";
-pub(super) const WEBHOOK: &str = "service-webhook";
-pub(super) const LEDGER: &str = "service-ledger";
-const LOAD_BALANCER: &str = "service-load-balancer";
+pub(super) const CONTROLLERS: &str = components::CONTROLLERS.name;
+pub(super) const WEBHOOK: &str = components::WEBHOOK.name;
+pub(super) const LEDGER: &str = components::LEDGER.name;
+const LOAD_BALANCER: &str = components::LOAD_BALANCER.name;
 const ANNOUNCER: &str = "service-announcer";
 const ENDPOINT_HEALTH: &str = "service-endpoint-health";
+/// The ClusterRoleBinding of the static pods and the systemd unit.
+const CONTROL_PLANE_BINDING: &str = "service-controller-manager-control-plane";
 
 /// The workloads in `manifests/`. The chart gives them the same names, in any namespace.
 const WORKLOADS: &[(&str, &str)] = &[
@@ -36,8 +41,10 @@ pub(super) struct Installed {
     /// Whether the cluster has the ledger, the component that audits the allocation of addresses and node ports.
     pub(super) has_ledger: bool,
     pub(super) workloads: Vec<Json>,
-    /// The optional controllers that have a workload or a ClusterRoleBinding.
-    optional: Vec<&'static str>,
+    /// Empty if the user may not list pods, which only the step `components` requires.
+    pub(super) static_pods: Vec<Json>,
+    /// The names for which a workload or a ClusterRoleBinding exists.
+    present: Vec<&'static str>,
 }
 
 impl Installed {
@@ -45,6 +52,8 @@ impl Installed {
         let version = text(&api.get("/version").await?["gitVersion"]).to_owned();
         let is_lab = version.ends_with("+service-lab");
         let workloads = workloads(api).await?;
+        let static_pods =
+            if is_allowed(api, "list", "pods").await? { static_pods(api).await? } else { Vec::new() };
         let has_workload = |name: &str| workloads.iter().any(|workload| name_of(workload) == name);
         let configurations: Vec<Json> = api
             .list(Query::list("/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations"))
@@ -53,43 +62,47 @@ impl Installed {
             .iter()
             .flat_map(|configuration| items(&configuration["webhooks"]))
             .any(|webhook| webhook["name"] == "mutate.service-control-plane.io");
-        let mut optional = Vec::new();
-        for name in [LEDGER, LOAD_BALANCER, ENDPOINT_HEALTH] {
+        let mut present = Vec::new();
+        for name in [CONTROLLERS, CONTROL_PLANE_BINDING, LEDGER, LOAD_BALANCER, ENDPOINT_HEALTH] {
             // The ClusterRoleBinding also reveals a controller that runs outside the cluster. The controller's CRDs and Lease are not used
             // as evidence, because they remain after an uninstall.
             let binding =
                 api.get(&format!("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/{name}")).await?;
             if has_workload(name) || !binding.is_null() {
-                optional.push(name);
+                present.push(name);
             }
         }
         Ok(Self {
             version,
             is_lab,
             has_webhook: !is_lab && (is_configured || has_workload(WEBHOOK)),
-            has_ledger: is_lab || optional.contains(&LEDGER),
+            has_ledger: is_lab || present.contains(&LEDGER),
             workloads,
-            optional,
+            static_pods,
+            present,
         })
     }
 
     /// Whether the load balancer is installed. The announcer DaemonSet counts as evidence, because it needs the load balancer's controller.
     pub(super) fn has_load_balancer(&self) -> bool {
-        self.optional.contains(&LOAD_BALANCER)
+        self.present.contains(&LOAD_BALANCER)
             || self.workloads.iter().any(|workload| name_of(workload) == ANNOUNCER)
     }
 
     pub(super) fn has_endpoint_health(&self) -> bool {
-        self.optional.contains(&ENDPOINT_HEALTH)
+        self.present.contains(&ENDPOINT_HEALTH)
     }
 
-    /// Whether this project's Deployment is configured to run `controller` in place of kube-controller-manager.
-    pub(super) fn replaces(&self, controller: &str) -> bool {
+    /// Whether this project's Deployment or a static pod is configured to run `controller` in place of kube-controller-manager.
+    pub(super) fn replaces(&self, controller: Controller) -> bool {
         let workloads = self.workloads.iter().filter(|workload| name_of(workload) == CONTROLLERS);
-        workloads
-            .flat_map(|workload| items(&workload["spec"]["template"]["spec"]["containers"][0]["args"]))
-            .flat_map(|argument| text(argument).split(['=', ',']))
-            .any(|word| word == controller)
+        let mut pods = workloads.map(|workload| &workload["spec"]["template"]).chain(&self.static_pods);
+        pods.any(|pod| runs(pod, controller))
+    }
+
+    /// Whether the endpoint controllers have their permissions. They may then run without a pod, as the systemd unit does.
+    pub(super) fn may_have_controllers(&self) -> bool {
+        self.present.contains(&CONTROLLERS) || self.present.contains(&CONTROL_PLANE_BINDING)
     }
 
     pub(super) fn enforces_pools(&self) -> bool {
@@ -112,17 +125,51 @@ pub(super) async fn workloads(api: &Api) -> Outcome<Vec<Json>> {
     Ok(found)
 }
 
-/// A workload's `--service-node-port-range`. Returns `None` if the manifest does not show the value, for example because the value comes
-/// from a ConfigMap.
+pub(super) async fn static_pods(api: &Api) -> Outcome<Vec<Json>> {
+    let all = Query::list(format!("/api/v1/namespaces/{STATIC_POD_NAMESPACE}/pods"));
+    api.list(all.selected("labelSelector", STATIC_POD_SELECTOR)).await
+}
+
 pub(super) fn node_port_range(workload: &Json) -> Option<NodePortRange> {
-    let container = &workload["spec"]["template"]["spec"]["containers"][0];
+    let default = NodePortRange::default().to_string();
+    flag_of(&workload["spec"]["template"], "service-node-port-range", &default)?.parse().ok()
+}
+
+fn runs(pod: &Json, controller: Controller) -> bool {
+    flag_of(pod, "controllers", "*")
+        .and_then(|list| list.parse::<ControllerSelection>().ok())
+        .is_some_and(|selection| selection.enables(controller))
+}
+
+/// Reads a flag or its variable from a pod or a pod template. Returns `None` if the manifest does not show the setting, for example because
+/// it comes from a ConfigMap.
+fn flag_of<'a>(pod: &'a Json, name: &str, default: &'a str) -> Option<&'a str> {
+    let container = &pod["spec"]["containers"][0];
     let arguments = items(&container["command"]).chain(items(&container["args"]));
     let words = arguments.flat_map(|argument| text(argument).split('='));
-    let flag = words.skip_while(|word| *word != "--service-node-port-range").nth(1);
-    let variable =
-        items(&container["env"]).find(|variable| variable["name"] == "SCM_SERVICE_NODE_PORT_RANGE");
-    match flag.or(variable.map(|variable| text(&variable["value"]))) {
-        Some(value) => value.parse().ok(),
-        None => container["envFrom"].is_null().then(NodePortRange::default),
+    let flag = words.skip_while(|word| word.strip_prefix("--") != Some(name)).nth(1);
+    let variable_name = format!("SCM_{}", name.to_uppercase().replace('-', "_"));
+    match items(&container["env"]).find(|variable| variable["name"] == variable_name) {
+        Some(variable) => flag.or(variable["value"].as_str()),
+        None => flag.or(container["envFrom"].is_null().then_some(default)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rstest::rstest;
+    use serde_json::json;
+
+    use super::*;
+
+    #[rstest]
+    #[case(json!({"args": ["run"]}), true)]
+    #[case(json!({"command": ["/program", "run", "--controllers", "endpointslice"]}), true)]
+    #[case(json!({"args": ["run", "--controllers=*,-endpointslice-controller"]}), false)]
+    #[case(json!({"env": [{"name": "SCM_CONTROLLERS", "value": "endpoints-controller"}]}), false)]
+    #[case(json!({"args": ["--controllers=*"], "env": [{"name": "SCM_CONTROLLERS", "value": "none"}]}), true)]
+    #[case(json!({"envFrom": [{"configMapRef": {"name": "flags"}}]}), false)]
+    fn the_controllers_of_a_pod_are_read_as_run_reads_them(#[case] container: Json, #[case] expected: bool) {
+        assert_eq!(runs(&json!({"spec": {"containers": [container]}}), Controller::EndpointSlice), expected);
     }
 }

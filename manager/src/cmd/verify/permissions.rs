@@ -47,7 +47,7 @@ pub(super) async fn check(
     )))
 }
 
-async fn is_allowed(api: &Api, verb: &str, resource: &str) -> Outcome<bool> {
+pub(super) async fn is_allowed(api: &Api, verb: &str, resource: &str) -> Outcome<bool> {
     let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
     let (resource, group) = resource.split_once('.').unwrap_or((resource, ""));
     let attributes = json!({"verb": verb, "group": group, "resource": resource, "subresource": subresource});

@@ -6,6 +6,7 @@ use serde_json::Value as Json;
 
 use super::api::{is_ready, items, name_of, text};
 use super::outcome::comma_separated;
+use crate::cmd::components::{CONTROLLERS, STATIC_POD_NAMESPACE};
 
 /// A message names at most this many pods. This keeps it short if a DaemonSet fails on every node of a large cluster.
 const MAX_NAMED_PODS: usize = 5;
@@ -23,18 +24,11 @@ pub(super) fn assess(workload: &Json, pods: &[Json], ready_nodes: &BTreeSet<&str
     let namespace = text(&workload["metadata"]["namespace"]);
     let summary = format!("{namespace}/{}: {ready} of {desired} pods ready", name_of(workload));
 
-    let unready: Vec<String> = pods
-        .iter()
-        .filter(|pod| should_run(pod, is_daemon_set) && !is_ready(pod) && ready_nodes.contains(node_of(pod)))
-        .take(MAX_NAMED_PODS)
-        .map(describe)
-        .collect();
+    check_pods(&summary, pods.iter().filter(|pod| should_run(pod, is_daemon_set)), ready_nodes)?;
     let nodes_without_pod = count("desiredNumberScheduled").saturating_sub(count("currentNumberScheduled"));
     let outdated_pods = count("replicas").saturating_sub(count("updatedReplicas"));
     let updates_automatically = workload["spec"]["updateStrategy"]["type"] != "OnDelete";
-    if !unready.is_empty() {
-        Err(format!("{summary}, and these pods are unready: {}", comma_separated(unready)))
-    } else if ready == 0 {
+    if ready == 0 {
         Err(summary)
     } else if nodes_without_pod > 0 {
         Err(format!("{summary}, and {nodes_without_pod} not created"))
@@ -46,6 +40,33 @@ pub(super) fn assess(workload: &Json, pods: &[Json], ready_nodes: &BTreeSet<&str
         Err(format!("{summary}, and none of the latest revision"))
     } else {
         Ok(summary)
+    }
+}
+
+/// Like [`assess`], for the controllers' static pods.
+pub(super) fn assess_static_pods(pods: &[Json], ready_nodes: &BTreeSet<&str>) -> Result<String, String> {
+    let ready = pods.iter().filter(|pod| is_ready(pod)).count();
+    let summary =
+        format!("{STATIC_POD_NAMESPACE}/{}: {ready} of {} static pods ready", CONTROLLERS.name, pods.len());
+    check_pods(&summary, pods.iter(), ready_nodes)?;
+    if ready == 0 { Err(summary) } else { Ok(summary) }
+}
+
+/// Fails if one of the pods is unready on a ready node.
+fn check_pods<'a>(
+    summary: &str,
+    pods: impl Iterator<Item = &'a Json>,
+    ready_nodes: &BTreeSet<&str>,
+) -> Result<(), String> {
+    let unready: Vec<String> = pods
+        .filter(|pod| !is_ready(pod) && ready_nodes.contains(node_of(pod)))
+        .take(MAX_NAMED_PODS)
+        .map(describe)
+        .collect();
+    if unready.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("{summary}, and these pods are unready: {}", comma_separated(unready)))
     }
 }
 

@@ -21,6 +21,7 @@ const NAMESPACED_CASES: &[Case] = &[
                 .replace("/items/0/status", json!({"replicas": 3, "updatedReplicas": 1, "readyReplicas": 2}));
         }
     }),
+    ("components", "0 of 1 static pods ready", fake_unready_static_pod),
     ("webhook", "handled a create without the webhook", |exchange| {
         fake_unready_workload(exchange, "service-webhook", &[]);
     }),
@@ -93,9 +94,24 @@ const NAMESPACED_CASES: &[Case] = &[
             &["--controllers=endpointslice-controller"],
         );
         if exchange.is("GET", "endpointslice-controller-9") {
-            exchange
-                .replace("/items/0/metadata/managedFields", json!([{"manager": "kube-controller-manager"}]));
+            fake_slice_writer(exchange, "kube-controller-manager");
         }
+    }),
+    ("slice-writer", "an EndpointSlice written by kube-controller-manager", |exchange| {
+        fake_unready_static_pod(exchange);
+        fake_slice_writer(exchange, "kube-controller-manager");
+    }),
+    // The systemd unit has no pod, so only its ClusterRoleBinding and its writes reveal it.
+    ("slice-writer", "an EndpointSlice written by kube-controller-manager", |exchange| {
+        if exchange.is("GET", "/clusterrolebindings/service-controller-manager-control-plane") {
+            exchange.code = 200;
+            exchange.response = json!({"kind": "ClusterRoleBinding"});
+        }
+        let is_ours = exchange.is("GET", "endpointslice-controller-2");
+        fake_slice_writer(
+            exchange,
+            if is_ours { "service-controller-manager" } else { "kube-controller-manager" },
+        );
     }),
     ("endpoints-writer", "an Endpoints object for a Service", |exchange| {
         if exchange.is("GET", "/endpoints/") {
@@ -186,6 +202,18 @@ fn fake_unready_workload(exchange: &mut Exchange, name: &str, args: &[&str]) {
             json!([{"metadata": {"namespace": "system", "name": name}, "spec": spec, "status": {}}]),
         );
     }
+}
+
+fn fake_unready_static_pod(exchange: &mut Exchange) {
+    if exchange.is("GET", "/kube-system/pods") {
+        let manifest = include_str!("../../../../manifests/control-plane/static-pod-kubeadm.yaml");
+        let pod: Value = serde_saphyr::from_str(manifest).unwrap();
+        exchange.replace("/items", json!([pod]));
+    }
+}
+
+fn fake_slice_writer(exchange: &mut Exchange, manager: &str) {
+    exchange.replace("/items/0/metadata/managedFields", json!([{"manager": manager}]));
 }
 
 async fn assert_fails(lab: &Lab, (step, message, fault): &Case) {

@@ -24,15 +24,23 @@ pub(super) const WEBHOOK_CALLS: usize = 8;
 const MARKED_PORT: u16 = 999;
 
 pub(super) async fn workloads(run: &Context<'_>) -> Outcome {
-    if run.installed.workloads.is_empty() {
+    if run.installed.workloads.is_empty() && run.installed.static_pods.is_empty() {
         return Err(Stop::skip("no workload of this project is installed"));
     }
     let nodes: Vec<Json> = run.api.list(Query::list("/api/v1/nodes")).await?;
     let ready_nodes: BTreeSet<&str> = nodes.iter().filter(|node| is_ready(node)).map(name_of).collect();
     let check = async || {
-        let (mut healthy, mut unhealthy) = (Vec::new(), Vec::new());
+        let mut assessments = Vec::new();
+        if !run.installed.static_pods.is_empty() {
+            assessments
+                .push(workload::assess_static_pods(&installed::static_pods(run.api).await?, &ready_nodes));
+        }
         for workload in installed::workloads(run.api).await? {
-            match workload::assess(&workload, &pods_of(run, &workload).await?, &ready_nodes) {
+            assessments.push(workload::assess(&workload, &pods_of(run, &workload).await?, &ready_nodes));
+        }
+        let (mut healthy, mut unhealthy) = (Vec::new(), Vec::new());
+        for assessment in assessments {
+            match assessment {
                 Ok(summary) => healthy.push(summary),
                 Err(problem) => unhealthy.push(problem),
             }

@@ -49,8 +49,8 @@ async fn find_writers(
     read: impl AsyncFn(&Json) -> Outcome<Vec<Json>>,
 ) -> Outcome {
     let name = controller.name();
-    let is_replaced = run.installed.replaces(name);
-    let samples = if is_replaced { WRITER_SAMPLES } else { 1 };
+    let is_replaced = run.installed.replaces(controller);
+    let samples = if is_replaced || run.installed.may_have_controllers() { WRITER_SAMPLES } else { 1 };
     let mut written = Vec::new();
     for index in 0..samples {
         let service = run.services.create(&format!("{name}-{index}"), headless_spec("none")).await?;
@@ -60,9 +60,11 @@ async fn find_writers(
             Ok(objects)
         };
         written.extend(run.controllers.wait_for(controller, check).await?);
+        let managers = managers(&written);
+        let has_replacement = is_replaced || managers.contains(CONTROLLERS);
         // kube-controller-manager must no longer run this controller. Otherwise every step would pass, even with a broken replacement.
         ensure(
-            !(is_replaced && managers(&written).contains("kube-controller-manager")),
+            !(has_replacement && managers.contains("kube-controller-manager")),
             format!("only the installed {CONTROLLERS} to run {name}"),
             format!("{noun} written by kube-controller-manager; add -{name} to its --controllers"),
         )?;
