@@ -39,6 +39,10 @@ serviceNodePortRange: 30000-32767
 # The EndpointSlice, Endpoints and mirroring controllers. Set enabled to false if kube-controller-manager's cannot be disabled.
 controllers:
   enabled: true
+  # Set this if you run the controllers as static pods, as recommended on kubeadm. The chart then monitors those, and installs no Deployment.
+  staticPod: false
+  # Keep a Service's endpoints while the kubelets of all its pods are cut off. Read about the harms in docs/endpoints.md first.
+  keepEndpointsDuringNodeDisruption: false
   replicas: 2
   networkPolicy: false
   # resources: {requests: {cpu: 50m, memory: 70Mi}, limits: {memory: 280Mi}}

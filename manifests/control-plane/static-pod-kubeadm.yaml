@@ -31,6 +31,10 @@ spec:
         - --controllers=endpointslice-controller,endpoints-controller,endpointslice-mirroring-controller
         # kube-controller-manager needs the default port.
         - --secure-port=10270
+        # Lets Prometheus reach the port, which is otherwise open only on the loopback address; see docs/metrics.md.
+        # - --bind-address=0.0.0.0
+        # Keeps Services up while kubelets are cut off. Read about its harms in docs/endpoints.md first.
+        # - --keep-endpoints-during-node-disruption
       terminationMessagePolicy: FallbackToLogsOnError
       livenessProbe:
         httpGet: {host: 127.0.0.1, port: 10270, path: /livez, scheme: HTTPS}

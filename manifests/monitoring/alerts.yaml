@@ -27,7 +27,7 @@ spec:
             severity: critical
           annotations:
             summary: "No metrics from service-controller-manager"
-            description: "Either no replica is running, or Prometheus is not bound to the ClusterRole service-controller-manager-metrics."
+            description: "No replica is running, the static pods lack --bind-address=0.0.0.0, or Prometheus is not bound to the ClusterRole service-controller-manager-metrics."
         - alert: ServiceControllersCannotWrite
           expr: sum by (name) (rate(workqueue_retries_total{job="service-controller-manager"}[5m])) > 0.1
           for: 10m
@@ -68,6 +68,15 @@ spec:
           annotations:
             summary: "{{ $value }} pods are excluded from endpoints because their Node does not exist"
             description: "Run `service-controller-manager explain service NAMESPACE/NAME` to list them."
+        # Critical, because kept endpoints hide an outage from alerts that wait for an empty Service.
+        - alert: ServiceEndpointsKept
+          expr: max(service_controller_services_with_kept_endpoints{job="service-controller-manager"}) > 0
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: "{{ $value }} Services have only kept endpoints, whose pods may be dead"
+            description: "Their kubelets stopped reporting. Check the Nodes; `kubectl get events -A --field-selector reason=EndpointsKept` names the Services."
     - name: service-watches
       rules:
         - alert: ServiceWatchesBreak
@@ -107,7 +116,7 @@ spec:
             severity: warning
           annotations:
             summary: "{{ $labels.file }} ({{ $labels.usage }}) in {{ $labels.job }} is valid only until {{ $value | humanizeTimestamp }}"
-            description: "Renew it. The component loads the new file within a minute."
+            description: "Renew it. A pod loads the new file within a minute, but the systemd unit needs a restart."
     - name: service-ranges
       rules:
         - alert: ServiceAddressesRunOut

@@ -4,7 +4,10 @@
 {{- range list "ledger" "webhook" "proxy" "shadow" "loadBalancer" "endpointHealth" }}
   {{- if (get $.Values . | default dict).enabled }}{{ $paths = append $paths (print (kebabcase .) "/monitoring.yaml") }}{{ end }}
 {{- end }}
-{{- $wanted := dict "service-controller-manager" .Values.controllers.enabled "service-ranges" .Values.ledger.enabled }}
+{{- $controllers := .Values.controllers }}
+{{- if $controllers.staticPod }}{{ $paths = append $paths "control-plane/monitoring.yaml" }}{{ end }}
+{{- $hasDeployment := and $controllers.enabled (not $controllers.staticPod) }}
+{{- $wanted := dict "service-controller-manager" (or $controllers.staticPod $controllers.enabled) "service-ranges" .Values.ledger.enabled }}
 {{- $dashboard := dict "apiVersion" "v1" "kind" "ConfigMap" "data" (dict "service-controllers.json" (.Files.Get "manifests/monitoring/dashboard.json")) }}
 {{- $_ := set $dashboard "metadata" (dict "name" "service-controller-manager-dashboard" "namespace" (include "scm.namespace" .) "labels" (dict "grafana_dashboard" "1")) }}
 
@@ -21,6 +24,8 @@
     {{- end }}
   {{- else if eq .metadata.name "service-announcer-metrics" }}
     {{- $_ := set (first .spec.ports) "targetPort" (include "scm.announcer.port" $ | int) }}
+  {{- else if eq .metadata.name "service-controller-manager-static" }}
+    {{- $_ := set .metadata "namespace" "kube-system" }}
   {{- else if eq .kind "PrometheusRule" }}
     {{- $groups := list }}
     {{- range .spec.groups }}
@@ -28,7 +33,8 @@
     {{- end }}
     {{- $_ := set .spec "groups" $groups }}
   {{- end }}
-  {{- if or (not (has .kind (list "Service" "ServiceMonitor"))) (dig .metadata.name true $wanted) }}
+  {{- $scrapesDeployment := and (has .kind (list "Service" "ServiceMonitor")) (eq .metadata.name "service-controller-manager") }}
+  {{- if or $hasDeployment (not $scrapesDeployment) }}
     {{- include "scm.print" (dict "root" $ "component" "monitoring" "object" .) }}
   {{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
 {{- if .Values.shadow.enabled }}
-{{- $args := list (include "scm.nodePortRangeFlag" .) }}
+{{- $args := append (include "scm.controllers.args" . | fromYamlArray) (include "scm.nodePortRangeFlag" .) }}
 {{- include "scm.component" (dict "root" . "component" "shadow" "folder" "shadow/" "values" .Values.shadow "args" $args) }}
 {{- end }}

@@ -4,6 +4,7 @@ use crate::harness::{Cluster, commands};
 
 const MANIFEST: &str = include_str!("../../../manifests/control-plane/static-pod.yaml");
 const KUBEADM_MANIFEST: &str = include_str!("../../../manifests/control-plane/static-pod-kubeadm.yaml");
+pub(crate) const LOG: &str = "kubectl -n kube-system logs -l component=service-controller-manager --tail=-1";
 const CREATE_SERVICE: &str = "kubectl create -f - <<END
 apiVersion: v1
 kind: Service
@@ -23,19 +24,24 @@ fn install(cluster: &Cluster, heading: &str, file: &str, manifest: &str) {
     cluster.on_node("n1", &(upload + &commands("on-a-cluster.md", heading)));
 }
 
-/// Needs a cluster in which no other endpoint controllers run.
-pub(crate) fn the_static_pod_publishes_endpoints(cluster: &Cluster) {
+pub(crate) fn start_static_pod(cluster: &Cluster) {
     cluster.run_guide_section("Run on a control plane node");
     install(cluster, "The static pod", "static-pod-kubeadm.yaml", KUBEADM_MANIFEST);
+}
 
+pub(crate) fn remove_static_pod(cluster: &Cluster) {
+    cluster.on_node("n1", "rm /etc/kubernetes/manifests/service-controller-manager.yaml");
+    cluster.sh("kubectl delete -f manifests/control-plane/rbac.yaml");
+}
+
+/// Needs a cluster in which no other endpoint controllers run.
+pub(crate) fn the_static_pod_publishes_endpoints(cluster: &Cluster) {
+    start_static_pod(cluster);
     cluster.sh(CREATE_SERVICE);
     for pod in ["service-controller-manager-", "kube-controller-manager-"] {
         cluster.until(READY_PODS, pod);
     }
-    cluster.until(
-        "kubectl -n kube-system logs -l component=service-controller-manager --tail=-1",
-        "static-pods",
-    );
+    cluster.until(LOG, "static-pods");
 
     install(cluster, "A separate user", "static-pod.yaml", MANIFEST);
     cluster.until(USER_AND_READINESS, "65532 true");
@@ -46,6 +52,6 @@ pub(crate) fn the_static_pod_publishes_endpoints(cluster: &Cluster) {
     );
     assert_eq!(access, "640\nno");
 
-    cluster.on_node("n1", "rm /etc/kubernetes/manifests/service-controller-manager.yaml");
-    cluster.sh("kubectl -n kube-system delete service static-pods; kubectl delete -f manifests/control-plane/rbac.yaml");
+    cluster.sh("kubectl -n kube-system delete service static-pods");
+    remove_static_pod(cluster);
 }

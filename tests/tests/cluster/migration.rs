@@ -2,6 +2,7 @@
 //! tests the rollback, and the components that users try out before they migrate.
 
 use crate::{
+    control_plane,
     harness::{Cluster, commands},
     load_balancer,
     upgrade::{self, PROXY_SELECTOR, UPGRADE},
@@ -153,13 +154,15 @@ fn migrates(cluster: &Cluster) {
     cluster.on_node("n2", "echo 60 >/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait");
     cluster.run_guide_section("1. Install the chart");
     await_waiting_proxies(cluster, "kube-system");
-    let log = cluster
-        .until("kubectl -n kube-system logs deployment/service-controller-manager", DISABLED_CONTROLLERS);
-    assert_eq!(log.matches("kube-controller-manager still runs").count(), 1, "{log}");
-
     cluster.run_guide_section("2. Stop kube-proxy");
+
+    control_plane::start_static_pod(cluster);
+    let log = cluster.until(control_plane::LOG, DISABLED_CONTROLLERS);
+    assert_eq!(log.matches("kube-controller-manager still runs").count(), 1, "{log}");
     cluster.on_node("n1", &commands(GUIDE, "3. Disable upstream's endpoint controllers"));
     await_controller_manager(cluster, &format!(",{DISABLED_CONTROLLERS}"));
+    let report = cluster.sh("service-controller-manager verify --steps=components,slice-writer -o json");
+    assert!(report.contains("1 of 1 static pods ready"), "{report}");
 
     cluster.assert_conntrack_timeouts("n2");
     assert!(!on_every_node(cluster, "iptables-save").contains("KUBE-SVC"));
@@ -196,6 +199,7 @@ fn reverts_the_migration(cluster: &Cluster) {
     let traffic = cluster.start_traffic();
     cluster.on_node("n1", &commands(GUIDE, "1. Enable upstream's endpoint controllers"));
     await_controller_manager(cluster, "");
+    control_plane::remove_static_pod(cluster);
     assert_eq!(traffic.failures(), [""; 0]);
 
     // kube-proxy deletes our nftables table when it starts, so up to two requests may fail:

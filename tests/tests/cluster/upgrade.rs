@@ -36,7 +36,8 @@ fn traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node() {
     let cluster = Cluster::start();
     cluster.sh(REQUIRE_LABEL);
     let install = commands("on-a-cluster.md", "Start a new cluster");
-    cluster.sh(&format!("{} --set commonLabels.team=network", install.trim_end()));
+    cluster
+        .sh(&format!("{} --set controllers.staticPod=false,commonLabels.team=network", install.trim_end()));
     // Pin the workload to `n1`, because the test later breaks `n2`.
     cluster.sh(r"sed -i -E 's|^( *)automountServiceAccountToken.*|&\n\1nodeSelector: {kubernetes.io/hostname: n1}|' hack/cluster/{web,traffic}.yaml");
     cluster.deploy_web();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rstest::rstest;
 use serde_json::{Value, json};
 
-use crate::files::{kustomize, objects, sh};
+use crate::files::{kustomize, objects, read, sh};
 
 pub(crate) const CHART: &str = "charts/service-controller-manager";
 pub(crate) const DISABLE_ALL: &str =
@@ -130,6 +130,45 @@ fn monitoring_renders_the_same_objects_as_its_kustomize_folder() {
     let chart = normalized(template("--set monitoring.enabled=true").unwrap());
     for (name, object) in normalized(kustomize("monitoring")) {
         assert_eq!(chart[&name], object, "{name}");
+    }
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn static_pods_are_monitored_in_place_of_the_deployment() {
+    let flags = "--namespace other --set controllers.staticPod=true,monitoring.enabled=true";
+    let chart = normalized(template(flags).unwrap());
+    for kind in ["Deployment", "Service", "ServiceMonitor"] {
+        assert!(!chart.contains_key(&format!("{kind}/service-controller-manager")), "{kind}");
+    }
+    assert!(
+        chart["PrometheusRule/service-controller-manager"].to_string().contains("ServiceControllersGone")
+    );
+
+    let static_pod = &objects(&read("manifests/control-plane/static-pod-kubeadm.yaml"))[0];
+    let service = &chart["Service/service-controller-manager-static"];
+    assert_eq!(service["metadata"]["namespace"], static_pod["metadata"]["namespace"]);
+    assert_eq!(
+        service["spec"]["selector"],
+        json!({"component": static_pod["metadata"]["labels"]["component"]})
+    );
+    let port = &service["spec"]["ports"][0]["port"];
+    assert!(has_flags(&static_pod["spec"]["containers"][0], &format!("--secure-port={port}")));
+    let job_label =
+        chart["ServiceMonitor/service-controller-manager-static"]["spec"]["jobLabel"].as_str().unwrap();
+    assert_eq!(service["metadata"]["labels"][job_label], "service-controller-manager");
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn the_controllers_and_their_shadow_both_keep_endpoints() {
+    let flags = "--set controllers.keepEndpointsDuringNodeDisruption=true,shadow.enabled=true";
+    let chart = normalized(template(flags).unwrap());
+    for name in ["Deployment/service-controller-manager", "Deployment/service-shadow"] {
+        assert!(
+            has_flags(&pod(&chart, name)["containers"][0], "--keep-endpoints-during-node-disruption"),
+            "{name}"
+        );
     }
 }
 
@@ -391,6 +430,7 @@ fn a_value_sets_the_expected_field(
 #[case("controllers.hostNetwork=true", "needs another securePort")]
 #[case("ledger.podLabels.app=mine", "podLabels must not set app")]
 #[case("namespaceOverride=Net_plane", "namespaceOverride")]
+#[case("controllers.staticPod=true,controllers.keepEndpointsDuringNodeDisruption=true", "the pod's manifest")]
 #[case("image.digest=latest", "digest")]
 #[case("ledger.replicas=0", "replicas")]
 #[case("serviceNodePortRange=all", "serviceNodePortRange")]

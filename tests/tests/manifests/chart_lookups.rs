@@ -89,6 +89,7 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
         [",proxy.enabled=true", ",loadBalancer.enabled=true", ",endpointHealth.enabled=true"];
     shell.run(&upgrade(&[proxy, load_balancer, health].concat())).unwrap();
     shell.assert_prints(&dry_run(proxy), &["kind: DaemonSet"], &["service-announcer"]);
+    shell.assert_fails(&dry_run(",controllers.staticPod=true --reuse-values"), "no static pod is Ready");
 
     shell.run(CREATE_DEPENDENT_OBJECTS).unwrap();
     shell.assert_fails(&upgrade(&[load_balancer, health].concat()), "start kube-proxy first");

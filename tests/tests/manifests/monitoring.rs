@@ -85,6 +85,17 @@ fn every_rule_parses_and_has_a_summary_a_description_and_a_severity() {
     }
 }
 
+/// A standby exports gauges too, so only rates may be added up over the replicas.
+#[test]
+fn no_panel_adds_up_the_gauges_of_replicas() {
+    let sum = regex::Regex::new(r"\bsum(?: by \([^)]*\) )?\((\w+)").unwrap();
+    for (title, expression) in panels() {
+        for operand in sum.captures_iter(&expression) {
+            assert!(["rate", "max"].contains(&&operand[1]), "{title}: {expression}");
+        }
+    }
+}
+
 #[test]
 fn the_kustomization_has_all_files_of_its_folder() {
     let object: Value = serde_saphyr::from_str(KUSTOMIZATION).unwrap();
