@@ -11,8 +11,9 @@
 #   kind               the command of the kind guide passes on kind and Podman, with the binary that it builds for users
 #   kustomize-upgrade  an upgrade from the last release, and its rollback, lose no request or object
 #   helm-upgrade       the same with the chart and all of its components
+#   cut-off            Services with kept endpoints lose no request while their kubelets are cut off
 #
-# SCM_OLD_BINARY and SCM_BINARY name prebuilt binaries for the upgrades.
+# SCM_OLD_BINARY and SCM_BINARY name prebuilt binaries for the last three.
 # shellcheck disable=SC2317 # `step` calls the function.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -21,7 +22,7 @@ source hack/steps.sh
 
 release=b1526901
 minimum_rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-checks=(advisories minimum-rust macos libraries package tests kind kustomize-upgrade helm-upgrade)
+checks=(advisories minimum-rust macos libraries package tests kind kustomize-upgrade helm-upgrade cut-off)
 
 (($#)) || set -- "${checks[@]}"
 for name; do
@@ -47,6 +48,7 @@ check() {
     kind) env -u SCM_BINARY hack/test-kind.sh ;;
     kustomize-upgrade) hack/test-upgrade.sh "$release" ;;
     helm-upgrade) hack/test-upgrade.sh --helm "$release" ;;
+    cut-off) hack/test-cut-off.sh ;;
     esac
 }
 
