@@ -128,6 +128,8 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, "service-lab");
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        // Strict verifiers, such as Python 3.13, require this extension.
+        params.use_authority_key_identifier_extension = true;
         set_unlimited_validity(&mut params);
         let cert = params.signed_by(&key, &self.issuer)?;
         let chain = vec![cert.der().clone()];
@@ -166,8 +168,8 @@ fn read(path: &Path) -> Result<Option<String>, TlsError> {
     }
 }
 
-/// Returns the parameters of the CA. The CA's name must be the same at every start, because certificates that are signed later must name
-/// the stored CA as their issuer.
+/// Returns the parameters of the CA. Its name and the method that derives its key identifier must never change, because certificates that
+/// are signed later refer to the stored CA by both.
 fn authority_params() -> CertificateParams {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

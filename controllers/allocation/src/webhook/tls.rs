@@ -85,6 +85,7 @@ pub fn generate(names: &[String], now: Timestamp) -> Result<Certificate, TlsErro
     params.distinguished_name.push(DnType::CommonName, "service-webhook");
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    params.use_authority_key_identifier_extension = true;
     set_unlimited_validity(&mut params);
     let key = KeyPair::generate()?;
     let certificate = params.signed_by(&key, &issuer)?.der().clone();
