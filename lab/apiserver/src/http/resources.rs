@@ -82,7 +82,7 @@ pub fn serve(
     let registry = &shared.api.registry;
     let Some((mut target, is_watch_path)) = path::resolve(registry, parts.uri.path()) else {
         let parsed_path = path::parse(parts.uri.path()).unwrap_or_default();
-        return Err(unserved::unserved_error(&parts.method, &parsed_path));
+        return Err(unserved::unserved_error(registry, &parts.method, &parsed_path));
     };
     let query = Query::parse(parts.uri.query().unwrap_or_default());
     let storage = registry.custom.storage(target.id);

@@ -56,11 +56,35 @@ impl RenderOptions {
     }
 
     /// Converts a stored object into the served representation.
-    pub(crate) fn served_form(&self, object: Value) -> Value {
+    fn served_form(&self, object: Value) -> Value {
         match self.show {
             Some(show) => show(&object),
             None => in_version(object, self.api_version),
         }
+    }
+
+    /// Converts a stored object into the requested shape, which for a table is one row. The cells are read from the stored form,
+    /// because the served form may rename its fields.
+    fn item(&self, table: &Table, object: Value) -> Value {
+        let version = self.rendering.meta_version();
+        match self.rendering.shape {
+            Shape::Object => self.served_form(object),
+            Shape::Metadata | Shape::MetadataList => partial(&self.served_form(object), version),
+            Shape::Table => {
+                table::row((table.row)(&object, self.now), self.served_form(object), self.include, version)
+            }
+        }
+    }
+
+    /// Renders a stored object that is not part of a list. A table gets the object's resource version.
+    pub(crate) fn single(&self, info: &ResourceInfo, object: Value, with_columns: bool) -> Value {
+        if self.rendering.shape != Shape::Table {
+            return self.item(info.table, object);
+        }
+        let version = object.pointer("/metadata/resourceVersion");
+        let metadata = version.map_or_else(|| json!({}), |version| json!({ "resourceVersion": version }));
+        let rows = [self.item(info.table, object)];
+        table::table(info, &metadata, &rows, with_columns, self.rendering.meta_version())
     }
 }
 
@@ -86,25 +110,14 @@ pub(crate) fn single(
     render_options: RenderOptions,
 ) -> Response<Body> {
     let Rendering { format, pretty, shape, .. } = render_options.rendering;
-    let meta_version = render_options.rendering.meta_version();
-    let shaped = |value: Value| match shape {
-        Shape::Object => value,
-        Shape::Metadata | Shape::MetadataList => partial(&value, meta_version),
-        Shape::Table => {
-            table::single(info, value, render_options.now, render_options.include, true, meta_version)
-        }
-    };
+    let render = |object: Value| value_text(&render_options.single(info, object, true), format, pretty);
     let body = match answer {
         Answer::Status(status) => value_text(&status_value(status), format, pretty),
         Answer::Stored(stored) if shape == Shape::Object && render_options.is_verbatim() => {
             stored_text(&stored.body, format, pretty)
         }
-        Answer::Stored(stored) => {
-            value_text(&shaped(render_options.served_form(object::parse(&stored.body))), format, pretty)
-        }
-        Answer::Value(value) => {
-            value_text(&shaped(render_options.served_form(value.clone())), format, pretty)
-        }
+        Answer::Stored(stored) => render(object::parse(&stored.body)),
+        Answer::Value(value) => render(value.clone()),
     };
     text(code, format.content_type(), body)
 }
@@ -176,15 +189,10 @@ impl Items {
     fn value(&self, stored: &Stored) -> Value {
         let mut object = object::parse(&stored.body);
         self.strategy.on_read(&mut object);
-        let object = self.render_options.served_form(object);
-        let version = self.render_options.rendering.meta_version();
+        let item = self.render_options.item(self.table, object);
         match self.render_options.rendering.shape {
-            Shape::Object if self.render_options.api_version.is_some() => object,
-            Shape::Object => without_type_meta(object),
-            Shape::Metadata | Shape::MetadataList => partial(&object, version),
-            Shape::Table => {
-                table::row(self.table, object, self.render_options.now, self.render_options.include, version)
-            }
+            Shape::Object if self.render_options.api_version.is_none() => without_type_meta(item),
+            _ => item,
         }
     }
 

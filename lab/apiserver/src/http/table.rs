@@ -1,13 +1,12 @@
 //! Builds `Table` responses for kubectl. Each kind defines its own columns and computes its own rows.
 
-use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
 use service_api::errors;
 
 use crate::registry::error::ApiError;
 use crate::registry::resource_info::ResourceInfo;
-use crate::registry::table::Table;
+use crate::registry::table::{Row, Table};
 
 use super::encode::partial;
 
@@ -61,8 +60,7 @@ pub(crate) fn table(
 }
 
 /// The row of an object.
-pub(crate) fn row(table: &Table, object: Value, now: Timestamp, include: Include, version: &str) -> Value {
-    let printed = (table.row)(&object, now);
+pub(crate) fn row(printed: Row, object: Value, include: Include, version: &str) -> Value {
     let mut out = Map::new();
     out.insert("cells".to_owned(), Value::Array(printed.cells));
     if !printed.conditions.is_empty() {
@@ -75,19 +73,4 @@ pub(crate) fn row(table: &Table, object: Value, now: Timestamp, include: Include
     };
     out.insert("object".to_owned(), included);
     Value::Object(out)
-}
-
-/// Returns a table with one row for `object`. The table has the object's resource version.
-pub(crate) fn single(
-    info: &ResourceInfo,
-    object: Value,
-    now: Timestamp,
-    include: Include,
-    with_columns: bool,
-    meta_version: &str,
-) -> Value {
-    let version = object.get("metadata").and_then(|m| m.get("resourceVersion")).cloned();
-    let metadata = version.map_or_else(|| json!({}), |version| json!({ "resourceVersion": version }));
-    let rows = [row(info.table, object, now, include, meta_version)];
-    table(info, &metadata, &rows, with_columns, meta_version)
 }

@@ -9,6 +9,7 @@ use service_api::status;
 
 use crate::registry::Registry;
 use crate::registry::error::ApiError;
+use crate::registry::resource_info::ResourceInfo;
 
 use super::path::ResourcePath;
 
@@ -20,7 +21,6 @@ const RESOURCES: &[(&str, &str, &str)] = &[
     ("", "v1", "bindings componentstatuses podtemplates"),
     ("admissionregistration.k8s.io", "v1", "mutatingadmissionpolicies mutatingadmissionpolicybindings"),
     ("apps", "v1", "controllerrevisions"),
-    ("autoscaling", "v1", "horizontalpodautoscalers"),
     ("certificates.k8s.io", "v1", "certificatesigningrequests"),
     ("resource.k8s.io", "v1", "deviceclasses resourceclaims resourceclaimtemplates resourceslices"),
     ("storage.k8s.io", "v1", "csinodes csistoragecapacities volumeattachments volumeattributesclasses"),
@@ -44,7 +44,7 @@ pub(crate) fn is_known(registry: &Registry, group: &str) -> bool {
 }
 
 /// Returns the error for a request for an unserved resource.
-pub(crate) fn unserved_error(method: &Method, parsed_path: &ResourcePath) -> ApiError {
+pub(crate) fn unserved_error(registry: &Registry, method: &Method, parsed_path: &ResourcePath) -> ApiError {
     let subresource = SUBRESOURCES.iter().find(|(resource, subresource, _)| {
         parsed_path.group.is_empty()
             && *resource == parsed_path.resource
@@ -58,7 +58,10 @@ pub(crate) fn unserved_error(method: &Method, parsed_path: &ResourcePath) -> Api
             && *version == parsed_path.version
             && resources.split_whitespace().any(|resource| resource == parsed_path.resource)
     });
-    if !is_listed {
+    let other_versions = other_versions(registry, parsed_path);
+    // A read of EndpointSlices must get exactly upstream's response, which the conformance cases record.
+    let reads_slices = *method == Method::GET && parsed_path.resource == "endpointslices";
+    if reads_slices || (!is_listed && other_versions.is_empty()) {
         return status::no_such_resource().into();
     }
     let collection = parsed_path.name.is_empty();
@@ -74,15 +77,28 @@ pub(crate) fn unserved_error(method: &Method, parsed_path: &ResourcePath) -> Api
     let mut not_found = status::no_such_resource();
     let resource = status::qualified(&parsed_path.group, &parsed_path.resource);
     let standard_message = not_found.message.unwrap_or_default();
-    not_found.message = Some(format!(
-        "{standard_message}: the lab does not serve {resource}; {DOCS_PAGE} and `kubectl api-resources` list what it serves"
-    ));
+    let cause = if other_versions.is_empty() {
+        format!("does not serve {resource}; {DOCS_PAGE} and `kubectl api-resources` list what it serves")
+    } else {
+        format!("serves {resource} only as {}", other_versions.join(" and "))
+    };
+    not_found.message = Some(format!("{standard_message}: the lab {cause}"));
     not_found.details = Some(StatusDetails {
         group: Some(parsed_path.group.clone()).filter(|group| !group.is_empty()),
         kind: Some(parsed_path.resource.clone()),
         ..StatusDetails::default()
     });
     not_found.into()
+}
+
+/// Returns the API versions in which the requested resource is served, unless the requested version is one of them.
+fn other_versions(registry: &Registry, path: &ResourcePath) -> Vec<String> {
+    let served =
+        || registry.served().filter(|info| info.group == path.group && info.resource == path.resource);
+    if served().any(|info| info.version == path.version) {
+        return Vec::new();
+    }
+    served().map(ResourceInfo::api_version).collect()
 }
 
 /// Returns the 501 for an unserved subresource of a served resource.

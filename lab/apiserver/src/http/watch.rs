@@ -26,12 +26,10 @@ use crate::registry::verbs::Api;
 use crate::registry::{LabIndex, Target, object};
 use crate::store::{Event, EventType, Gone, Stored, Watch};
 
-use super::encode::partial;
 use super::errors::status_value;
 use super::negotiate::{Format, Shape};
 use super::params::ListOptions;
 use super::respond::{self, RenderOptions};
-use super::table;
 
 /// The interval between bookmarks.
 const BOOKMARK_INTERVAL: Duration = Duration::from_mins(1);
@@ -255,16 +253,9 @@ impl State {
         let api = Arc::clone(&self.api);
         let info: &ResourceInfo = api.registry.info(self.target.id);
         info.strategy.on_read(&mut value);
-        let value = self.render_options.served_form(value);
-        let (include, version) = (self.render_options.include, self.render_options.rendering.meta_version());
-        let shaped = match self.render_options.rendering.shape {
-            Shape::Object => value,
-            Shape::Metadata | Shape::MetadataList => partial(&value, version),
-            Shape::Table => {
-                let with_columns = !std::mem::replace(&mut self.columns_sent, true);
-                table::single(info, value, Timestamp::now(), include, with_columns, version)
-            }
-        };
+        let with_columns = !std::mem::replace(&mut self.columns_sent, true);
+        self.render_options.now = Timestamp::now();
+        let shaped = self.render_options.single(info, value, with_columns);
         write_line(buffer, event_type, &serde_json::to_vec(&shaped).unwrap_or_default());
     }
 

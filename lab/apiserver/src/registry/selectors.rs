@@ -25,6 +25,16 @@ impl Selection {
     /// Parses both selectors for a kind. Returns a 400 for a syntax error or an unsupported field.
     pub fn parse(info: &ResourceInfo, labels: &str, fields: &str) -> Result<Self, ApiError> {
         let mut out = Self::read(labels, fields)?;
+        if info.group == "events.k8s.io" {
+            // Selectors are matched against the stored Event, which has the field names of core/v1.
+            for term in &mut out.fields.terms {
+                if let Some(field) = term.field.strip_prefix("regarding.") {
+                    term.field = format!("involvedObject.{field}");
+                } else if term.field == "reportingController" {
+                    "reportingComponent".clone_into(&mut term.field);
+                }
+            }
+        }
         out.fields.check(info.kind).map_err(|e| ApiError::bad_request(e.to_string()))?;
         Ok(out)
     }

@@ -49,6 +49,27 @@ async fn discovery_paths_accept_a_trailing_slash(#[case] path: &str, #[case] cod
     "the server could not find the requested resource: the lab does not serve podtemplates; docs/lab-api.md and \
      `kubectl api-resources` list what it serves"
 )]
+#[case::older_version(
+    "POST",
+    "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers",
+    404,
+    "NotFound",
+    "the server could not find the requested resource: the lab serves horizontalpodautoscalers.autoscaling only as autoscaling/v2"
+)]
+#[case::removed_version(
+    "GET",
+    "/apis/batch/v1beta1/cronjobs",
+    404,
+    "NotFound",
+    "the server could not find the requested resource: the lab serves cronjobs.batch only as batch/v1"
+)]
+#[case::no_namespace(
+    "GET",
+    "/api/v1/pods/web",
+    404,
+    "NotFound",
+    "the server could not find the requested resource"
+)]
 #[case::method(
     "PUT",
     "/apis/apps/v1/namespaces/default/controllerrevisions",

@@ -215,3 +215,30 @@ async fn options_are_validated_in_order(#[case] query: &str, #[case] code: u16) 
 async fn unsupported_formats_are_rejected(#[case] query: &str, #[case] accept: &str) {
     assert_eq!(client().get_as(&format!("{CONFIG_MAPS}?{query}"), accept).await.code, 406);
 }
+
+#[tokio::test]
+async fn both_event_apis_have_the_same_cells_and_select_by_their_own_field_names() {
+    let client = client();
+    let (core, events) =
+        ("/api/v1/namespaces/default/events", "/apis/events.k8s.io/v1/namespaces/default/events");
+    for name in ["db", "web"] {
+        let event = json!({
+            "metadata": {"name": name}, "message": "hello", "count": 4, "reportingComponent": "c",
+            "firstTimestamp": "2000-01-01T00:00:00Z", "lastTimestamp": "2001-01-01T00:00:00Z",
+            "involvedObject": {"kind": "Service", "namespace": "default", "name": name},
+        });
+        client.post(core, &event).await.expect(201);
+    }
+    let accept = "application/json;as=Table;v=v1;g=meta.k8s.io";
+    let expected = client.get_as(&format!("{core}/web"), accept).await.expect(200);
+    assert_eq!(expected["rows"][0]["cells"][3], "service/web");
+    let selected = "?fieldSelector=regarding.name=web,reportingController=c&";
+    for request in ["/web?", selected, &format!("{selected}watch=true&timeoutSeconds=1&")] {
+        let response =
+            client.get_as(&format!("{events}{request}includeObject=Object"), accept).await.expect(200);
+        let row = &response.get("object").unwrap_or(&response)["rows"][0];
+        assert_eq!(row["cells"], expected["rows"][0]["cells"], "{request}");
+        assert_eq!(row["object"]["note"], "hello", "{request}");
+    }
+    client.get(&format!("{core}{selected}")).await.expect(400);
+}
