@@ -69,18 +69,24 @@ struct ConnectedPod {
     containers: Vec<Container>,
     /// The files that were uploaded to the pod.
     uploads: Uploads,
-    labels: Value,
-    /// The spec of the container that listens on behalf of a pod without declared ports. See [`serving::default_server`].
-    default_server: Option<Value>,
+    /// The latest version of the Pod.
+    object: Value,
 }
 
 impl ConnectedPod {
-    /// If the pod declares no ports, opens the ports that are targeted by the pod's probes or by `services`.
+    /// Opens the target ports of `services` if the pod declares no ports. Otherwise an undeclared target port is probably a mistake, so
+    /// it stays closed and the pod's log says why.
     fn open_undeclared_ports(&mut self, services: &[Value]) {
-        if let Some(spec) = &self.default_server
-            && let Some(running) = self.running.get_mut(text(spec, "/name"))
-        {
-            running.listen(serving::undeclared_ports(spec, &self.labels, services));
+        let Some(spec) = serving::default_server(&self.object) else { return };
+        let Some(running) = self.running.get_mut(text(spec, "/name")) else { return };
+        let ports = serving::undeclared_ports(&self.object, spec, services);
+        if !serving::declares_ports(&self.object) {
+            return running.listen(ports);
+        }
+        for PortConfig { port, .. } in ports.iter().filter(|port| running.sockets.insert(port.socket())) {
+            self.log.write(format!(
+                "the lab does not open port {port}, which a Service targets, because the pod declares only other ports"
+            ));
         }
     }
 
@@ -95,7 +101,7 @@ impl ConnectedPod {
 struct RunningContainer {
     restarts: u64,
     context: ContainerContext,
-    /// The protocol and port number of each open socket, as returned by [`PortConfig::socket`].
+    /// The [`PortConfig::socket`] of each port that is open, or that was logged as closed.
     sockets: HashSet<(u8, u16)>,
     tasks: Vec<JoinSet<()>>,
 }
@@ -105,12 +111,14 @@ impl RunningContainer {
     fn start(context: ContainerContext, pod: &Value, restarts: u64) -> Self {
         let spec = containers(pod).find(|spec| spec["name"] == *context.container).unwrap_or(&Value::Null);
         let mut running = Self { restarts, context, sockets: HashSet::new(), tasks: Vec::new() };
-        // The command of an init container does not run. Instead, the init container completes after a delay.
-        let is_main = pod["spec"]["containers"].as_array().is_some_and(|all| all.contains(spec));
-        if let Some(program) = program(pod, spec).filter(|_| is_main) {
-            running.tasks.push([process::run(running.context.clone(), program)].into_iter().collect());
+        if let Some(program) = program(pod, spec) {
+            let command_line = format!("{} {}", program.command, program.arguments.join(" "));
+            let hint = Container::new(pod, spec, &[]).volume_hint(&command_line);
+            running.tasks.push([process::run(running.context.clone(), program, hint)].into_iter().collect());
         } else {
             running.listen(serving::listening_ports(spec));
+            let probed = serving::probed_ports(pod).into_iter().filter(|(owner, _)| *owner == spec);
+            running.listen(probed.map(|(_, port)| port).collect());
         }
         running
     }
@@ -441,8 +449,7 @@ impl PodSyncer<'_> {
             running: HashMap::new(),
             containers: containers(pod).map(|spec| Container::new(pod, spec, &service_links)).collect(),
             uploads: Uploads::default(),
-            labels: Value::Null,
-            default_server: serving::default_server(pod).cloned(),
+            object: Value::Null,
         }))
     }
 
@@ -467,7 +474,7 @@ impl PodSyncer<'_> {
                 container.reset();
             }
         }
-        connected.labels = pod["metadata"]["labels"].clone();
+        connected.object.clone_from(pod);
         connected.open_undeclared_ports(&services);
         let new: Vec<(String, u64)> =
             restart_counts.into_iter().filter(|(name, _)| !connected.running.contains_key(name)).collect();

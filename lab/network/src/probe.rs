@@ -4,7 +4,7 @@
 
 use std::{
     io,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     time::Duration,
 };
 
@@ -12,25 +12,24 @@ use axum::{
     body::Body,
     http::{HeaderName, HeaderValue, Request, header},
 };
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::{http1, http2};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
 use serde_json::Value;
+use service_lab_apiserver::local::PODS;
 use tokio::{net::TcpStream, process::Command, time::timeout};
 
 use crate::{
     follow::Pods,
     namespace::Namespace,
+    program::has_programs,
     sandbox::{self, CommandContext},
     serving::container_port,
     tls,
 };
 
-/// The maximum number of bytes read from a command's output or a server's response.
+/// The maximum number of bytes read from a command's output.
 const MAX_OUTPUT_BYTES: usize = 10 * 1024;
 const USER_AGENT: HeaderValue = HeaderValue::from_static("kube-probe/1.36");
-/// The state `SERVING` of gRPC's health protocol.
-const SERVING: u8 = 1;
 
 /// The network namespace from which a probe connects, and the pod's address.
 struct ProbeRoute {
@@ -39,6 +38,12 @@ struct ProbeRoute {
 }
 
 impl Pods {
+    /// Whether a probe can really run. An exec probe cannot, if it would need the programs and files of the container's image.
+    pub fn can_probe(&self, (namespace, name): (&str, &str), container: &Value, probe: &Value) -> bool {
+        probe["exec"].is_null()
+            || self.local().get(PODS, namespace, name).is_some_and(|pod| has_programs(&pod, container))
+    }
+
     /// Runs a container's probe once. `container` and `probe` are taken from the pod's spec.
     ///
     /// # Errors
@@ -63,27 +68,27 @@ impl Pods {
         let route = ProbeRoute { node, ip };
         if let Some(get) = probe.get("httpGet") {
             probe_http(&route, get, container, time_limit).await
-        } else if let Some(socket) = probe.get("tcpSocket") {
+        } else if let Some(socket) = probe.get("tcpSocket").or_else(|| probe.get("grpc")) {
+            // The built-in servers do not implement gRPC, so a gRPC probe only connects.
             let target = address(&route, socket, container)?;
             dial(&route.node, target, time_limit).await.map(|_| ())
-        } else if let Some(grpc_action) = probe.get("grpc") {
-            probe_grpc(&route, grpc_action, time_limit).await
         } else {
             Err("missing probe handler".to_owned())
         }
     }
 }
 
-/// Returns the target of an HTTP or TCP handler. The host defaults to the pod's address, and the port is a number or a name.
+/// Returns the target of a network probe. The host defaults to the pod's address, and the port is a number or a name.
 fn address(route: &ProbeRoute, handler: &Value, container: &Value) -> Result<SocketAddr, String> {
     let port = container_port(container, &handler["port"]).ok_or_else(|| {
         let port = handler["port"].as_str().unwrap_or_default();
         format!("couldn't find port: {port} in container")
     })?;
-    let host = handler.get("host").and_then(Value::as_str).filter(|host| !host.is_empty());
-    let ip = host
-        .map_or(Ok(route.ip), str::parse)
-        .map_err(|_| "the probe's host must be an IP address".to_owned())?;
+    let ip = match handler["host"].as_str().unwrap_or_default() {
+        "" => route.ip,
+        "localhost" => Ipv4Addr::LOCALHOST.into(),
+        host => host.parse().map_err(|_| "the lab does not resolve a probe's host; use an IP address")?,
+    };
     Ok(SocketAddr::new(ip, port))
 }
 
@@ -156,70 +161,6 @@ async fn probe_http(
     Err(format!("HTTP probe failed with statuscode: {}", code.as_u16()))
 }
 
-/// Runs a probe with the gRPC health checking protocol.
-async fn probe_grpc(route: &ProbeRoute, grpc_action: &Value, time_limit: Duration) -> Result<(), String> {
-    let port = grpc_action.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
-    let target = SocketAddr::new(route.ip, port.unwrap_or_default());
-    let service = grpc_action.get("service").and_then(Value::as_str).unwrap_or_default();
-    let timeout_error = |_| {
-        format!(
-            "timeout: failed to connect service {:?} within {}s: context deadline exceeded",
-            target.to_string(),
-            time_limit.as_secs()
-        )
-    };
-    match timeout(time_limit, check_health(&route.node, target, service, time_limit))
-        .await
-        .map_err(timeout_error)?
-    {
-        Ok(SERVING) => Ok(()),
-        Ok(_) => Err("service unhealthy (responded with \"NOT_SERVING\")".to_owned()),
-        Err(reason) => Err(reason),
-    }
-}
-
-async fn check_health(
-    node: &Namespace,
-    target: SocketAddr,
-    service: &str,
-    time_limit: Duration,
-) -> Result<u8, String> {
-    let stream = dial(node, target, time_limit).await?;
-    let failed = |error: hyper::Error| format!("error: health rpc failed: {error}");
-    let (mut sender, connection) =
-        http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.map_err(failed)?;
-    tokio::spawn(async move {
-        let _ = connection.await;
-    });
-    let request = Request::post(format!("http://{target}/grpc.health.v1.Health/Check"))
-        .header(header::CONTENT_TYPE, "application/grpc")
-        .header(header::TE, "trailers")
-        .header(header::USER_AGENT, USER_AGENT)
-        .body(Full::<bytes::Bytes>::from(encode_health_request(service)))
-        .map_err(|error| error.to_string())?;
-    let response = sender.send_request(request).await.map_err(failed)?;
-    let body = Limited::new(response.into_body(), MAX_OUTPUT_BYTES).collect().await;
-    let body = body.map_err(|error| format!("error: health rpc failed: {error}"))?.to_bytes();
-    Ok(decode_health_status(&body))
-}
-
-/// Encodes a gRPC health check request: a compression flag, the length of the message, and a message whose field 1 is the service name.
-fn encode_health_request(service: &str) -> Vec<u8> {
-    let name: Vec<u8> = service.bytes().take(127).collect();
-    let length = |bytes: &[u8]| u8::try_from(bytes.len()).unwrap_or(u8::MAX);
-    let message =
-        if name.is_empty() { Vec::new() } else { [&[0x0a, length(&name)], name.as_slice()].concat() };
-    [&[0, 0, 0, 0, length(&message)], message.as_slice()].concat()
-}
-
-/// Returns the status in field 1 of a response, or 0 if the response has no status.
-fn decode_health_status(bytes: &[u8]) -> u8 {
-    match bytes {
-        [0, _, _, _, _, 0x08, state, ..] => *state,
-        _ => 0,
-    }
-}
-
 /// Runs a command in the pod.
 async fn probe_exec(place: CommandContext, command: &[&str], time_limit: Duration) -> Result<(), String> {
     let Some((program, arguments)) = command.split_first() else {
@@ -243,19 +184,5 @@ async fn probe_exec(place: CommandContext, command: &[&str], time_limit: Duratio
             text.truncate(MAX_OUTPUT_BYTES);
             Err(String::from_utf8_lossy(&text).into_owned())
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn grpc_health_messages_are_encoded_and_decoded() {
-        assert_eq!(encode_health_request(""), [0, 0, 0, 0, 0]);
-        assert_eq!(encode_health_request("ab"), [0, 0, 0, 0, 4, 0x0a, 2, b'a', b'b']);
-        assert_eq!(decode_health_status(&[0, 0, 0, 0, 2, 0x08, 1]), SERVING);
-        assert_eq!(decode_health_status(&[0, 0, 0, 0, 2, 0x08, 2]), 2);
-        assert_eq!(decode_health_status(&[0, 0, 0, 0, 0]), 0);
     }
 }

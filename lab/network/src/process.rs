@@ -22,8 +22,8 @@ pub(crate) const NOT_STARTED: i64 = 128;
 /// How often storage usage is checked.
 const STORAGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs the command and reports how it terminated.
-pub(crate) async fn run(context: ContainerContext, program: Program) {
+/// Runs the command and reports how it terminated. If it fails, `hint` is added to the log.
+pub(crate) async fn run(context: ContainerContext, program: Program, hint: Option<String>) {
     let mut command = Command::new(&program.command);
     command.args(&program.arguments).kill_on_drop(true);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -39,6 +39,9 @@ pub(crate) async fn run(context: ContainerContext, program: Program) {
             context.container_exit(NOT_STARTED)
         }
     };
+    if let Some(hint) = hint.filter(|_| ended != context.container_exit(0)) {
+        context.log.write(hint.trim_end().to_owned());
+    }
     context.place.sandbox.stop();
     context.report_termination(ended);
 }

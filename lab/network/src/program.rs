@@ -37,8 +37,21 @@ impl StorageLimit {
     }
 }
 
+/// Whether the host's programs can replace those of a container's image. They never do in an init container, which runs nothing.
+pub(crate) fn has_programs(pod: &Value, container: &Value) -> bool {
+    let mut init_containers = pod["spec"]["initContainers"].as_array().into_iter().flatten();
+    if init_containers.any(|init| init["name"] == container["name"]) {
+        return false;
+    }
+    matches!(name_of_image(container["image"].as_str().unwrap_or_default()), agnhost::NAME | "busybox")
+        || pod.pointer(RUN_COMMANDS_ANNOTATION).is_some_and(|value| value == "true")
+}
+
 /// Returns the command that the lab runs for a container, if any.
 pub(crate) fn program(pod: &Value, container: &Value) -> Option<Program> {
+    if !has_programs(pod, container) {
+        return None;
+    }
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let words =
         |field: &str| container.get(field).and_then(Value::as_array).into_iter().flatten().filter_map(text);
@@ -60,13 +73,8 @@ pub(crate) fn program(pod: &Value, container: &Value) -> Option<Program> {
                 words[0] = format!("/{}", agnhost::NAME);
             }
         }
-        "busybox" => {}
-        _ => {
-            let has_annotation = pod.pointer(RUN_COMMANDS_ANNOTATION).and_then(Value::as_str) == Some("true");
-            if !has_annotation || !has_command {
-                return None;
-            }
-        }
+        image if image == "busybox" || has_command => {}
+        _ => return None,
     }
     // On a cluster, a shell with `stdin: true` and no arguments waits for input. In the lab it would get no input and exit without an
     // explanation, so the lab does not start it.

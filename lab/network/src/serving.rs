@@ -9,8 +9,6 @@ use serde_json::Value;
 
 use crate::program::{name_of_image, program};
 
-const HTTPS_PORT: u16 = 443;
-
 /// The way in which a port responds.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ResponseMode {
@@ -41,6 +39,8 @@ pub(crate) enum Protocol {
     Http,
     /// HTTP over TLS.
     Https,
+    /// HTTP with or without TLS, as the client chooses. A manifest does not say which of them a port uses.
+    HttpOrHttps,
     /// Plain TCP. The server responds as soon as a client connects, and then closes the connection.
     Tcp,
     /// UDP datagrams.
@@ -53,7 +53,7 @@ impl Protocol {
     /// Identifies the transport protocol. Each transport has its own port space.
     const fn transport(self) -> u8 {
         match self {
-            Self::Http | Self::Https | Self::Tcp => 0,
+            Self::Http | Self::Https | Self::HttpOrHttps | Self::Tcp => 0,
             Self::Udp => 1,
             Self::Sctp => 2,
         }
@@ -108,33 +108,56 @@ pub(crate) fn container_port(container: &Value, port: &Value) -> Option<u16> {
     u16::try_from(number).ok()
 }
 
-/// If a pod declares no ports, one container still has to accept connections from probes and Services. Returns the first container that
-/// can do so. A container is skipped if it has the `agnhost` image or runs its own command.
-pub(crate) fn default_server(pod: &Value) -> Option<&Value> {
-    let containers = pod["spec"]["containers"].as_array()?;
-    let has_own_ports = |container: &Value| {
-        container["ports"][0].is_object() || agnhost_ports(container).is_some_and(|ports| !ports.is_empty())
-    };
-    if containers.iter().any(has_own_ports) {
-        return None;
-    }
-    containers
-        .iter()
-        .find(|container| agnhost_ports(container).is_none() && program(pod, container).is_none())
+/// Returns a pod's sidecars and main containers, in the order in which they start.
+fn lasting_containers(pod: &Value) -> impl Iterator<Item = &Value> {
+    let list = |name: &str| pod["spec"][name].as_array().into_iter().flatten();
+    list("initContainers").filter(|init| init["restartPolicy"] == "Always").chain(list("containers"))
 }
 
-/// The ports of a [`default_server`]: the ports of its probes, and the target ports of the Services that select the pod's labels.
-pub(crate) fn undeclared_ports(container: &Value, labels: &Value, services: &[Value]) -> Vec<PortConfig> {
+/// Whether the lab has to guess a container's ports, because it neither runs its command nor emulates `agnhost`.
+fn has_unknown_ports(pod: &Value, container: &Value) -> bool {
+    agnhost_ports(container).is_none() && program(pod, container).is_none()
+}
+
+/// Returns the ports that a pod's probes use but none of its containers declares, each with the first container that probes it.
+pub(crate) fn probed_ports(pod: &Value) -> Vec<(&Value, PortConfig)> {
+    let mut taken: BTreeSet<_> =
+        lasting_containers(pod).flat_map(listening_ports).map(|port| port.socket()).collect();
+    let mut all = Vec::new();
+    for container in lasting_containers(pod).filter(|container| has_unknown_ports(pod, container)) {
+        let handlers = ["httpGet", "tcpSocket", "grpc"].into_iter().flat_map(|kind| probes(container, kind));
+        let ports = handlers.filter_map(|handler| listener_for_port(container, &handler["port"], None));
+        all.extend(ports.filter(|port| taken.insert(port.socket())).map(|port| (container, port)));
+    }
+    all
+}
+
+/// Whether any main container of a pod states its ports.
+pub(crate) fn declares_ports(pod: &Value) -> bool {
+    pod["spec"]["containers"].as_array().into_iter().flatten().any(|container| {
+        container["ports"][0].is_object() || agnhost_ports(container).is_some_and(|ports| !ports.is_empty())
+    })
+}
+
+/// Returns the container that is responsible for a pod's [`undeclared_ports`].
+pub(crate) fn default_server(pod: &Value) -> Option<&Value> {
+    pod["spec"]["containers"].as_array()?.iter().find(|container| has_unknown_ports(pod, container))
+}
+
+/// Returns the target ports of the Services that select a pod, except those that the pod declares or probes.
+pub(crate) fn undeclared_ports(pod: &Value, container: &Value, services: &[Value]) -> Vec<PortConfig> {
+    let labels = &pod["metadata"]["labels"];
     let selects = |spec: &&Value| {
         let selector = spec["selector"].as_object().filter(|selector| !selector.is_empty());
         selector.is_some_and(|selector| selector.iter().all(|(key, value)| labels[key] == *value))
     };
     let specs = services.iter().map(|service| &service["spec"]).filter(selects);
     let targets = specs.filter_map(|spec| spec["ports"].as_array()).flatten();
-    let probed = probes(container, "httpGet").chain(probes(container, "tcpSocket"));
+    let probed = probed_ports(pod).into_iter().map(|(_, port)| port);
+    let open: Vec<_> = lasting_containers(pod).flat_map(listening_ports).chain(probed).collect();
     targets
         .filter_map(|port| listener_for_port(container, &port["targetPort"], port["protocol"].as_str()))
-        .chain(probed.filter_map(|probe| listener_for_port(container, &probe["port"], None)))
+        .filter(|target| open.iter().all(|port| port.socket() != target.socket()))
         .collect()
 }
 
@@ -161,8 +184,7 @@ fn emulated_server(container: &Value) -> Option<PortConfig> {
 fn listener_for_port(container: &Value, port: &Value, protocol: Option<&str>) -> Option<PortConfig> {
     let port = container_port(container, port)?;
     let protocol = match protocol.unwrap_or("TCP") {
-        "TCP" if uses_tls(container, port) => Protocol::Https,
-        "TCP" => Protocol::Http,
+        "TCP" => Protocol::HttpOrHttps,
         "UDP" => Protocol::Udp,
         "SCTP" => Protocol::Sctp,
         _ => return None,
@@ -172,12 +194,6 @@ fn listener_for_port(container: &Value, port: &Value, protocol: Option<&str>) ->
         port,
         emulated_server(container).map_or(ResponseMode::Hello, |emulation| emulation.response_mode),
     ))
-}
-
-fn uses_tls(container: &Value, port: u16) -> bool {
-    probes(container, "httpGet")
-        .find(|probe| container_port(container, &probe["port"]) == Some(port))
-        .map_or(port == HTTPS_PORT, |probe| probe["scheme"] == "HTTPS")
 }
 
 /// Returns the handlers of one type, such as `httpGet`, from all of a container's probes.
@@ -303,7 +319,7 @@ mod tests {
     #[rstest]
     #[case(json!({"image": "nginx", "ports": [{"containerPort": 80}, {"containerPort": 53, "protocol": "UDP"},
         {"containerPort": 80}, {"containerPort": 7, "protocol": "SCTP"}]}),
-        &[(HTTP, 80, ResponseMode::Hello), (UDP, 53, ResponseMode::Hello), (SCTP, 7, ResponseMode::Hello)])]
+        &[(Protocol::HttpOrHttps, 80, ResponseMode::Hello), (UDP, 53, ResponseMode::Hello), (SCTP, 7, ResponseMode::Hello)])]
     #[case(json!({"image": "busybox"}), &[])]
     #[case(json!({"image": "r.example/e2e/agnhost:2.53", "args": ["netexec", "--http-port=8083", "--udp-port", "9000"]}),
         &[(HTTP, 8083, ResponseMode::Netexec), (UDP, 9000, ResponseMode::Netexec)])]
@@ -335,15 +351,16 @@ mod tests {
     }
 
     #[rstest]
-    #[case(json!([{"image": "nginx"}]), &[(HTTPS, 443), (UDP, 53)])]
-    #[case(json!([{"image": "x", "livenessProbe": {"httpGet": {"port": 9, "scheme": "HTTPS"}}}]), &[(HTTPS, 443), (UDP, 53), (HTTPS, 9)])]
-    #[case(json!([{"image": "x"}, {"image": "nginx", "ports": [{"containerPort": 80}]}]), &[])]
-    #[case(json!([{"image": "x"}, {"image": "agnhost", "args": ["netexec"]}]), &[])]
-    #[case(json!([{"image": "agnhost", "args": ["pause"]}]), &[])]
-    #[case(json!([{"image": "busybox", "args": ["httpd"]}]), &[])]
-    fn only_a_pod_without_declared_ports_listens_on_the_target_ports_of_its_services(
+    #[case(json!([{"image": "nginx"}]), false, &[443, 53])]
+    #[case(json!([{"image": "x"}, {"image": "x", "livenessProbe": {"httpGet": {"port": 443}}}]), false, &[53])]
+    #[case(json!([{"image": "x"}, {"image": "nginx", "ports": [{"containerPort": 443}]}]), true, &[53])]
+    #[case(json!([{"image": "x"}, {"image": "agnhost", "args": ["netexec"]}]), true, &[443, 53])]
+    #[case(json!([{"image": "agnhost", "args": ["pause"]}]), false, &[])]
+    #[case(json!([{"image": "busybox", "args": ["httpd"]}]), false, &[])]
+    fn a_target_port_is_undeclared_if_no_container_declares_or_probes_it(
         #[case] containers: Value,
-        #[case] expected: &[(Protocol, u16)],
+        #[case] declares: bool,
+        #[case] expected: &[u16],
     ) {
         let labels = json!({"app": "web"});
         let ports =
@@ -353,10 +370,30 @@ mod tests {
             json!({"spec": {"selector": {"app": "web", "tier": "db"}, "ports": [{"targetPort": 1}]}}),
             json!({"spec": {"selector": {}, "ports": [{"targetPort": 2}]}}),
         ];
-        let pod = json!({"spec": {"containers": containers}});
-        let found = default_server(&pod).map(|container| undeclared_ports(container, &labels, &services));
-        let found: Vec<_> = found.iter().flatten().map(|listen| (listen.protocol, listen.port)).collect();
-        assert_eq!(found, expected);
+        let pod = json!({"metadata": {"labels": labels}, "spec": {"containers": containers}});
+        let found = default_server(&pod).map(|container| undeclared_ports(&pod, container, &services));
+        let found: Vec<_> = found.iter().flatten().map(|listen| listen.port).collect();
+        assert_eq!((declares_ports(&pod), &found[..]), (declares, expected));
+    }
+
+    #[test]
+    fn each_undeclared_probe_port_is_opened_by_one_simulated_container() {
+        let tcp = |port: u16| json!({"tcpSocket": {"port": port}});
+        let pod = json!({"spec": {
+            "initContainers": [
+                {"name": "init", "ports": [{"containerPort": 2}]},
+                {"name": "sidecar", "restartPolicy": "Always", "startupProbe": {"grpc": {"port": 1}}},
+            ],
+            "containers": [
+                {"name": "app", "startupProbe": tcp(1), "readinessProbe": tcp(2), "livenessProbe": tcp(3)},
+                {"name": "proxy", "ports": [{"containerPort": 3}], "readinessProbe": {"httpGet": {"port": 4}}},
+                {"name": "real", "image": "busybox", "args": ["httpd"], "readinessProbe": tcp(5)},
+                {"name": "emulated", "image": "agnhost", "args": ["netexec"], "readinessProbe": tcp(6)},
+            ],
+        }});
+        let found =
+            probed_ports(&pod).into_iter().map(|(owner, port)| (owner["name"].as_str().unwrap(), port.port));
+        assert_eq!(found.collect::<Vec<_>>(), [("sidecar", 1), ("app", 2), ("proxy", 4)]);
     }
 
     #[test]

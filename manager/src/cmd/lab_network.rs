@@ -210,6 +210,10 @@ fn start_announcer(
 struct PodProber(Pods);
 
 impl Prober for PodProber {
+    fn can_run(&self, request: &ProbeRequest) -> bool {
+        self.0.can_probe((&request.namespace, &request.pod), &request.container, &request.probe)
+    }
+
     /// Runs one probe and returns its result.
     fn ask(&self, request: ProbeRequest) -> BoxFuture<'static, Found> {
         let pods = self.0.clone();

@@ -160,3 +160,69 @@ async fn a_service_can_be_debugged_layer_by_layer() {
     assert!(error.contains("curl") && !error.contains("--network"), "{error}");
     lab.server.stop().await.unwrap();
 }
+
+/// Pods with the probes, ports and commands that are common in public charts.
+const ORDINARY_PODS: &str = r#"
+apiVersion: v1
+kind: Pod
+metadata: {name: web, labels: {app: web}}
+spec:
+  initContainers:
+  - {name: sidecar, image: x, restartPolicy: Always, startupProbe: {periodSeconds: 1, failureThreshold: 60, grpc: {port: 9000}}}
+  containers:
+  - {name: web, image: x, ports: [{containerPort: 8443}], readinessProbe: {periodSeconds: 1, httpGet: {port: 8081}}}
+  - {name: proxied, image: x, readinessProbe: {periodSeconds: 1, httpGet: {port: 8443, scheme: HTTPS}}}
+  - {name: database, image: x, readinessProbe: {periodSeconds: 1, exec: {command: [sh, -c, /health/ready.sh]}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: agent}
+spec:
+  hostNetwork: true
+  containers: [{name: c, image: x, readinessProbe: {periodSeconds: 1, httpGet: {host: localhost, port: 9099}}}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: unready}
+spec: {containers: [{name: c, image: x, readinessProbe: {periodSeconds: 1, exec: {command: ["false"]}}}]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: script}
+spec:
+  restartPolicy: Never
+  volumes: [{name: scripts, configMap: {name: scripts}}]
+  containers: [{name: c, image: busybox, command: [sh, /scripts/run.sh], volumeMounts: [{name: scripts, mountPath: /scripts}]}]
+"#;
+
+#[tokio::test]
+#[ignore = "needs root, kubectl, curl and setpriv"]
+async fn ordinary_pods_become_ready_and_are_reached_through_aliases() {
+    let lab = start(&[]).await;
+    lab.ok("create service clusterip web --tcp=80:8443,443:8443,81:7000").await;
+    lab.ok_with("create -f -", ORDINARY_PODS).await;
+    for (name, target) in
+        [("first", "second"), ("second", "web"), ("ping", "pong"), ("pong", "ping"), ("dangling", "absent")]
+    {
+        lab.ok(&format!(
+            "create service externalname {name} --external-name={target}.default.svc.cluster.local"
+        ))
+        .await;
+    }
+    run_pod(&lab, "client", "--image=busybox").await;
+    lab.ok("wait --for=condition=Ready --timeout=1m pod/web pod/agent").await;
+    for url in ["http://web", "https://web", "http://first"] {
+        has(&exec(&lab, "client", &format!("curl -sk -m2 {url}")).await, &["hello from web"]);
+    }
+    for (name, code) in [("ping", "SERVFAIL"), ("dangling", "NXDOMAIN")] {
+        let lookup = lab.run(&format!("exec client -- nslookup {name}.default.svc.cluster.local."), "").await;
+        has(&(lookup.out + &lookup.err), &[code]);
+    }
+
+    let failures = "get events --field-selector=involvedObject.name=unready,reason=Unhealthy -o jsonpath={.items[*].type}";
+    until_prints(&lab, failures, "Warning").await;
+    assert_eq!(lab.ok("logs web").await.matches("the lab does not open port 7000").count(), 1);
+    until_prints(&lab, "get pod script -o jsonpath={.status.phase}", "Failed").await;
+    has(&lab.ok("logs script").await, &["does not mount the volume at /scripts"]);
+    lab.server.stop().await.unwrap();
+}

@@ -41,6 +41,8 @@ const NAME: &str = "kube-dns";
 const CLUSTER_IP_INDEX: usize = 9;
 /// The TTL of a record, in seconds.
 const TTL: u32 = 5;
+/// The maximum number of names that one query looks up. It ends a loop of ExternalName Services.
+const MAX_LOOKUPS: usize = 10;
 /// The timeout for a query to the host's resolver.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum size of a UDP message.
@@ -152,33 +154,51 @@ impl Resolver {
     /// Returns the response to a message, or `None` if the message is not a valid query.
     async fn answer(&self, query_bytes: &[u8]) -> Option<Vec<u8>> {
         let request = Message::from_vec(query_bytes).ok()?;
-        let query = request.queries.first()?.clone();
-        let lookup_result = match names::parse_name(&query.name.to_ascii()) {
-            QueryTarget::OutsideCluster => {
-                return self.query_upstream(query_bytes).await.or_else(|| server_failure(&request));
-            }
-            QueryTarget::Malformed => LookupResult::NoSuchName,
-            QueryTarget::Service { service, namespace, host } => {
-                self.look_up_service(&service, &namespace, host.as_deref())
-            }
+        let query = request.queries.first()?;
+        let answer = if names::parse_name(&query.name.to_ascii()) == QueryTarget::OutsideCluster {
+            self.query_upstream(query_bytes).await
+        } else {
+            self.resolve(&request, query).await.and_then(|response| response.to_vec().ok())
         };
-        let mut response = response(&request, ResponseCode::NoError);
+        answer.or_else(|| response(&request, ResponseCode::ServFail).to_vec().ok())
+    }
+
+    /// Resolves a cluster name, and follows ExternalName Services. Returns `None` if they form a loop or have an invalid target.
+    async fn resolve(&self, request: &Message, query: &Query) -> Option<Message> {
+        let (mut name, kind) = (query.name.clone(), query.query_type);
+        let mut response = response(request, ResponseCode::NoError);
         response.metadata.authoritative = true;
-        match lookup_result {
-            LookupResult::NoSuchName => response.metadata.response_code = ResponseCode::NXDomain,
-            LookupResult::Addresses(ips) => {
-                for ip in ips.into_iter().filter(|ip| matches_record_type(*ip, query.query_type)) {
-                    response.add_answer(Record::from_rdata(query.name.clone(), TTL, RData::from(ip)));
+        for _ in 0..MAX_LOOKUPS {
+            let lookup_result = match names::parse_name(&name.to_ascii()) {
+                QueryTarget::OutsideCluster => {
+                    response.add_answers(self.resolve_cname(request.metadata.id, name, kind).await);
+                    return Some(response);
+                }
+                QueryTarget::Malformed => LookupResult::NoSuchName,
+                QueryTarget::Service { service, namespace, host } => {
+                    self.look_up_service(&service, &namespace, host.as_deref())
+                }
+            };
+            match lookup_result {
+                LookupResult::NoSuchName => response.metadata.response_code = ResponseCode::NXDomain,
+                LookupResult::Addresses(ips) => {
+                    for ip in ips.into_iter().filter(|ip| matches_record_type(*ip, kind)) {
+                        response.add_answer(Record::from_rdata(name.clone(), TTL, RData::from(ip)));
+                    }
+                }
+                LookupResult::Alias(target) => {
+                    let target = Name::from_ascii(format!("{}.", target.trim_end_matches('.'))).ok()?;
+                    let alias = RData::CNAME(rdata::CNAME(target.clone()));
+                    response.add_answer(Record::from_rdata(name, TTL, alias));
+                    if kind != RecordType::CNAME {
+                        name = target;
+                        continue;
+                    }
                 }
             }
-            LookupResult::Alias(name) => {
-                let target = Name::from_ascii(format!("{}.", name.trim_end_matches('.'))).ok()?;
-                let alias = RData::CNAME(rdata::CNAME(target.clone()));
-                response.add_answer(Record::from_rdata(query.name.clone(), TTL, alias));
-                response.add_answers(self.resolve_cname(request.metadata.id, target, query.query_type).await);
-            }
+            return Some(response);
         }
-        response.to_vec().ok()
+        None
     }
 
     fn look_up_service(&self, name: &str, namespace: &str, host: Option<&str>) -> LookupResult {
@@ -237,8 +257,4 @@ fn response(request: &Message, code: ResponseCode) -> Message {
     response.metadata.response_code = code;
     response.add_queries(request.queries.iter().cloned());
     response
-}
-
-fn server_failure(request: &Message) -> Option<Vec<u8>> {
-    response(request, ResponseCode::ServFail).to_vec().ok()
 }

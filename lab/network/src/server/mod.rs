@@ -16,10 +16,16 @@ use std::{
 };
 
 use axum::{
-    Router,
+    Extension, Router,
     extract::{ConnectInfo, Query, Request, State},
     http::{StatusCode, Uri},
     response::{IntoResponse as _, Response},
+    serve::Listener,
+};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo},
+    server::conn::auto::Builder,
+    service::TowerToHyperService,
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -141,6 +147,9 @@ pub(crate) fn serve(context: &ContainerContext, ports: Vec<PortConfig>) -> JoinS
                 .map(|listener| serve_http(&mut tasks, listener, server.clone())),
             Protocol::Https => streams::listen_tcp(&namespace, port)
                 .and_then(|listener| serve_https(&mut tasks, listener, &context.addresses, server.clone())),
+            Protocol::HttpOrHttps => streams::listen_tcp(&namespace, port).map(|listener| {
+                tasks.spawn(serve_http_or_https(listener, server.clone()));
+            }),
             Protocol::Tcp => streams::listen_tcp(&namespace, port).map(|listener| {
                 let server = server.clone();
                 tasks.spawn(async move { serve_tcp(listener, server).await });
@@ -186,6 +195,19 @@ fn serve_http(tasks: &mut JoinSet<()>, listener: TcpListener, server: ContainerS
         let _ = axum::serve(listener, service).with_graceful_shutdown(closing.cancelled_owned()).await;
         closed.cancel();
     });
+}
+
+async fn serve_http_or_https(mut listener: TcpListener, server: ContainerServer) {
+    loop {
+        let (stream, peer) = Listener::accept(&mut listener).await;
+        let server = server.clone();
+        tokio::spawn(async move {
+            let stream = streams::accept_optional_tls(stream, &server.addresses).await?;
+            let router = Router::new().fallback(handle_request).layer(Extension(ConnectInfo(peer)));
+            let service = TowerToHyperService::new(router.with_state::<()>(server));
+            Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await
+        });
+    }
 }
 
 /// Sends the pod's hostname to each client. In `ResponseMode::Reset`, it instead reads one byte and closes the connection.

@@ -8,7 +8,9 @@ use std::{
 
 use rustls::ServerConfig;
 use service_tls::Authority;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_util::either::Either;
 
 use crate::{namespace::Namespace, sctp};
 
@@ -50,4 +52,18 @@ pub(super) fn tls_config(addresses: &[IpAddr]) -> io::Result<Arc<ServerConfig>> 
     let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
     let names: Vec<IpAddr> = addresses.iter().copied().chain(loopback).collect();
     authority.server_config(&names).map_err(io::Error::other)
+}
+
+/// Completes a TLS handshake if the client starts one, and otherwise returns the connection unchanged.
+pub(super) async fn accept_optional_tls(
+    stream: TcpStream,
+    addresses: &[IpAddr],
+) -> io::Result<Either<TcpStream, TlsStream<TcpStream>>> {
+    const HANDSHAKE_RECORD: u8 = 0x16;
+    let mut first_byte = [0];
+    stream.peek(&mut first_byte).await?;
+    if first_byte != [HANDSHAKE_RECORD] {
+        return Ok(Either::Left(stream));
+    }
+    TlsAcceptor::from(tls_config(addresses)?).accept(stream).await.map(Either::Right)
 }

@@ -108,7 +108,8 @@ pub(super) fn probe(container: &Value, kind: ProbeKind) -> Probe {
     )
 }
 
-fn predict_failure(probe: &Value) -> Option<FailureKind> {
+/// Returns the way in which a simulated probe fails, or `None` if it passes.
+pub(super) fn predict_failure(probe: &Value) -> Option<FailureKind> {
     if let Some(path) = probe.pointer("/httpGet/path").and_then(Value::as_str) {
         let path = path.split('?').next().unwrap_or_default().trim_end_matches('/');
         return NOT_FOUND_PATHS.contains(&path).then_some(FailureKind::NotFound);

@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::kubelet::{DueProbe, Kubelets};
+use super::probes::{failure_message, predict_failure};
 use super::probing::{Ended, Found};
 use super::scheduler::{self, Candidate, Unschedulable};
 use super::taints::{self, Readiness};
@@ -44,6 +45,11 @@ pub struct ProbeRequest {
 
 /// Executes probes, and reports container exits and evictions, for pods that have real processes and ports (`lab --network`).
 pub trait Prober: Send + Sync {
+    /// Whether a probe can really run. If it cannot, its result is simulated.
+    fn can_run(&self, _request: &ProbeRequest) -> bool {
+        true
+    }
+
     /// Runs a probe once, within the probe's own timeout.
     fn ask(&self, request: ProbeRequest) -> BoxFuture<'static, Found>;
 
@@ -136,7 +142,12 @@ async fn run_probe(prober: Arc<dyn Prober>, due_probe: DueProbe) -> (DueProbe, F
         container: due_probe.container.clone(),
         probe: due_probe.probe.clone(),
     };
-    let result = prober.ask(request).await;
+    let result = if prober.can_run(&request) {
+        prober.ask(request).await
+    } else {
+        predict_failure(&request.probe)
+            .map_or(Found::Passed, |kind| Found::Failed(failure_message(kind).to_owned()))
+    };
     (due_probe, result)
 }
 
