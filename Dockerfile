@@ -32,7 +32,8 @@ RUN --mount=type=cache,id=service-controller-manager-registry,target=/usr/local/
     cargo build --profile "$PROFILE" --locked --target-dir /target -p service-controller-manager --bin service-controller-manager && \
     cp "/target/$PROFILE/service-controller-manager" /
 COPY hack/image image
-RUN image/rootfs.sh /rootfs /service-controller-manager /service-controller-manager
+# The lab writes its kubeconfig to /tmp.
+RUN image/rootfs.sh /rootfs /service-controller-manager /service-controller-manager && install -d -m 1777 /rootfs/tmp
 
 FROM ${FINAL_IMAGE}
 COPY --from=build /rootfs /

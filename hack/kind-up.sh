@@ -49,13 +49,21 @@ find_engine() {
     if command -v podman >/dev/null && [[ $(docker -v 2>/dev/null) != Docker* ]]; then echo podman; else echo docker; fi
 }
 
+# Before version 23, as in Debian 12, `docker build` has BuildKit built in. It does not use the buildx plugin, and rejects --load.
+builds_with_buildx() {
+    local major
+    [ "$engine" = docker ] || return 1
+    major=$(docker -v | sed -n 's/^Docker version \([0-9]*\).*/\1/p')
+    [ "${major:-23}" -ge 23 ]
+}
+
 check_tools() {
     local tool minor problem
     for tool in "$engine" kind kubectl; do
         command -v "$tool" >/dev/null || die "$tool is required but is not on PATH"
     done
     "$engine" info >/dev/null || die "'$engine info' failed; start $engine, and check that you may use it"
-    if [ "$engine" = docker ]; then
+    if builds_with_buildx; then
         docker buildx version >/dev/null || die "the build needs BuildKit; install Docker's buildx plugin"
     fi
     minor=$(kind version | sed -n 's/^kind v0\.\([0-9]*\).*/\1/p')
@@ -102,6 +110,17 @@ check_nodes_run() {
         die "cluster $name has stopped nodes; run '$engine start $stopped' or 'kind delete cluster --name $name', and try again"
 }
 
+# The API server needs about a minute after its node has started.
+await_api_server() {
+    local attempt error
+    for attempt in {1..60}; do
+        if error=$(kube get --request-timeout=3s --raw /readyz 2>&1); then return; fi
+        [ "$attempt" != 1 ] || echo "Waiting up to five minutes for the API server of cluster $name."
+        sleep 2
+    done
+    unsuitable "has no ready API server ($error)"
+}
+
 check_cluster() {
     local minor
     minor=$(server_minor)
@@ -127,7 +146,7 @@ check_prerequisites() {
 build_image() {
     local container flags=(--build-arg "PROFILE=${SCM_BUILD_PROFILE:-quick}")
     # A builder that runs in a container would leave the image in its cache.
-    if [ "$engine" = docker ]; then flags+=(--load); fi
+    if builds_with_buildx; then flags+=(--load); fi
     DOCKER_BUILDKIT=1 "$engine" build -t "$image" "${flags[@]}" .
     container=$("$engine" create "$image")
     "$engine" cp "$container:/$program" "$work/$program"
@@ -202,6 +221,7 @@ trap 'rm -rf "$work"' EXIT
 if kind get clusters | grep -x "$name" >/dev/null; then
     check_nodes_run
     kind export kubeconfig --name "$name"
+    await_api_server
     check_cluster
     check_prerequisites
     build_image

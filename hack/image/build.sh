@@ -24,6 +24,7 @@ fi
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 "$here/rootfs.sh" "$work/root" "$SCM_BINARY" "/$program"
+install -d -m 1777 "$work/root/tmp"
 if command -v strip >/dev/null; then strip "$work/root/$program"; fi
 "$here/pack.sh" "$work/root" "$name" "$(<"$here/config.json")" >"$work/image.tar"
 mv -T "$work/image.tar" "$1"

@@ -64,6 +64,13 @@ check_report() {
     [ "$allocators" = "the webhook" ] || die "expected only the webhook to allocate, but verify names: $allocators"
 }
 
+# The image must be enough for the README's first command.
+check_demo() {
+    podman run --detach --name demo --network none "$(podman images --quiet service-controller-manager)" lab --demo >/dev/null
+    wait_for 60 sh -c 'podman logs demo 2>&1 | grep KUBECONFIG'
+    podman rm --force demo >/dev/null
+}
+
 export KIND_EXPERIMENTAL_PROVIDER=podman KIND_NODE_IMAGE=localhost/kind-node:local
 isolate
 configure_podman
@@ -72,7 +79,8 @@ import_node_image "$binary"
 say "the images are assembled"
 
 status=0
-(hack/kind-up.sh endpoints ledger webhook load-balancer -- -o json >"$state/report.json" && check_report "$state/report.json") || status=$?
+(hack/kind-up.sh endpoints ledger webhook load-balancer -- -o json >"$state/report.json" &&
+    check_report "$state/report.json" && check_demo) || status=$?
 say "the test ended with status $status"
 "$@"
 exit "$status"

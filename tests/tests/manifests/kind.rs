@@ -21,7 +21,7 @@ engine() {
     case $* in *build*" -") cat >/dev/null ;; esac
     case $* in *" info") echo "Docker Root Dir: ${SNAP_ROOT-}/var/lib/docker" ;; esac
     case $* in *" ps "*) echo "${STOPPED-}" ;; *" verify "*) printf %s "${REPORT-}" ;; esac
-    case $* in *" cat "*) echo "${FLAGS--endpointslice-controller}" ;; *" -v") echo "${DOCKER-Docker} version 1" ;; esac
+    case $* in *" cat "*) echo "${FLAGS--endpointslice-controller}" ;; *" -v") echo "${DOCKER-Docker} version ${CLIENT-28.2.2}" ;; esac
 }
 docker() { engine docker "$@"; }
 podman() { engine podman "$@"; }
@@ -47,8 +47,9 @@ kubectl() {
     esac
 }
 helm() { :; }
+sleep() { [ -z "${RECOVERS-}" ] || unset FAILS; }
 unset KIND_EXPERIMENTAL_PROVIDER KIND_NODE_IMAGE SCM_BUILD_PROFILE
-export -f record engine docker podman kind kubectl helm
+export -f record engine docker podman kind kubectl helm sleep
 "#;
 
 fn kind_up(cluster: &str, mode: &str) -> Result<String, String> {
@@ -95,11 +96,25 @@ fn verify_gets_its_flags_and_sets_the_exit_status(
 #[case("KIND=0.9.0", "install kind 0.27 or later")]
 #[case("FAILS='docker info'", "start docker")]
 #[case("FAILS=buildx", "install Docker's buildx plugin")]
+#[case("CLIENT=23.0.0 FAILS=buildx", "install Docker's buildx plugin")]
+#[case("EXISTS=yes FAILS=/readyz", "has no ready API server")]
 #[case("KIND_EXPERIMENTAL_PROVIDER=absent", "absent is required")]
 #[case("EXISTS=yes MISSING=deployment/service-controller-manager", "kind-up.sh endpoints' first")]
 fn a_missing_prerequisite_is_reported_before_the_build(#[case] machine: &str, #[case] expected: &str) {
     let log = failed_kind_up(machine, "proxy webhook");
     assert!(log.contains(expected) && !log.contains("build -t") && !log.contains("kind create"), "{log}");
+}
+
+#[rstest]
+fn an_old_docker_client_builds_without_buildx(#[values("", "FAILS=buildx")] plugin: &str) {
+    let log = kind_up(&format!("CLIENT='20.10.24+dfsg1, build 297e128' {plugin}"), "all").unwrap();
+    assert!(log.contains("docker build -t") && !log.contains("--load"), "{log}");
+}
+
+#[test]
+fn the_script_waits_for_the_api_server_of_restarted_nodes() {
+    let log = kind_up("EXISTS=yes FAILS=kubectl RECOVERS=yes", "all 2>&1").unwrap();
+    assert!(log.contains("for the API server") && log.contains(" verify "), "{log}");
 }
 
 /// The fakes print `FLAGS` when the script reads the manifest of kube-controller-manager from the running cluster.
