@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use tracing::Level;
 
 use crate::reconciles::Excerpt;
-use crate::timeline::{Builder, LogLine, Millis, Timeline};
+use crate::timeline::{Builder, LogLine, LoggedWrite, Millis, Timeline};
 
 /// A timeline with more endpoints than this merges several endpoints into one row.
 const MAX_ROWS: usize = 16;
@@ -18,6 +18,9 @@ const RECENT_LINES: usize = 10;
 pub(crate) struct Window {
     pub(crate) start: Option<Millis>,
     pub(crate) end: Option<Millis>,
+    /// Selects the latest group of changes. The lists of outages and of kept endpoints stay complete.
+    #[serde(default)]
+    latest: bool,
 }
 
 /// A line of the buffer, decoded.
@@ -35,6 +38,8 @@ struct Line {
 pub(crate) struct History {
     /// `None` if the buffer has no line about the Service.
     timeline: Option<Timeline>,
+    /// Whether the timeline shows only a part of the history.
+    is_zoomed: bool,
     /// The Service's last lines, oldest first.
     recent: Vec<Line>,
     /// Lines that are older than this time have been dropped from the buffer.
@@ -52,26 +57,44 @@ pub(crate) fn of_service(
     window: Window,
     now: Millis,
 ) -> History {
-    let mut lines: Vec<Line> =
-        excerpt.lines.iter().filter_map(|line| serde_json::from_str(line).ok()).collect();
+    let lines: Vec<Line> = excerpt.lines.iter().filter_map(|line| serde_json::from_str(line).ok()).collect();
     let mut builder = Builder::new(namespace, name);
+    let mut writes = Vec::new();
     for line in &lines {
         let fields: Vec<_> = line.fields.iter().map(|(key, value)| (key.clone(), text_of(value))).collect();
-        builder.push(&LogLine {
+        let line = LogLine {
             at: line.at,
             level: line.level.parse().unwrap_or(Level::INFO),
             message: line.fields.get("message").and_then(Value::as_str).unwrap_or_default(),
             fields: &fields,
             source: 0,
             number: line.number,
-        });
+        };
+        builder.push(&line);
+        writes.push(LoggedWrite::of(&line));
     }
-    let timeline = (!builder.is_empty())
-        .then(|| builder.build(Some(now)).between(window.start, window.end).grouped(MAX_ROWS));
+    let whole = (!builder.is_empty()).then(|| builder.build(Some(now)).between(excerpt.dropped_before, None));
+    let period = |timeline: &Timeline| (timeline.start, timeline.end);
+    let whole_period = whole.as_ref().map(period);
+    let timeline = whole.map(|whole| zoom(whole, window).grouped(MAX_ROWS));
+    let is_zoomed = timeline.as_ref().map(period) != whole_period;
+
     let leader = other_leader(&lines);
-    lines.retain(|line| line.fields.contains_key("service"));
-    let recent = lines.split_off(lines.len().saturating_sub(RECENT_LINES));
-    History { timeline, recent, dropped_before: excerpt.dropped_before, leader, now }
+    let is_repeat = |write: &LoggedWrite| writes.iter().flatten().any(|other| write.repeats(other));
+    let shown = lines.into_iter().zip(&writes).rev().filter(|(line, write)| {
+        line.fields.contains_key("service") && !write.as_ref().is_some_and(is_repeat)
+    });
+    let mut recent: Vec<Line> = shown.map(|(line, _)| line).take(RECENT_LINES).collect();
+    recent.reverse();
+    History { timeline, is_zoomed, recent, dropped_before: excerpt.dropped_before, leader, now }
+}
+
+fn zoom(timeline: Timeline, window: Window) -> Timeline {
+    let Some(latest) = timeline.latest_changes().filter(|_| window.latest) else {
+        return timeline.between(window.start, window.end);
+    };
+    let (outages, kept) = (timeline.outages.clone(), timeline.kept.clone());
+    Timeline { outages, kept, ..timeline.between(Some(latest.start), Some(latest.end)) }
 }
 
 /// Returns the leader if it is another replica. A standby logs the holder of the Lease as `leader`, and logs its own `identity` when it
@@ -119,15 +142,60 @@ mod tests {
         assert_eq!((&history["recent"][0]["n"], &history["droppedBefore"]), (&json!(2), &Value::Null));
     }
 
-    #[test]
-    fn history_reports_lines_that_the_buffer_dropped() {
+    #[rstest::rstest]
+    #[case::another_service_is_busy(|_| "other".to_owned(), Some(1000), None)]
+    #[case::this_service_is_busy(|_| "web".to_owned(), Some(2000), Some(1000))]
+    #[case::too_many_services(|number| format!("other-{number}"), None, Some(1000))]
+    fn the_busiest_service_loses_its_history_first(
+        #[case] service: fn(usize) -> String,
+        #[case] start: Option<Millis>,
+        #[case] dropped_before: Option<Millis>,
+    ) {
         let buffer = Reconciles::default();
         record(&buffer, 1000, allocation("web"));
-        for _ in 0..crate::reconciles::MAX_LINES {
-            record(&buffer, 2000, allocation("other"));
+        for number in 0..crate::reconciles::MAX_LINES {
+            record(&buffer, 2000, allocation(&service(number)));
         }
         let history = history(&buffer);
-        assert_eq!((&history["timeline"], &history["droppedBefore"]), (&Value::Null, &json!(2000)));
+        assert_eq!(
+            (history["timeline"]["start"].as_i64(), history["droppedBefore"].as_i64()),
+            (start, dropped_before)
+        );
+    }
+
+    #[test]
+    fn recent_lines_omit_only_the_writes_of_endpoints_that_repeat_a_write_of_slices() {
+        let buffer = Reconciles::default();
+        for (at, kind, event) in [
+            (1000, "endpoints", "pod"),
+            (1001, "endpointslice", "pod"),
+            (1002, "endpoints", "pod"),
+            (1003, "endpoints", "endpoints"),
+            (8000, "endpoints", "pod"),
+        ] {
+            let controller = format!("{kind}-controller");
+            record(
+                &buffer,
+                at,
+                json!({"namespace": "demo", "service": "web", "controller": controller, "event": event, "writes": 1}),
+            );
+        }
+        let history = history(&buffer);
+        let times: Vec<_> =
+            history["recent"].as_array().unwrap().iter().map(|line| line["at"].clone()).collect();
+        assert_eq!(times, [1001, 1003, 8000]);
+    }
+
+    #[test]
+    fn the_latest_group_of_changes_fills_the_picture() {
+        let buffer = Reconciles::default();
+        for at in [1000, 200_000, 210_000] {
+            record(&buffer, at, allocation("web"));
+        }
+        let window = Window { latest: true, ..Window::default() };
+        let history = of_service("demo", "web", &buffer.excerpt("demo", "web"), window, 900_000);
+        let timeline = history.timeline.unwrap();
+        assert_eq!((timeline.start, timeline.end, history.is_zoomed), (198_000, 230_000, true));
     }
 
     #[test]

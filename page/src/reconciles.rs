@@ -1,9 +1,11 @@
 //! A bounded buffer of the recent log lines about reconciles, allocations and leader election.
 //!
-//! The module stores the latest lines with all their fields, and broadcasts new lines to subscribers.
+//! The module stores the latest lines with all their fields, and broadcasts new lines to subscribers. Half of the buffer holds the newest
+//! lines. The other half holds older lines, and drops those of the busiest Service first, so that it cannot erase the history of others.
 
 use std::{
-    collections::VecDeque,
+    cmp::Reverse,
+    collections::{HashMap, VecDeque},
     ops::RangeInclusive,
     sync::{
         Arc,
@@ -32,9 +34,63 @@ pub struct Reconciles(Arc<Buffer>);
 
 #[derive(Debug)]
 struct Buffer {
-    entries: Mutex<VecDeque<Entry>>,
+    entries: Mutex<Entries>,
     next_number: AtomicU64,
     sender: broadcast::Sender<Line>,
+}
+
+#[derive(Debug, Default)]
+struct Entries {
+    newest: VecDeque<Entry>,
+    /// The older lines, by [`Entry::service`].
+    older: HashMap<Option<String>, OlderLines>,
+    /// The number of all lines.
+    count: usize,
+    /// The time of the latest line whose Service lost all its older lines with it.
+    forgotten_at: Option<i64>,
+}
+
+#[derive(Debug)]
+struct OlderLines {
+    entries: VecDeque<Entry>,
+    /// The time of the latest line that this Service may have lost.
+    dropped_at: Option<i64>,
+}
+
+impl Entries {
+    fn push(&mut self, entry: Entry) {
+        self.newest.push_back(entry);
+        if self.newest.len() > MAX_LINES / 2
+            && let Some(entry) = self.newest.pop_front()
+        {
+            let none = OlderLines { entries: VecDeque::new(), dropped_at: self.forgotten_at };
+            self.older.entry(entry.service.clone()).or_insert(none).entries.push_back(entry);
+        }
+        if self.count < MAX_LINES {
+            self.count += 1;
+            return;
+        }
+        let busiest = self.older.values_mut().max_by_key(|lines| {
+            (lines.entries.len(), Reverse(lines.entries.front().map(|oldest| oldest.number)))
+        });
+        if let Some(lines) = busiest
+            && let Some(dropped) = lines.entries.pop_front()
+        {
+            lines.dropped_at = Some(dropped.at);
+            lines.entries.shrink_to(2 * lines.entries.len());
+            if lines.entries.is_empty() {
+                self.forgotten_at = Some(dropped.at);
+                self.older.remove(&dropped.service);
+            }
+        }
+    }
+
+    fn select(&self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<Line> {
+        let all = self.older.values().flat_map(|lines| &lines.entries).chain(&self.newest);
+        let mut wanted: Vec<&Entry> = all.filter(|entry| is_wanted(entry)).collect();
+        wanted.sort_by_key(|entry| entry.number);
+        wanted.into_iter().map(|entry| Arc::clone(&entry.line)).collect()
+    }
 }
 
 #[derive(Debug)]
@@ -50,7 +106,7 @@ struct Entry {
 #[derive(Debug)]
 pub(crate) struct Excerpt {
     pub(crate) lines: Vec<Line>,
-    /// The time of the buffer's oldest line, if the buffer has dropped earlier lines.
+    /// The buffer may have dropped the Service's lines until this time.
     pub(crate) dropped_before: Option<i64>,
 }
 
@@ -72,10 +128,7 @@ impl Reconciles {
         let number = self.0.next_number.fetch_add(1, Relaxed);
         let line = serde_json::json!({"n": number, "at": at, "level": level, "fields": fields});
         let line: Line = line.to_string().into();
-        if entries.len() == MAX_LINES {
-            entries.pop_front();
-        }
-        entries.push_back(Entry { number, at, service, line: Arc::clone(&line) });
+        entries.push(Entry { number, at, service, line: Arc::clone(&line) });
         // Sending fails only if there are no subscribers.
         let _ = self.0.sender.send(line);
     }
@@ -87,7 +140,7 @@ impl Reconciles {
 
     /// The lines with these numbers, as a JSON list.
     pub(crate) fn lines_in_range(&self, numbers: RangeInclusive<u64>) -> String {
-        let lines = select(&self.0.entries.lock(), |entry| numbers.contains(&entry.number));
+        let lines = self.0.entries.lock().select(|entry| numbers.contains(&entry.number));
         json_list(&lines)
     }
 
@@ -96,10 +149,12 @@ impl Reconciles {
         let service = format!("{namespace}/{name}");
         let entries = self.0.entries.lock();
         Excerpt {
-            lines: select(&entries, |entry| {
-                entry.service.as_ref().is_none_or(|entry_service| *entry_service == service)
-            }),
-            dropped_before: entries.front().filter(|oldest| oldest.number > 1).map(|oldest| oldest.at),
+            lines: entries
+                .select(|entry| entry.service.as_ref().is_none_or(|entry_service| *entry_service == service)),
+            dropped_before: entries
+                .older
+                .get(&Some(service))
+                .map_or(entries.forgotten_at, |lines| lines.dropped_at),
         }
     }
 
@@ -107,10 +162,6 @@ impl Reconciles {
     pub(crate) fn subscribe_to_lines(&self) -> broadcast::Receiver<Line> {
         self.0.sender.subscribe()
     }
-}
-
-fn select(entries: &VecDeque<Entry>, is_wanted: impl Fn(&Entry) -> bool) -> Vec<Line> {
-    entries.iter().filter(|entry| is_wanted(entry)).map(|entry| Arc::clone(&entry.line)).collect()
 }
 
 /// Lines as a JSON list.

@@ -400,7 +400,7 @@ impl Bound {
         tasks.spawn(repair::run(self.api(), app.shared.closing.clone()));
         tasks.spawn(unallocated::run(self.api(), app.shared.closing.clone()));
         app.health.set_ready(true);
-        tracing::info!(address = %self.address, "serving");
+        tracing::info!(address = %self.address, "{}", service_api::log_messages::LAB_SERVING);
         let options = Options { idle_timeout: REQUEST_HEADER_TIMEOUT, ..Options::default() };
         let (tls, closing) = (self.tls, app.shared.closing.clone());
         let serving =

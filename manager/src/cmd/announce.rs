@@ -70,7 +70,7 @@ async fn connect_and_serve(
         let port = admin.address().port();
         listeners.push(admin::bind_shared(Ipv4Addr::LOCALHOST.into(), port, certificate.server_config()?)?);
     }
-    tracing::info!(address = %admin.address(), "metrics and readiness");
+    tracing::info!(address = %admin.address(), "{}", service_controllers::report::format::LISTENING);
     listeners.push(admin);
     let metrics = Arc::new(RwLock::new(registry));
     let access = Arc::new(Access::new(client.clone(), authorization_always_allow_paths));

@@ -65,7 +65,7 @@ pub(super) async fn run(
     let (listener, address) =
         admin::listen_with_address(bind_address, args.webhook_port, "--webhook-port").await?;
     let certificate_rotator = CertificateRotator::start(certificate_source(&args))?;
-    tracing::info!(address = %admin.address(), "metrics and readiness");
+    tracing::info!(address = %admin.address(), "{}", service_controllers::report::format::LISTENING);
     tracing::info!(%address, "the webhook is listening");
     let place = cluster::Place { file: args.kubeconfig.clone(), context: connection.context, server: None };
     let client = tokio::select! {

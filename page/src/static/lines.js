@@ -11,10 +11,31 @@ const MAIN_FIELDS = ["message", "decision", "trigger", "namespace", "service", "
 /** The fields that name endpoints. */
 const ENDPOINT_FIELDS = ["left", "unready", "joined", "waiting"];
 
-/** @type {Intl.DateTimeFormatOptions} */
-const TIME = { hour: "2-digit", minute: "2-digit", second: "2-digit" };
+/** The same limit as `LoggedWrite::MAX_DISTANCE` on the server, in milliseconds. */
+const MAX_REPEAT_DISTANCE = 2000;
+
+/** Times are in UTC, like those of `logs` and `explain`. @type {Intl.DateTimeFormatOptions} */
+const TIME = { hour: "2-digit", minute: "2-digit", second: "2-digit", timeZone: "UTC" };
 export const clock = new Intl.DateTimeFormat("en-GB", TIME);
 export const preciseClock = new Intl.DateTimeFormat("en-GB", { ...TIME, fractionalSecondDigits: 3 });
+
+/** Leaves out the writes of Endpoints that repeat a write of slices, as `logs` does. @param {Line[]} lines */
+export function withoutRepeats(lines) {
+  /** @param {Line} line @param {string} controller */
+  const isWrite = ({ fields }, controller) => fields.controller === controller && fields.writes && !fields.failed;
+  /** @param {Line} line */
+  const serviceOf = ({ fields }) => `${fields.namespace}/${fields.service}`;
+  /** @type {Record<string, number[]>} */
+  const sliceWrites = {};
+  for (const line of lines.filter((one) => isWrite(one, "endpointslice-controller"))) {
+    sliceWrites[serviceOf(line)] ??= [];
+    sliceWrites[serviceOf(line)].push(line.at);
+  }
+  return lines.filter((line) => {
+    if (!isWrite(line, "endpoints-controller") || line.fields.delayed || line.fields.event === "endpoints") return true;
+    return !sliceWrites[serviceOf(line)]?.some((at) => Math.abs(at - line.at) <= MAX_REPEAT_DISTANCE);
+  });
+}
 
 /** A line's time, as a button that opens all its fields. @param {Line} line */
 export function timeButton(line) {
@@ -24,13 +45,13 @@ export function timeButton(line) {
     const fields = tree({ time: new Date(line.at).toISOString(), level: line.level, ...main, ...line.fields });
     showInDrawer(`Line ${number(line.n)}`, h("section", { "aria-label": "Selected line" }, fields));
   };
-  const properties = { "aria-label": `Details of the line at ${time}`, dataset: { key: `line ${line.n}` } };
+  const properties = { "aria-label": `Details of the line at ${time} UTC`, dataset: { key: `line ${line.n}` } };
   return h("button", { ...properties, type: "button", class: "link mono", onclick: open }, time);
 }
 
 /** A line's message and decision. @param {Line} line */
 export function decisionOf({ level, fields }) {
-  const text = [fields.message, fields.decision].filter(Boolean).join(": ");
+  const text = [fields.message, fields.decision ?? fields.policy].filter(Boolean).join(": ");
   return [level !== "INFO" && h("span", { class: "problem" }, `${level} `), text];
 }
 

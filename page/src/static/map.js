@@ -232,7 +232,7 @@ function vacancy(space, offset) {
 /** Lists the values that pools reserve for individual Services, with links to those Services. */
 function keptList(title, kept, space) {
   if (kept.length === 0) return null;
-  const until = (one) => (one.until ? ` until ${new Date(one.until).toLocaleString()}` : "");
+  const until = (one) => (one.until ? ` until ${new Date(one.until).toLocaleString("en-GB", { timeZone: "UTC" })} UTC` : "");
   const items = kept.slice(0, OWNERS_SHOWN).map((one) => h("li", null, h("div", null,
     h("span", { class: "mono" }, space.nameOf(one.at)), one.name && [" for ", objectLink("services", one.ns, one.name)],
     h("span", { class: "muted" }, ` by pool ${one.pool}${until(one)}`))));

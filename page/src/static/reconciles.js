@@ -2,7 +2,7 @@
 
 import { throttled, count, field, h, number, set } from "./dom.js";
 import { explainButton, objectLink } from "./explain.js";
-import { decisionOf, timeButton } from "./lines.js";
+import { decisionOf, timeButton, withoutRepeats } from "./lines.js";
 import { List } from "./list.js";
 
 /** Returns the object that a log line is about, if its fields identify one. */
@@ -66,7 +66,7 @@ export class ReconcilesView {
 
   #columns() {
     return [
-      { label: "Time", cell: ({ line }) => timeButton(line) },
+      { label: "Time (UTC)", cell: ({ line }) => timeButton(line) },
       { label: "Object", class: "wide", cell: ({ object }) => (object ? objectLink(object.kind, object.ns, object.name) : "") },
       { label: "Decision", class: "wide two-lines", cell: ({ line }) => decisionOf(line) },
       { label: "Trigger", class: "two-lines", cell: ({ line }) => h("span", { title: line.fields.trigger ?? "" }, line.fields.trigger ?? "") },
@@ -90,7 +90,8 @@ export class ReconcilesView {
     const isService = (word) => this.store.rows.services.has(word) || lines.some((line) => keyOf(line.row.object) === word);
     const tests = words.map((word) => (isService(word) ? (line) => keyOf(line.row.object) === word : (line) => line.text.includes(word)));
     const rows = [];
-    for (const line of lines.toReversed()) {
+    const candidates = this.controller.value ? lines : withoutRepeats(lines);
+    for (const line of candidates.toReversed()) {
       if (this.controller.value && line.fields.controller !== this.controller.value) continue;
       line.text ??= `${Object.values(line.fields).join(" ").toLowerCase()} ${keyOf(line.row.object) ?? ""}`;
       if (tests.every((test) => test(line))) rows.push(line.row);

@@ -6,16 +6,23 @@ import { clock, preciseClock } from "./lines.js";
 
 /**
  * @typedef {{ start: number, end: number }} Period
- * @typedef {"ready" | "notReady" | "terminating" | "unknown"} State
+ * @typedef {"ready" | "notReady" | "terminating" | "kept" | "unknown"} State
  * @typedef {{ at: number, kind: keyof typeof KINDS, summary: string, lines: number[] }} Change
- * @typedef {{ family?: string, spans: (Period & { value: { ready: number, total: number } | null })[] }} ReadyCount
- * @typedef {{ name: string, node?: string, reason?: string, spans: (Period & { value: State })[] }} Row
- * @typedef {Period & { description: string, ending: string }} Outage
- * @typedef {Period & { ready: ReadyCount[], rows: Row[], changes: Change[], outages: Outage[] }} Timeline
+ * @typedef {{ family?: string, spans: (Period & { value: { ready: number, total: number, kept: boolean } | null })[] }} ReadyCount
+ * @typedef {{ name: string, node?: string, reason?: string, startingUntil?: number, spans: (Period & { value: State })[] }} Row
+ * @typedef {Period & { description: string, ending: string, isRoutine: boolean }} Outage
+ * @typedef {Period & { ready: ReadyCount[], rows: Row[], changes: Change[], outages: Outage[], kept: Outage[] }} Timeline
  * @typedef {{ at: number, lane: string, changes: Change[], lines: number[] }} Mark Changes that share a place.
  */
 
-const STATES = { ready: "ready", notReady: "not ready", terminating: "terminating", unknown: "unknown" };
+const STATES = {
+  ready: "ready",
+  starting: "starting",
+  notReady: "not ready",
+  terminating: "terminating",
+  kept: "kept, may be dead",
+  unknown: "unknown",
+};
 /** The kinds of change, from the most ordinary. A mark has the symbol of the least ordinary kind in it. */
 const KINDS = {
   endpoints: { symbol: "●", label: "endpoints changed" },
@@ -29,7 +36,7 @@ const TICK_PIXELS = 80;
 const DIGIT_PIXELS = 8;
 const TICK_SECONDS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 43200];
 const DAY = 86_400_000;
-const calendar = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
+const calendar = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short", timeZone: "UTC" });
 
 export function legend() {
   const states = Object.entries(STATES).map(([state, label]) => [h("span", { class: `span ${state}` }), label]);
@@ -57,15 +64,18 @@ export class Chart {
       return lane("marks", name, buttons);
     });
     const ticks = this.#ticks();
+    const faults = outages.filter(
+      ({ start, end, isRoutine }) => !isRoutine && start <= this.timeline.end && end >= this.timeline.start,
+    );
     const overlay = [
       ticks.map(({ at }) => this.#place(h("span", { class: "grid-line" }), at)),
-      outages.map(({ start, end }) => this.#place(h("span", { class: "outage-band" }), start, end)),
+      faults.map(({ start, end }) => this.#place(h("span", { class: "outage-band" }), start, end)),
       selected && this.#place(h("span", { class: "cursor" }), selected.at),
     ];
     const labels = ticks.map(({ at, text }) => this.#place(h("span", { class: "tick" }, text), at));
     return [
       h("div", { class: "overlay" }, overlay),
-      lane("axis", "", labels),
+      lane("axis", "Time (UTC)", labels),
       markLanes,
       ready.map((family) => this.#countLane(family)),
       rows.map((row) => this.#endpointLane(row)),
@@ -129,23 +139,22 @@ export class Chart {
     return this.#place(h("button", properties, KINDS[kind].symbol), mark.at);
   }
 
-  /** Round local times, as many as fit. */
+  /** Round times, as many as fit. */
   #ticks() {
     const { start, end } = this.timeline;
     const shortest = (this.length * TICK_PIXELS) / this.width;
     const seconds = TICK_SECONDS.find((step) => step * 1000 >= shortest);
     const step = seconds ? seconds * 1000 : Math.ceil(shortest / DAY) * DAY;
-    const midnight = new Date(start).setHours(0, 0, 0, 0);
     const ticks = [];
-    for (let at = midnight + Math.ceil((start - midnight) / step) * step; at <= end; at += step) {
-      ticks.push({ at, text: (new Date(at).setHours(0, 0, 0, 0) === at ? calendar : clock).format(at) });
+    for (let at = Math.ceil(start / step) * step; at <= end; at += step) {
+      ticks.push({ at, text: (at % DAY === 0 ? calendar : clock).format(at) });
     }
     return ticks.length > 0 ? ticks : [{ at: start, text: clock.format(start) }];
   }
 
   /** @param {Period} period @param {string} classes @param {string} description @param {string} [text] */
   #span({ start, end }, classes, description, text = "") {
-    const title = `${description}, ${preciseClock.format(start)} to ${preciseClock.format(end)}`;
+    const title = `${description}, ${preciseClock.format(start)} to ${preciseClock.format(end)} UTC`;
     const fits = this.#pixels(end - start) >= (text.length + 0.5) * DIGIT_PIXELS;
     const content = text && fits && h("span", null, text);
     return this.#place(h("span", { class: `span ${classes}`, title }, content), start, end);
@@ -159,12 +168,16 @@ export class Chart {
     const steps = [];
     for (const span of spans) {
       const last = steps.at(-1);
-      if (last?.end === span.start && last.value?.ready === span.value?.ready) last.end = span.end;
+      const isSame = last?.value?.ready === span.value?.ready && last?.value?.kept === span.value?.kept;
+      if (last?.end === span.start && isSame) last.end = span.end;
       else steps.push({ ...span });
     }
     const bars = steps.map((span) => {
       if (!span.value) return this.#span(span, "unknown", "unknown", "?");
-      const { ready } = span.value;
+      const { ready, kept } = span.value;
+      if (kept) return this.#span(span, "kept", STATES.kept, "kept");
+      const outage = this.timeline.outages.find(({ start, end }) => start <= span.start && span.end <= end);
+      if (ready === 0 && outage?.isRoutine) return this.#span(span, "starting", STATES.starting, "0");
       const bar = this.#span(span, ready > 0 ? "level" : "zero", `${number(ready)} ready`, number(ready));
       bar.style.setProperty("--level", String(ready / highest));
       return bar;
@@ -173,13 +186,16 @@ export class Chart {
   }
 
   /** @param {Row} row */
-  #endpointLane({ name, node, reason, spans }) {
-    const bars = spans.map((span) => this.#span(span, span.value, STATES[span.value]));
+  #endpointLane({ name, node, reason, startingUntil, spans }) {
+    const states = spans.map(({ value, end }) =>
+      value === "notReady" && end <= (startingUntil ?? 0) ? "starting" : value,
+    );
+    const bars = spans.map((span, index) => this.#span(span, states[index], STATES[states[index]]));
     const title = [name, node && `on ${node}`, reason && `(${reason})`].filter(Boolean).join(" ");
     const label = [h("span", { title }, h("bdi", null, name)), reason && h("small", { title }, reason)];
     const element = lane("endpoint", label, bars);
     element.role = "img";
-    element.ariaLabel = `${title}: ${spans.map((span) => STATES[span.value]).join(", then ")}`;
+    element.ariaLabel = `${title}: ${states.map((state) => STATES[state]).join(", then ")}`;
     return element;
   }
 }

@@ -8,9 +8,10 @@ import { Chart, legend } from "./timeline-chart.js";
 
 /** @import { Line } from "./lines.js" */
 /** @import { Mark, Outage, Timeline } from "./timeline-chart.js" */
-/** @typedef {{ timeline?: Timeline, recent: Line[], droppedBefore?: number, leader?: string, now: number }} History */
+/** @typedef {{ timeline?: Timeline, isZoomed: boolean, recent: Line[], droppedBefore?: number, leader?: string, now: number }} History */
 
 const MAX_LINES = 50;
+const LATEST = { latest: "true" };
 const ZOOM_FACTOR = 4;
 /** The shortest period that can be zoomed to, and the limits of the pause between refreshes, in milliseconds. */
 const MIN_WINDOW = 2000;
@@ -27,9 +28,11 @@ function limitsOf({ timeline, droppedBefore, leader }) {
   if (leader) return `This replica is on standby, so the history is unknown. Open the web UI of the leader, ${leader}.`;
   const sentences = [
     droppedBefore &&
-      `The history before ${clock.format(droppedBefore)} is unknown, because only recent lines are kept.`,
+      `The history before ${clock.format(droppedBefore)} UTC is unknown, because only recent lines are kept.`,
     !timeline && "This process has no log line about this Service, so its history is unknown.",
     timeline?.ready.length === 0 && "This process has no log line about the endpoints, so their history is unknown.",
+    !timeline?.ready.length &&
+      "If the controllers run in another process, pass its log to “logs --timeline”, or start it with “run --page”.",
   ];
   return sentences.filter(Boolean).join(" ") || "From the log of this process. Earlier history is unknown.";
 }
@@ -41,7 +44,7 @@ export class TimelineCard {
   /** @type {Chart | undefined} */
   #chart;
   /** The period that the viewer has zoomed to. Without an end, it follows the present. @type {Record<string, string>} */
-  #window = {};
+  #window = LATEST;
   /** The selected mark when it was selected, with its lines. @type {{ mark: Mark, lines: Line[] } | undefined} */
   #selection;
   #requests = 0;
@@ -50,6 +53,7 @@ export class TimelineCard {
   constructor() {
     this.note = h("p", { class: "muted timeline-note" });
     this.zoomIn = button("Zoom in", () => this.#zoomIn());
+    this.showLatest = button("Latest changes", () => this.#zoom(LATEST));
     this.showAll = button("Show all", () => this.#zoom({}));
     /** @type {HTMLElement} */
     this.lanes = h("div", { class: "lanes", role: "group", "aria-label": "Changes; the arrow keys select one" });
@@ -63,7 +67,7 @@ export class TimelineCard {
     this.lines = h("ol", { class: "log-lines" });
     const linesHead = h("div", { class: "head" }, this.linesTitle, h("div", null, this.deselect, this.allLines));
     this.log = h("div", { class: "timeline-log", hidden: true }, linesHead, this.lines);
-    this.zoom = h("div", { hidden: true }, this.zoomIn, this.showAll);
+    this.zoom = h("div", { hidden: true }, this.zoomIn, this.showLatest, this.showAll);
     const head = h("div", { class: "head" }, h("h2", null, "Timeline"), this.note, this.zoom);
     const parts = [head, this.picture, this.outages, this.log];
     /** @type {HTMLElement} */
@@ -113,7 +117,7 @@ export class TimelineCard {
 
   #draw() {
     if (!this.#history) return;
-    const { timeline, recent } = this.#history;
+    const { timeline, isZoomed, recent } = this.#history;
     const active = /** @type {HTMLElement | null} */ (document.activeElement);
     const focusedKey = this.element.contains(active) ? active?.dataset.key : undefined;
     this.picture.hidden = this.zoom.hidden = !timeline;
@@ -122,9 +126,14 @@ export class TimelineCard {
     this.#chart = timeline ? new Chart(timeline, Math.max(1, probe.clientWidth)) : undefined;
     const lanes = this.#chart?.draw(this.#selectedMark(), (mark) => this.#select(mark));
     set(this.lanes, lanes);
-    const outages = timeline?.outages.map((outage) => this.#outageItem(outage));
-    set(this.outages, outages?.toReversed());
-    this.showAll.ariaDisabled = String(!this.#window.start);
+    const periods = [
+      ...(timeline?.outages ?? []).map((outage) => ({ ...outage, kind: outage.isRoutine ? "routine" : "fault" })),
+      ...(timeline?.kept ?? []).map((period) => ({ ...period, kind: "kept" })),
+    ];
+    const items = periods.toSorted((a, b) => b.start - a.start).map((period) => this.#outageItem(period));
+    set(this.outages, items);
+    this.showLatest.ariaDisabled = String(this.#window === LATEST);
+    this.showAll.ariaDisabled = String(!isZoomed && !this.#window.start);
     this.#drawLines(recent);
     const keyed = /** @type {HTMLElement[]} */ ([...this.element.querySelectorAll("[data-key]")]);
     keyed.find((one) => one.dataset.key === focusedKey && one.tabIndex === 0)?.focus({ preventScroll: true });
@@ -141,20 +150,20 @@ export class TimelineCard {
       return;
     }
     const { mark, lines } = this.#selection;
-    this.linesTitle.textContent = `${count(mark.changes.length, "change")} at ${clock.format(mark.at)}`;
+    this.linesTitle.textContent = `${count(mark.changes.length, "change")} at ${clock.format(mark.at)} UTC`;
     const omitted = mark.lines.length - lines.length;
     const note = omitted > 0 && h("li", { class: "muted" }, `${count(omitted, "line")} not shown`);
     set(this.lines, lines.map(lineItem), note);
   }
 
-  /** @param {Outage} outage */
-  #outageItem({ start, end, ending, description }) {
+  /** @param {Outage & { kind: string }} outage */
+  #outageItem({ start, end, ending, description, kind }) {
     const margin = Math.max(MIN_WINDOW, end - start) / 2;
-    const text = `${clock.format(start)} to ${ending === "ongoing" ? "now" : clock.format(end)}`;
+    const text = `${clock.format(start)} ${ending === "ongoing" ? "UTC to now" : `to ${clock.format(end)} UTC`}`;
     const zoom = button(text, () => this.#zoomTo(start - margin, end + margin));
     Object.assign(zoom, { className: "link mono", title: "Zoom to this period" });
     zoom.dataset.key = `outage ${start}`;
-    return h("li", null, zoom, h("p", null, description));
+    return h("li", { class: kind }, zoom, h("p", null, description));
   }
 
   /** @param {Mark | undefined} mark */

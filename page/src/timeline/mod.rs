@@ -15,6 +15,7 @@ mod model;
 mod older;
 mod outages;
 mod record;
+mod repeats;
 mod replay;
 mod report;
 mod spans;
@@ -23,14 +24,22 @@ mod terms;
 mod tests;
 mod views;
 
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::ResourceExt as _;
+use service_client::keys::{MANAGED_BY, MIRROR_MANAGER, SLICE_MANAGER};
 use service_controllers_runtime::report::format::MORE_ENDPOINTS;
 
 pub use self::model::{
-    Change, ChangeKind, Count, Ending, LogLine, Millis, Outage, Period, ReadyCount, Row, Span, State,
-    Timeline,
+    Change, ChangeKind, Count, Ending, LogLine, Millis, Outage, Period, Present, ReadyCount, Row, Span,
+    State, Timeline,
 };
 pub use self::outages::describe_length;
-use self::{record::Record, terms::Terms};
+pub use self::repeats::LoggedWrite;
+use self::{
+    record::{Effect, Record},
+    report::SliceSource,
+    terms::Terms,
+};
 
 /// Collects the changes of one Service. Its memory use grows with the number of those changes and with the number of times that the
 /// controller started.
@@ -67,7 +76,12 @@ impl Builder {
             return;
         }
         if line.message != MORE_ENDPOINTS {
-            self.records.extend(Record::read(line, time));
+            let Some(record) = Record::read(line, time) else { return };
+            // The watch of pods can log between a write and the line about that write.
+            let early = self.records.iter().rev().take_while(|other| other.has_overtaken(&record)).count();
+            let position = self.records.len() - early;
+            self.records[position..].iter_mut().for_each(|other| other.time = time);
+            self.records.insert(position, record);
         } else if let Some(record) =
             self.records.iter_mut().rev().take(8).find(|record| record.is_continued_by(line))
         {
@@ -86,13 +100,48 @@ impl Builder {
     /// Computes the timeline. It ends at the log's last line, or at `now` if the caller knows that the last process is still running.
     #[must_use]
     pub fn build(&self, now: Option<Millis>) -> Timeline {
-        let aligned = self.terms.clone().aligned();
-        let mut records: Vec<(Millis, &Record)> =
+        self.build_until(now, if now.is_some() { Present::Running } else { Present::Unknown })
+    }
+
+    /// Computes the timeline. It ends at `now` if `slices`, the Service's current slices, are as the log last described them. Equal states
+    /// do not prove that, because a pod may have failed and recovered since, so the resource versions are compared.
+    #[must_use]
+    pub fn build_with_slices(&self, slices: &[EndpointSlice], now: Millis) -> Timeline {
+        let records = self.records_in_order(&self.terms.clone().aligned());
+        let last = records.iter().rev().map(|(_, record)| &record.effect).find(|effect| match effect {
+            Effect::Slices(report) => report.readiness.is_some(),
+            Effect::Deleted => true,
+            Effect::None => false,
+        });
+        let Some(Effect::Slices(report)) = last else { return self.build(None) };
+        let manager = if report.source == SliceSource::Pods { SLICE_MANAGER } else { MIRROR_MANAGER };
+        let slices = slices
+            .iter()
+            .filter(|slice| slice.labels().get(MANAGED_BY).is_some_and(|label| label == manager));
+        let newest = slices.clone().filter_map(|slice| slice.resource_version()?.parse::<u64>().ok()).max();
+        // The deletion of an older slice changes only the number of endpoints.
+        let total: usize = slices.map(|slice| slice.endpoints.as_ref().map_or(0, Vec::len)).sum();
+        let logged_total: usize = report.readiness.iter().flatten().map(|family| family.total).sum();
+        if (newest, total) == (Some(report.versions.1), logged_total) {
+            self.build_until(Some(now), Present::Confirmed)
+        } else {
+            self.build_until(None, Present::Changed)
+        }
+    }
+
+    fn records_in_order(&self, aligned: &Terms) -> Vec<(Millis, &Record)> {
+        let mut records: Vec<_> =
             self.records.iter().map(|record| (aligned.resolve(record.time), record)).collect();
         records.sort_by_key(|(at, _)| *at);
+        records
+    }
+
+    fn build_until(&self, now: Option<Millis>, present: Present) -> Timeline {
+        let aligned = self.terms.clone().aligned();
+        let records = self.records_in_order(&aligned);
         let terms = aligned.in_order(now);
         let ends = terms.iter().map(|term| term.end).chain(records.last().map(|(at, _)| *at));
         let end = ends.chain(self.terms.last_line()).chain(now).max().unwrap_or_default();
-        replay::replay(&records, &terms, end)
+        replay::replay(&records, &terms, end, present)
     }
 }

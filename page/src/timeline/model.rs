@@ -32,7 +32,7 @@ impl<'a> LogLine<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Timeline {
-    /// The time of the Service's first line.
+    /// The time of the Service's first line, or the earlier time since which that line proves the previous state.
     pub start: Millis,
     /// The end of the log.
     pub end: Millis,
@@ -46,6 +46,31 @@ pub struct Timeline {
     pub unknown: Vec<Period>,
     /// The periods without a ready endpoint, in order.
     pub outages: Vec<Outage>,
+    /// The periods in which endpoints were kept during a node disruption. The Service may have worked or not, so these are not in `outages`.
+    pub kept: Vec<Outage>,
+    /// How `end` relates to the present, or `None` if the timeline was narrowed to an earlier end.
+    #[serde(skip)]
+    pub present: Option<Present>,
+}
+
+/// What is known about the time after the log's last line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Present {
+    /// Nothing is known, so the timeline ends at that line.
+    Unknown,
+    /// The Service's slices have changed since the log last described them. The timeline ends at the last line.
+    Changed,
+    /// The process is still running and has logged nothing more, so the timeline ends now.
+    Running,
+    /// The Service's slices are as the log last described them, so the timeline ends now.
+    Confirmed,
+}
+
+impl Present {
+    pub(super) const fn is_covered(self) -> bool {
+        matches!(self, Self::Running | Self::Confirmed)
+    }
 }
 
 /// A period of time.
@@ -97,10 +122,13 @@ pub struct Count {
     pub ready: u32,
     /// All endpoints.
     pub total: u32,
+    /// Whether traffic goes only to [kept](State::Kept) endpoints.
+    pub kept: bool,
 }
 
 /// The states of one pod's endpoints, or of a group of pods.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Row {
     /// The name of the pod, the address of an endpoint without a pod, or the size of a group, as in `37 pods`.
@@ -111,13 +139,18 @@ pub struct Row {
     pub endpoints: usize,
     /// Whether the pod failed, never became ready, or was the last ready endpoint before an outage.
     pub unusual: bool,
-    /// The reason why the pod failed, as in `not ready: OOMKilled`.
+    /// The latest reason why the pod failed during the timeline, as in `not ready: OOMKilled`.
     pub reason: Option<String>,
     /// The states over time. Spans exist only while the pod is an endpoint. A group has the best [`State`] of its members.
     pub spans: Vec<Span<State>>,
+    /// Until this time, the pod was unready only because it was starting.
+    pub starting_until: Option<Millis>,
+    /// The reasons over time, from which a narrower timeline takes its `reason`.
+    #[serde(skip)]
+    pub(super) reasons: Vec<Span<String>>,
 }
 
-/// The state of an endpoint. The variants are ordered from best to worst.
+/// The state of an endpoint. Apart from `Kept`, the variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -130,6 +163,8 @@ pub enum State {
     Terminating,
     /// The log does not show the endpoint's state.
     Unknown,
+    /// The endpoint gets traffic although its kubelet has stopped reporting, so its pod may be dead.
+    Kept,
 }
 
 impl State {
@@ -141,6 +176,7 @@ impl State {
             Self::NotReady => "not ready",
             Self::Terminating => "terminating",
             Self::Unknown => "unknown",
+            Self::Kept => "kept",
         }
     }
 }
@@ -203,6 +239,8 @@ pub struct Outage {
     pub family: Option<String>,
     /// False if the outage may have begun before `start`.
     pub start_is_known: bool,
+    /// Whether a new Service only waited briefly for its first pod, which is not a fault.
+    pub is_routine: bool,
     /// How the outage ended.
     pub ending: Ending,
     /// The cause of the outage, as in `the last one left: web-1 (not ready: OOMKilled)`.

@@ -5,27 +5,62 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use service_controllers_runtime::report::format::{Entry, Readiness};
+use service_controllers_runtime::index::NOT_READY;
+use service_controllers_runtime::report::format::{Entry, Readiness, reason};
 
-use super::model::{Ending, Millis, Outage, State};
+use super::model::{Ending, Millis, Outage, Present, State};
+use super::older;
 use super::report::{SliceReport, Transition, family_of, is_node_failure, is_routine};
 
 /// The maximum number of waiting pods that the description of an outage names.
 const MAX_NAMED_PODS: usize = 3;
 /// A replacement pod is expected to appear within this time, so a shorter period without pods is not reported.
 const REPLACEMENT_DELAY: Millis = 2000;
+/// A new Service or pod that stays unready for longer than this has failed to start.
+pub(super) const MAX_ROUTINE_START: Millis = 60_000;
 
 /// An IP family, or `None` for a Service that only ever had one family.
 pub(super) type Family<'a> = Option<&'a str>;
 
-/// Why the Service cannot serve traffic.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Shortage {
+/// Why the Service is not known to serve traffic.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Shortage {
+    #[default]
     NoneReady,
     /// Every ready endpoint lacks a named `targetPort`.
     MissingPort,
+    /// Traffic goes only to endpoints that are kept during a node disruption.
+    Kept,
 }
 
+impl Shortage {
+    pub(super) fn of(readiness: &Readiness) -> Option<Self> {
+        match readiness.ready {
+            _ if readiness.kept > 0 && readiness.total > 0 => Some(Self::Kept),
+            0 => Some(Self::NoneReady),
+            ready => (readiness.lacking == ready).then_some(Self::MissingPort),
+        }
+    }
+}
+
+/// Measures for how long a condition held during an outage.
+#[derive(Default)]
+struct Stopwatch {
+    earlier: Millis,
+    running_since: Option<Millis>,
+}
+
+impl Stopwatch {
+    fn set(&mut self, at: Millis, holds: bool) {
+        *self = Self { earlier: self.length(at), running_since: holds.then_some(at) };
+    }
+
+    fn length(&self, end: Millis) -> Millis {
+        self.earlier + self.running_since.map_or(0, |since| (end - since).max(0))
+    }
+}
+
+#[derive(Default)]
 struct OpenOutage<'a> {
     shortage: Shortage,
     start: Millis,
@@ -33,8 +68,10 @@ struct OpenOutage<'a> {
     cause: String,
     /// Whether the Service has another IP family.
     is_dual_stack: bool,
-    /// When the Service was first seen with neither an endpoint nor a waiting pod.
-    empty_since: Option<Millis>,
+    is_new_service: bool,
+    without_pods: Stopwatch,
+    /// The time in which terminating endpoints were serving. Proxies use those as a last resort.
+    serving: Stopwatch,
     waiting: Vec<(Millis, &'a Entry)>,
 }
 
@@ -61,15 +98,13 @@ impl<'a> Outages<'a> {
         report: &'a SliceReport,
         transitions: &[Transition<'a>],
     ) {
-        let shortage = match readiness.ready {
-            0 => Some(Shortage::NoneReady),
-            ready => (readiness.lacking == ready).then_some(Shortage::MissingPort),
-        };
-        if self.open.get(&family).map(|open| open.shortage) != shortage {
+        let shortage = Shortage::of(readiness);
+        let previous = self.open.get(&family).map(|open| open.shortage);
+        if previous != shortage {
             self.end(family, at, Ending::Recovered);
         }
         let Some(shortage) = shortage else { return };
-        let open = self.open.entry(family).or_insert_with(|| {
+        self.open.entry(family).or_insert_with(|| {
             let left = last_to_leave(family, report, transitions);
             self.last_to_leave.extend(left.first().copied().map(|entry| entry.name.as_str()));
             let was_ready = transitions.iter().any(|transition| transition.from == Some(State::Ready));
@@ -77,29 +112,39 @@ impl<'a> Outages<'a> {
             OpenOutage {
                 shortage,
                 start: at,
-                start_is_known: start_is_logged && late_publication_reason(report, &left).is_none(),
-                cause: cause(shortage, report, &left),
+                start_is_known: start_is_logged
+                    && (shortage == Shortage::Kept || late_publication_reason(report, &left).is_none()),
+                cause: cause(previous, shortage, report, &left),
                 is_dual_stack: readiness.family.is_some(),
-                empty_since: None,
-                waiting: Vec::new(),
+                is_new_service: report.is_creation() || report.is_first_publication(),
+                ..OpenOutage::default()
             }
         });
-        // Only the EndpointSlice controller logs waiting pods, and release 0.5.0 did not log them.
-        if readiness.total == 0 && report.covers_all_slices && open.waiting.is_empty() {
-            open.empty_since.get_or_insert(at);
+    }
+
+    /// Starts the outage that a later line proves, if `readiness` is one. It began at `start` or earlier.
+    pub(super) fn infer(&mut self, family: Family<'a>, start: Millis, readiness: &Readiness) {
+        if let Some(shortage) = Shortage::of(readiness) {
+            let cause = cause(None, shortage, &SliceReport::default(), &[]);
+            let is_dual_stack = readiness.family.is_some();
+            self.open.insert(
+                family,
+                OpenOutage { shortage, start, cause, is_dual_stack, ..OpenOutage::default() },
+            );
         }
+    }
+
+    pub(super) fn is_keeping(&self) -> bool {
+        self.open.values().any(|open| open.shortage == Shortage::Kept)
     }
 
     /// Records an outage for the time between the deletion of the Service and its next creation.
     pub(super) fn add_absence(&mut self, start: Millis, end: Millis) {
         let absence = OpenOutage {
-            shortage: Shortage::NoneReady,
             start,
             start_is_known: true,
             cause: "the Service was deleted".to_owned(),
-            is_dual_stack: false,
-            empty_since: None,
-            waiting: Vec::new(),
+            ..OpenOutage::default()
         };
         self.ended.push((None, absence, end, Ending::Recovered));
     }
@@ -109,9 +154,18 @@ impl<'a> Outages<'a> {
     }
 
     pub(super) fn note_waiting(&mut self, at: Millis, report: &'a SliceReport) {
-        let starting = report.unready.iter().filter(|entry| !reason_of(entry).starts_with("terminating"));
-        for open in self.open.values_mut().filter(|open| open.shortage == Shortage::NoneReady) {
+        let starting =
+            report.unready.iter().filter(|entry| !reason_of(entry).starts_with(reason::TERMINATING));
+        for (family, open) in self.open.iter_mut().filter(|(_, open)| open.shortage == Shortage::NoneReady) {
             open.waiting.extend(starting.clone().chain(&report.waiting).map(|entry| (at, entry)));
+            let has_no_pods = match report.selected {
+                Some(selected) => selected == 0,
+                None => open.waiting.is_empty() && older::has_no_pods(report),
+            };
+            open.without_pods.set(at, has_no_pods);
+            let mut counts = report.readiness.iter().flatten();
+            let is_empty = counts.any(|count| count.family.as_deref() == *family && count.total == 0);
+            open.serving.set(at, report.serving.is_some() && !is_empty);
         }
     }
 
@@ -128,30 +182,49 @@ impl<'a> Outages<'a> {
         self.last_to_leave.contains(pod)
     }
 
-    /// Returns the outages in order. The outages of two IP families are merged into one if they cover the same period.
-    pub(super) fn finish(mut self) -> Vec<Outage> {
+    /// Returns the outages and the periods with kept endpoints, each in order. Those of two IP families are merged if they coincide.
+    pub(super) fn finish(&mut self, present: Present) -> (Vec<Outage>, Vec<Outage>) {
         self.ended.sort_by_key(|(_, open, end, _)| (open.start, *end));
-        let outages =
-            self.ended.chunk_by(|a, b| a.0 != b.0 && (a.1.start, a.2) == (b.1.start, b.2)).map(|families| {
-                let (family, open, end, ending) = &families[0];
-                let family = family.filter(|_| open.is_dual_stack && families.len() == 1);
-                let has_clock_step = self.clock_steps.range(open.start..).next().is_some_and(|at| at <= end);
-                open.close(family, *end, *ending, has_clock_step)
-            });
-        outages.collect()
+        let (mut outages, mut kept) = (Vec::new(), Vec::new());
+        for families in self
+            .ended
+            .chunk_by(|a, b| a.0 != b.0 && (a.1.shortage, a.1.start, a.2) == (b.1.shortage, b.1.start, b.2))
+        {
+            let (family, open, end, ending) = &families[0];
+            let family = family.filter(|_| open.is_dual_stack && families.len() == 1);
+            let has_clock_step = self.clock_steps.range(open.start..).next().is_some_and(|at| at <= end);
+            let list = if open.shortage == Shortage::Kept { &mut kept } else { &mut outages };
+            list.push(open.close(family, *end, *ending, has_clock_step, present));
+        }
+        (outages, kept)
     }
 }
 
 impl OpenOutage<'_> {
-    fn close(&self, family: Family<'_>, end: Millis, ending: Ending, has_clock_step: bool) -> Outage {
+    fn close(
+        &self,
+        family: Family<'_>,
+        end: Millis,
+        ending: Ending,
+        has_clock_step: bool,
+        present: Present,
+    ) -> Outage {
         let end = end.max(self.start);
         let endpoint = family.map_or_else(|| "endpoint".to_owned(), |family| format!("{family} endpoint"));
-        let ports = if self.shortage == Shortage::MissingPort { " with every targetPort" } else { "" };
+        let subject = match self.shortage {
+            Shortage::NoneReady => format!("no ready {endpoint}"),
+            Shortage::MissingPort => format!("no ready {endpoint} with every targetPort"),
+            Shortage::Kept => format!("only kept {endpoint}s"),
+        };
+        let is_open_ended = ending == Ending::Unknown || (ending == Ending::Ongoing && !present.is_covered());
         let length = describe_length(end - self.start);
         let length_is_exact =
             self.start_is_known && !has_clock_step && matches!(ending, Ending::Recovered | Ending::Deleted);
         let period = match ending {
-            Ending::Ongoing if end == self.start => "at the end of the log".to_owned(),
+            Ending::Ongoing if is_open_ended && end == self.start => "at the end of the log".to_owned(),
+            Ending::Ongoing if is_open_ended => {
+                format!("for at least {length}, and still at the end of the log")
+            }
             Ending::Ongoing if self.start_is_known => format!("for {length} so far"),
             _ if length_is_exact => format!("for {length}"),
             _ if end == self.start => "for an unknown time".to_owned(),
@@ -160,12 +233,23 @@ impl OpenOutage<'_> {
         let waiting = self.describe_waiting(end, ending);
         let explanations: Vec<&str> =
             std::iter::once(&self.cause).chain(&waiting).map(String::as_str).collect();
-        let description = format!("no ready {endpoint}{ports} {period}; {}", explanations.join("; then "));
+        let serving = match self.serving.length(end) {
+            0 if self.serving.running_since.is_none() => String::new(),
+            length if length >= end - self.start => "; terminating pods could still serve".to_owned(),
+            length => format!("; terminating pods could still serve for {} of it", describe_length(length)),
+        };
+        let description = format!("{subject} {period}; {}{serving}", explanations.join("; then "));
+        let is_routine = self.is_new_service
+            && self.shortage == Shortage::NoneReady
+            && !is_open_ended
+            && end - self.start <= MAX_ROUTINE_START
+            && self.waiting.iter().all(|(_, entry)| is_routine(reason_of(entry)));
         Outage {
             start: self.start,
             end,
             family: family.map(str::to_owned),
             start_is_known: self.start_is_known,
+            is_routine,
             ending,
             description,
             cause: self.cause.clone(),
@@ -197,18 +281,17 @@ impl OpenOutage<'_> {
         if named_pods.is_empty() {
             named_pods.extend(ranked.take(1));
         }
-        let first_pod = self.waiting.first().map(|(at, _)| *at);
-        let empty = self.empty_since.and_then(|since| match (first_pod.unwrap_or(end) - since, first_pod) {
-            (length, _) if length >= REPLACEMENT_DELAY => {
-                Some(format!("the Service had no pods for {}", describe_length(length)))
-            }
-            (_, None) if ending == Ending::Ongoing => Some("the Service had no pods".to_owned()),
-            _ => None,
-        });
-        empty
-            .into_iter()
-            .chain(named_pods.into_values().map(|entry| describe_pod(entry, "not ready")))
-            .collect()
+        let mut clauses: Vec<String> =
+            named_pods.into_values().map(|entry| describe_pod(entry, NOT_READY)).collect();
+        let ends_without_pods = self.without_pods.running_since.is_some();
+        let length = self.without_pods.length(end);
+        if length >= REPLACEMENT_DELAY {
+            let position = if ends_without_pods { clauses.len() } else { 0 };
+            clauses.insert(position, format!("the Service had no pods for {}", describe_length(length)));
+        } else if ends_without_pods && ending == Ending::Ongoing {
+            clauses.push("the Service had no pods".to_owned());
+        }
+        clauses
     }
 }
 
@@ -229,15 +312,20 @@ fn last_to_leave<'a>(
     left
 }
 
-fn cause(shortage: Shortage, report: &SliceReport, left: &[&Entry]) -> String {
-    let mut clauses = Vec::new();
+fn cause(previous: Option<Shortage>, shortage: Shortage, report: &SliceReport, left: &[&Entry]) -> String {
+    if shortage == Shortage::Kept {
+        return "their kubelets had stopped reporting, so the pods may have been dead".to_owned();
+    }
+    let mut clauses: Vec<String> = report.edit.iter().cloned().collect();
     if report.is_creation() {
         clauses.push("the Service was created".to_owned());
+    } else if report.is_first_publication() {
+        clauses.push("the Service had no slices when the controller started".to_owned());
     }
     clauses.extend(report.service_change());
     clauses.extend(match (shortage, left) {
         (Shortage::MissingPort, _) => Some("the ready pods lack a named port".to_owned()),
-        (_, []) => None,
+        (_, []) => (previous == Some(Shortage::Kept)).then(|| "the endpoints were no longer kept".to_owned()),
         (_, [only]) => Some(format!("the last one left: {}", describe_pod(only, "removed"))),
         (_, [first, ..]) => {
             Some(format!("the last {} left, such as {}", left.len(), describe_pod(first, "removed")))

@@ -1,17 +1,21 @@
 //! Converts a log line about a Service into a [`Record`], which is one change on the Service's timeline.
 
-use service_controllers_runtime::controller::Controller;
+use service_api::log_messages::SERVICE_REJECTED;
+use service_controllers_runtime::controller::{Controller, ControllerId};
 use service_controllers_runtime::report::format::{
-    FOUND_CHANGES, NO_READY_ENDPOINT, SERVICE_DELETED, WROTE_SLICES,
+    FOUND_CHANGES, KEEPING_ENDPOINTS, NO_READY_ENDPOINT, POLICY, SERVICE_DELETED, SLICE_EDITED,
+    SLICE_REMOVED, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED, WROTE_SLICES,
 };
 use tracing::Level;
 
 use super::model::{ChangeKind, LogLine};
+use super::older;
 use super::report::SliceReport;
 use super::terms::TermTime;
 
 /// The controllers that allocate addresses and ports. Their warnings mean that an allocation for a Service failed.
-const ALLOCATORS: [&str; 2] = ["service-allocation-controller", "load-balancer-controller"];
+const ALLOCATORS: [ControllerId; 2] =
+    [ControllerId::Original(Controller::Allocation), ControllerId::LoadBalancer];
 
 /// A change of the Service. It comes from a reconcile or from a single log line.
 #[derive(Clone, Debug)]
@@ -22,6 +26,8 @@ pub(super) struct Record {
     pub(super) summary: String,
     pub(super) lines: Vec<u64>,
     pub(super) effect: Effect,
+    /// Whether endpoints were kept until this record.
+    pub(super) ends_keeping: bool,
 }
 
 /// What a record shows about the Service's endpoints.
@@ -37,7 +43,11 @@ impl Record {
     /// EndpointSlice controller logs.
     pub(super) fn read(line: &LogLine<'_>, time: TermTime) -> Option<Self> {
         let effect = match line.message {
-            WROTE_SLICES | FOUND_CHANGES | NO_READY_ENDPOINT => {
+            WROTE_SLICES | FOUND_CHANGES | NO_READY_ENDPOINT | SLICE_EDITED | SLICE_REMOVED => {
+                Effect::Slices(Box::new(SliceReport::read(line)))
+            }
+            // Without versions, these lines belong to a write, whose own line has the same counts.
+            KEEPING_ENDPOINTS | STOPPED_KEEPING if line.field("newest").is_some() => {
                 Effect::Slices(Box::new(SliceReport::read(line)))
             }
             SERVICE_DELETED => Effect::Deleted,
@@ -45,21 +55,31 @@ impl Record {
         };
         let repeats_slices = matches!(effect, Effect::None)
             && line.level == Level::INFO
+            && line.message != TRAFFIC_POLICY_CHANGED
             && line.field("controller") == Some(Controller::Endpoints.name());
         if line.level > Level::INFO || repeats_slices || line.field("dry_run").is_some() {
             return None;
         }
         let kind = kind(line, &effect);
-        let summary =
-            match (line.field("trigger").filter(|_| kind == ChangeKind::Service), line.field("decision")) {
-                (Some(trigger), _) => trigger.to_owned(),
-                (None, Some(decision)) if line.field("writes").is_some() => decision.to_owned(),
-                (None, decision) => match decision.or_else(|| line.field("waiting")) {
-                    Some(detail) => format!("{}: {detail}", line.message),
-                    None => line.message.to_owned(),
-                },
-            };
-        Some(Self { time, kind, summary, lines: vec![line.number], effect })
+        let trigger = line.field("trigger").filter(|_| kind == ChangeKind::Service);
+        let decision = line.field("decision").filter(|_| line.field("writes").is_some());
+        let detail = ["decision", POLICY, "slices", "waiting"].into_iter().find_map(|name| line.field(name));
+        let summary = match (trigger.or_else(|| older::slice_deletion(line)).or(decision), detail) {
+            (Some(summary), _) => summary.to_owned(),
+            (None, Some(detail)) => format!("{}: {detail}", line.message),
+            (None, None) => line.message.to_owned(),
+        };
+        let ends_keeping = line.message == STOPPED_KEEPING;
+        Some(Self { time, kind, summary, lines: vec![line.number], effect, ends_keeping })
+    }
+
+    /// Whether this record only names waiting pods, and already describes the slices that result from `write`.
+    pub(super) fn has_overtaken(&self, write: &Self) -> bool {
+        let (Effect::Slices(this), Effect::Slices(write)) = (&self.effect, &write.effect) else {
+            return false;
+        };
+        let (before, after) = write.versions;
+        !this.has_changes && before < after && this.versions.1 == after
     }
 
     pub(super) fn is_continued_by(&self, line: &LogLine<'_>) -> bool {
@@ -77,14 +97,23 @@ impl Record {
 
 fn kind(line: &LogLine<'_>, effect: &Effect) -> ChangeKind {
     let is_from_allocator =
-        line.field("controller").is_some_and(|controller| ALLOCATORS.contains(&controller));
+        ALLOCATORS.into_iter().any(|allocator| line.field("controller") == Some(allocator.name()));
     let is_warning = line.level <= Level::WARN;
     match effect {
         Effect::Deleted => ChangeKind::Service,
         Effect::Slices(report) if report.is_creation() || report.service_change().is_some() => {
             ChangeKind::Service
         }
-        Effect::None if line.message == "rejected a Service" => ChangeKind::Refusal,
+        Effect::Slices(report) if report.edit.is_some() && !report.transitions.is_empty() => {
+            ChangeKind::Warning
+        }
+        Effect::Slices(_)
+            if is_warning || line.message == SLICE_REMOVED || older::slice_deletion(line).is_some() =>
+        {
+            ChangeKind::Warning
+        }
+        Effect::None if line.message == TRAFFIC_POLICY_CHANGED => ChangeKind::Service,
+        Effect::None if line.message == SERVICE_REJECTED => ChangeKind::Refusal,
         Effect::None if is_warning && is_from_allocator && line.field("reason").is_some() => {
             ChangeKind::Refusal
         }

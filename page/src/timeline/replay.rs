@@ -9,15 +9,16 @@
 //!   in between. Otherwise the states are in doubt until the Service's next write.
 //!
 //! After a missing write, the number of endpoints is unknown until the next line, and the state of an endpoint is unknown until a line
-//! names that endpoint.
+//! names that endpoint. That next line also proves the numbers before it, which is how a log that begins during an outage shows it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use service_controllers_runtime::index::is_probe_reason;
 use service_controllers_runtime::report::format::{EndpointState, Entry, Readiness, parse_transition};
 
-use super::model::{Change, Count, Ending, Millis, Period, ReadyCount, Row, State, Timeline};
+use super::model::{Change, Count, Ending, Millis, Period, Present, ReadyCount, Row, Span, State, Timeline};
 use super::older;
-use super::outages::{Family, Outages};
+use super::outages::{Family, MAX_ROUTINE_START, Outages, Shortage};
 use super::record::{Effect, Record};
 use super::report::{SliceReport, SliceSource, Transition, family_of, is_routine};
 use super::spans::{self, Track};
@@ -29,8 +30,52 @@ struct Pod<'a> {
     /// The position of the pod's row in the timeline.
     position: usize,
     node: Option<&'a str>,
-    reason: Option<&'a str>,
+    /// Why the pod failed. A reason lasts until the next one, or until the pod is ready or gone.
+    reason: Track<&'a str>,
+    /// Whether the pod's first endpoint was added while it was not ready.
+    was_added_unready: bool,
     endpoints: BTreeMap<(SliceSource, Option<&'a str>), Track<State>>,
+}
+
+impl Pod<'_> {
+    fn row(&self, name: &str, timeline: &Timeline, kept: &[Period], was_last_to_leave: bool) -> Row {
+        let tracks =
+            self.endpoints.values().map(|track| track.spans(timeline.end, &timeline.unknown, State::Unknown));
+        let spans = spans::best_of(tracks.collect());
+        let had_state = |state| spans.iter().any(|span| span.value == state);
+        let never_ready = had_state(State::NotReady) && !had_state(State::Ready);
+        let reasons = self.reason.spans(timeline.end, &[], "").into_iter();
+        let reasons: Vec<_> =
+            reasons.map(|Span { start, end, value }| Span { start, end, value: value.to_owned() }).collect();
+        let start = spans.first().filter(|first| {
+            let has_failed = reasons.first().is_some_and(|reason| reason.start < first.end);
+            let is_open_ended =
+                first.end == timeline.end && !timeline.present.is_some_and(Present::is_covered);
+            self.was_added_unready
+                && !has_failed
+                && !is_open_ended
+                && first.end - first.start <= MAX_ROUTINE_START
+        });
+        let starting_until = start.map(|span| span.end);
+        let mut spans = spans::mark_kept(spans, kept);
+        // The log's last line can be the one that begins to keep the endpoint.
+        let last = Span { start: timeline.end, end: timeline.end, value: State::Kept };
+        if timeline.kept.last().is_some_and(|kept| kept.start == last.start)
+            && spans.last().is_some_and(|span| (span.end, span.value) == (last.end, State::Ready))
+        {
+            spans.push(last);
+        }
+        Row {
+            name: name.to_owned(),
+            node: self.node.map(str::to_owned),
+            endpoints: 1,
+            unusual: !reasons.is_empty() || never_ready || was_last_to_leave,
+            reason: reasons.last().map(|reason| reason.value.clone()),
+            reasons,
+            starting_until,
+            spans,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -57,11 +102,20 @@ struct Replay<'a> {
     uncertain_since: Option<Millis>,
     /// The latest end time and the highest resource version of the terms replayed so far. A term is a period in which the controllers ran.
     covered: (Millis, u64),
+    /// The [`Term::first_version`] of the current term.
+    first_version: Option<(Millis, u64)>,
+    /// Whether a line has said that endpoints were kept until the next report.
+    was_keeping: bool,
     unknown: Vec<Period>,
     outages: Outages<'a>,
 }
 
-pub(super) fn replay(records: &[(Millis, &Record)], terms: &[Term], end: Millis) -> Timeline {
+pub(super) fn replay(
+    records: &[(Millis, &Record)],
+    terms: &[Term],
+    end: Millis,
+    present: Present,
+) -> Timeline {
     let start = records.first().map_or(end, |(at, _)| *at);
     let primary_family = primary_family(records);
     let mut replay =
@@ -71,6 +125,7 @@ pub(super) fn replay(records: &[(Millis, &Record)], terms: &[Term], end: Millis)
         while let Some(term) = terms.next_if(|term| term.start <= at) {
             replay.begin_term(term);
         }
+        replay.was_keeping |= record.ends_keeping;
         match &record.effect {
             Effect::Slices(report) => replay.apply(at, report),
             Effect::Deleted => replay.delete(at),
@@ -85,7 +140,7 @@ pub(super) fn replay(records: &[(Millis, &Record)], terms: &[Term], end: Millis)
         summary: record.summary.clone(),
         lines: record.lines.clone(),
     };
-    replay.finish(start, end, records.iter().map(change).collect())
+    replay.finish(start, end, present, records.iter().map(change).collect())
 }
 
 /// For a Service that was dual-stack at some time, returns the IP family that it had while it was single-stack.
@@ -131,6 +186,12 @@ impl<'a> Replay<'a> {
         if !is_unchanged && self.last_write.is_some() {
             self.uncertain_since.get_or_insert(covered_until.min(term.start));
         }
+        // Keeping can end without a write, so versions do not prove that it continued. A new leader logs it again.
+        if self.outages.is_keeping() && term.version_at_start.is_some() {
+            self.uncertain_since = None;
+            self.mark_unknown(covered_until.min(term.start), term.start);
+        }
+        self.first_version = term.first_version;
         self.outages.note_clock_steps(&term.clock_steps);
         self.covered = (covered_until.max(term.end), newest_version.max(term.newest_version));
     }
@@ -140,8 +201,14 @@ impl<'a> Replay<'a> {
         // therefore used only if the current number is unknown.
         if report.has_changes || self.uncertain_since.is_some() || self.complete_since.is_none() {
             let transitions = if report.is_complete() { transitions(report) } else { Vec::new() };
+            let before = report.readiness_before(&transitions).filter(|_| self.deleted_at.is_none());
+            let proven_since =
+                self.unchanged_since(report).filter(|_| before.is_some()).map_or(at, |since| since.min(at));
             if let Some(since) = self.unknown_since(at, report, &transitions) {
-                self.mark_unknown(since, at);
+                self.mark_unknown(since, proven_since);
+            }
+            if let Some(before) = before.filter(|_| !self.has_count()) {
+                self.infer_counts(proven_since, report, before);
             }
             if !report.is_complete() {
                 self.mark_endpoints_unknown(at, |_| true);
@@ -155,10 +222,48 @@ impl<'a> Replay<'a> {
             }
             self.update_counts(at, report, &transitions);
             self.versions.insert(report.source, report.versions.1);
-            (self.last_write, self.uncertain_since) = (Some(at), None);
+            (self.last_write, self.uncertain_since, self.was_keeping) = (Some(at), None, false);
         }
         self.outages.note_waiting(at, report);
-        self.note_reasons(report);
+        self.note_reasons(at, report);
+    }
+
+    fn has_count(&self) -> bool {
+        self.counts.values().any(|track| track.current().flatten().is_some())
+    }
+
+    /// If `report` is the Service's first in this term, returns the time since which versions prove that its slices had not changed.
+    fn unchanged_since(&self, report: &SliceReport) -> Option<Millis> {
+        let (since, version) = self.first_version?;
+        let is_first = self.last_write.is_none_or(|last_write| last_write < since);
+        (is_first && report.covers_all_slices && report.versions.0 <= version).then_some(since)
+    }
+
+    /// Records the counts that held from `since` until `report`. `before` has the same IP families as the report.
+    fn infer_counts(&mut self, since: Millis, report: &'a SliceReport, before: Vec<Readiness>) {
+        self.history_start = self.history_start.min(since);
+        self.complete_since = Some(since);
+        for (after, mut before) in report.readiness.iter().flatten().zip(before) {
+            if self.was_keeping {
+                before.kept = before.total;
+            }
+            let family = after.family.as_deref().or(self.primary_family);
+            self.set_count(family, since, &before, report);
+            self.outages.infer(family, since, &before);
+        }
+    }
+
+    fn set_count(&mut self, family: Family<'a>, at: Millis, readiness: &Readiness, report: &SliceReport) {
+        let track = self.counts.entry(family).or_default();
+        if self.last_write.is_none() && track.current().is_none() && !report.is_creation() {
+            track.set(self.history_start, Some(None));
+        }
+        let number = |number| u32::try_from(number).unwrap_or(u32::MAX);
+        let kept = Shortage::of(readiness) == Some(Shortage::Kept);
+        track.set(
+            at,
+            Some(Some(Count { ready: number(readiness.ready), total: number(readiness.total), kept })),
+        );
     }
 
     /// If `report` reveals a write that was not logged, returns the time from which the endpoints' states are unknown.
@@ -230,7 +335,15 @@ impl<'a> Replay<'a> {
     ) {
         let Transition { entry, from, to } = *transition;
         let position = self.pods.len();
-        let pod = self.pods.entry(entry.name.as_str()).or_insert_with(|| Pod { position, ..Pod::default() });
+        let was_added_unready = (from, to) == (None, Some(State::NotReady));
+        let pod = self.pods.entry(entry.name.as_str()).or_insert_with(|| Pod {
+            position,
+            was_added_unready,
+            ..Pod::default()
+        });
+        if matches!(to, None | Some(State::Ready)) || matches!(from, None | Some(State::Ready)) {
+            pod.reason.set(at, None);
+        }
         let track = pod.endpoints.entry((source, entry.address.as_deref())).or_default();
         if track.is_empty() && from.is_some() {
             track.set(self.history_start, Some(State::Unknown));
@@ -252,7 +365,7 @@ impl<'a> Replay<'a> {
         if let Some(deleted_at) = self.deleted_at.take().filter(|_| report.is_creation()) {
             self.outages.add_absence(deleted_at, at);
         }
-        let was_known = self.counts.values().any(|track| track.current().flatten().is_some());
+        let was_known = self.has_count();
         let primary = self.primary_family;
         let family = |readiness: &'a Readiness| readiness.family.as_deref().or(primary);
         let families: BTreeMap<Family<'a>, &Readiness> =
@@ -264,29 +377,21 @@ impl<'a> Replay<'a> {
             self.outages.end(*family, at, Ending::Unknown);
         }
         for (family, readiness) in families {
-            let track = self.counts.entry(family).or_default();
-            if self.last_write.is_none() && !report.is_creation() {
-                track.set(self.history_start, Some(None));
-            }
-            let number = |number| u32::try_from(number).unwrap_or(u32::MAX);
-            track.set(
-                at,
-                Some(Some(Count { ready: number(readiness.ready), total: number(readiness.total) })),
-            );
+            self.set_count(family, at, readiness, report);
             self.outages.update(family, at, readiness, was_known, report, transitions);
         }
     }
 
     /// Records the Nodes of pods, and the reason why a pod failed.
-    fn note_reasons(&mut self, report: &'a SliceReport) {
-        let failed = report.left.iter().map(|entry| (entry, entry.why.as_deref() == Some("not ready")));
+    fn note_reasons(&mut self, at: Millis, report: &'a SliceReport) {
+        let failed =
+            report.left.iter().map(|entry| (entry, entry.why.as_deref().is_some_and(is_probe_reason)));
         let others = [&report.joined, &report.unready, &report.waiting].into_iter().flatten();
         for (entry, failed_probe) in failed.chain(others.map(|entry| (entry, false))) {
             let Some(pod) = self.pods.get_mut(entry.name.as_str()) else { continue };
             pod.node = entry.node.as_deref().or(pod.node);
-            if pod.reason.is_none_or(is_routine) {
-                pod.reason =
-                    entry.why.as_deref().filter(|reason| failed_probe || !is_routine(reason)).or(pod.reason);
+            if let Some(reason) = entry.why.as_deref().filter(|reason| failed_probe || !is_routine(reason)) {
+                pod.reason.set(at, Some(reason));
             }
         }
     }
@@ -307,8 +412,8 @@ impl<'a> Replay<'a> {
             (at, None, None, None);
     }
 
-    fn finish(mut self, start: Millis, end: Millis, changes: Vec<Change>) -> Timeline {
-        if let Some(uncertain_since) = self.uncertain_since {
+    fn finish(mut self, start: Millis, end: Millis, present: Present, changes: Vec<Change>) -> Timeline {
+        if let Some(uncertain_since) = self.uncertain_since.filter(|_| present != Present::Confirmed) {
             self.mark_unknown(uncertain_since, end);
         }
         let covered_until = self.covered.0.min(end);
@@ -319,23 +424,29 @@ impl<'a> Replay<'a> {
             family: family.map(str::to_owned),
             spans: track.spans(end, &unknown, None),
         });
+        let ready = ready.collect();
+        let (outages, kept) = self.outages.finish(present);
+        let first_count = self.counts.values().filter_map(Track::start);
+        let start = first_count.fold(start, Millis::min);
+        let kept_periods = kept.iter().map(|kept| Period { start: kept.start, end: kept.end });
+        let kept_periods = spans::union(kept_periods.collect());
+        let mut timeline = Timeline {
+            start,
+            end,
+            ready,
+            rows: Vec::new(),
+            changes,
+            unknown,
+            outages,
+            kept,
+            present: Some(present),
+        };
         let mut pods: Vec<_> = self.pods.iter().collect();
         pods.sort_by_key(|(_, pod)| pod.position);
-        let rows = pods.into_iter().map(|(name, pod)| {
-            let tracks = pod.endpoints.values().map(|track| track.spans(end, &unknown, State::Unknown));
-            let spans = spans::best_of(tracks.collect());
-            let had_state = |state| spans.iter().any(|span| span.value == state);
-            let never_ready = had_state(State::NotReady) && !had_state(State::Ready);
-            Row {
-                name: (*name).to_owned(),
-                node: pod.node.map(str::to_owned),
-                endpoints: 1,
-                unusual: pod.reason.is_some() || never_ready || self.outages.was_last_to_leave(name),
-                reason: pod.reason.map(str::to_owned),
-                spans,
-            }
-        });
-        let (ready, rows) = (ready.collect(), rows.collect());
-        Timeline { start, end, ready, rows, changes, unknown, outages: self.outages.finish() }
+        let rows = pods
+            .into_iter()
+            .map(|(name, pod)| pod.row(name, &timeline, &kept_periods, self.outages.was_last_to_leave(name)));
+        timeline.rows = rows.collect();
+        timeline
     }
 }

@@ -1,11 +1,14 @@
 //! Parses the log line in which a reconcile reports its changes to a Service's slices.
 
 use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::index::is_probe_reason;
 use service_controllers_runtime::report::format::{
-    Entry, NO_READY_ENDPOINT, Readiness, parse_entries, parse_readiness, parse_versions,
+    Entry, NO_READY_ENDPOINT, Readiness, SLICE_EDITED, SLICE_REMOVED, event, parse_entries, parse_readiness,
+    parse_versions, reason,
 };
 
 use super::model::{LogLine, Millis, State};
+use super::older;
 
 /// The parsed fields of a log line about slices, including the fields of its continuation lines.
 #[derive(Clone, Debug, Default)]
@@ -14,6 +17,15 @@ pub(super) struct SliceReport {
     pub(super) source: SliceSource,
     /// False if the line only names the pods that are not ready yet.
     pub(super) has_changes: bool,
+    event: String,
+    changed: Option<String>,
+    /// Describes the edit, if another client made the changes.
+    pub(super) edit: Option<String>,
+    /// The number of terminating endpoints that are serving, while no endpoint is ready.
+    pub(super) serving: Option<usize>,
+    /// The number of selected pods, while no endpoint is ready.
+    pub(super) selected: Option<usize>,
+    /// This field and the next are sentences, which only the module `older` reads.
     pub(super) trigger: String,
     pub(super) decision: String,
     pub(super) readiness: Option<Vec<Readiness>>,
@@ -68,7 +80,16 @@ impl SliceReport {
     pub(super) fn read(line: &LogLine<'_>) -> Self {
         let text = |name| line.field(name).unwrap_or_default().to_owned();
         let is_mirror = line.field("controller") == Some(Controller::Mirrors.name());
+        let number = |name| line.field(name).and_then(|text| text.parse().ok());
+        let (event, changed) = event_and_change(line);
+        let edited_slice =
+            line.field("slices").filter(|_| matches!(line.message, SLICE_EDITED | SLICE_REMOVED));
         let mut report = Self {
+            event: event.to_owned(),
+            changed: changed.map(str::to_owned),
+            edit: edited_slice.map(|slice| format!("{} ({slice})", line.message)),
+            serving: number("serving"),
+            selected: number("selected"),
             id: line.field("id").map(str::to_owned),
             source: if is_mirror { SliceSource::Mirror } else { SliceSource::Pods },
             has_changes: line.message != NO_READY_ENDPOINT,
@@ -89,9 +110,9 @@ impl SliceReport {
     }
 
     pub(super) fn read_lists(&mut self, line: &LogLine<'_>) {
-        // `id` is the last field in the line about a write, so a line without it was truncated.
-        let mut state =
-            if self.has_changes && self.id.is_none() { ListStatus::Unreadable } else { ListStatus::Complete };
+        // The line about a write ends with `id`, and the line about an edit ends with the slice.
+        let is_truncated = self.has_changes && self.id.is_none() && self.edit.is_none();
+        let mut state = if is_truncated { ListStatus::Unreadable } else { ListStatus::Complete };
         for (name, list) in [
             ("joined", &mut self.joined),
             ("unready", &mut self.unready),
@@ -124,20 +145,59 @@ impl SliceReport {
     }
 
     pub(super) fn is_creation(&self) -> bool {
-        self.trigger.starts_with("service added")
+        self.event == event::SERVICE_ADDED
+    }
+
+    /// Whether the Service had no slices when the controller started, as if it was created just before.
+    pub(super) fn is_first_publication(&self) -> bool {
+        self.is_controller_start() && self.versions.0 == 0
     }
 
     pub(super) fn is_controller_start(&self) -> bool {
-        self.trigger.starts_with("start of the controller")
+        self.event == event::START
     }
 
     /// Describes the change of the Service that triggered the reconcile, as in `the Service changed (selector app=a -> app=b)`.
     pub(super) fn service_change(&self) -> Option<String> {
-        let detail = self.trigger.split_once(" (").and_then(|(_, rest)| rest.rsplit_once(')'));
-        match detail {
-            Some((detail, _)) => Some(format!("the Service changed ({detail})")),
-            None => self.trigger.starts_with("service changed").then(|| "the Service changed".to_owned()),
+        match &self.changed {
+            Some(detail) => Some(format!("the Service changed ({detail})")),
+            None => (self.event == event::SERVICE_CHANGED).then(|| "the Service changed".to_owned()),
         }
+    }
+
+    /// Derives the counts before the writes by undoing the transitions. Returns `None` if the line does not prove them.
+    pub(super) fn readiness_before(&self, transitions: &[Transition<'_>]) -> Option<Vec<Readiness>> {
+        let had_slices = self.versions.0 > 0 && !self.is_creation();
+        if !had_slices || !self.is_complete() || self.unconfirmed_ms.is_some() {
+            return None;
+        }
+        let may_change_spec = self.is_controller_start() || self.service_change().is_some();
+        let undo = |after: &Readiness| {
+            let in_family = transitions.iter().filter(|transition| {
+                after.family.as_deref().is_none_or(|family| family == family_of(transition.entry))
+            });
+            let count = |test: fn(&&Transition<'_>) -> bool| in_family.clone().filter(test).count();
+            let mut before = after.clone();
+            before.ready = (after.ready + count(|one| one.from == Some(State::Ready)))
+                .checked_sub(count(|one| one.to == Some(State::Ready)))?;
+            before.total =
+                (after.total + count(|one| one.to.is_none())).checked_sub(count(|one| one.from.is_none()))?;
+            let is_ambiguous =
+                count(|one| one.from == Some(State::Unknown) && one.to != Some(State::Ready)) > 0;
+            // The line does not say which IP families and ports the Service had before, or since when endpoints are kept.
+            let depends_on_family = may_change_spec && after.family.is_some();
+            let depends_on_ports = before.ready > 0 && (may_change_spec || after.lacking > 0);
+            (!is_ambiguous && !depends_on_family && !depends_on_ports && after.kept == 0).then_some(before)
+        };
+        self.readiness.as_ref()?.iter().map(undo).collect()
+    }
+}
+
+/// The fields `event` and `changed` of a line from any release.
+pub(super) fn event_and_change<'a>(line: &LogLine<'a>) -> (&'a str, Option<&'a str>) {
+    match line.field("event") {
+        Some(event) => (event, line.field("changed")),
+        None => older::event_and_change(line),
     }
 }
 
@@ -148,12 +208,13 @@ pub(super) fn family_of(entry: &Entry) -> &'static str {
 
 /// Whether the reason that was logged for a pod says that the pod's Node has failed or is gone.
 pub(super) fn is_node_failure(reason: &str) -> bool {
-    reason.starts_with("its Node")
+    reason.starts_with(reason::NODE_GONE) || reason.starts_with(reason::NODE_NOT_READY)
 }
 
 /// Whether this reason is normal for pods during a rollout, and so indicates no failure.
 pub(super) fn is_routine(reason: &str) -> bool {
     let (state, cause) = reason.split_once(": ").unwrap_or((reason, ""));
-    let has_failed = matches!(state, "failed" | "completed") || is_node_failure(state);
-    !has_failed && matches!(cause, "" | "ContainerCreating" | "PodInitializing")
+    let has_failed = matches!(state, reason::FAILED | reason::COMPLETED | reason::NO_IPV4 | reason::NO_IPV6)
+        || is_node_failure(state);
+    !has_failed && (is_probe_reason(reason) || matches!(cause, "" | "ContainerCreating" | "PodInitializing"))
 }

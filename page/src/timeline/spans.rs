@@ -20,6 +20,10 @@ impl<T: Copy + PartialEq> Track<T> {
         self.0.is_empty()
     }
 
+    pub(super) fn start(&self) -> Option<Millis> {
+        self.0.first().map(|(at, _)| *at)
+    }
+
     pub(super) fn current(&self) -> Option<T> {
         self.0.last()?.1
     }
@@ -81,11 +85,26 @@ pub(super) fn best_of(mut lists: Vec<Vec<Span<State>>>) -> Vec<Span<State>> {
     let mut spans = Vec::new();
     for (&(start, state, step), &(end, ..)) in edges.iter().zip(edges.iter().skip(1)) {
         *counts.entry(state).or_default() += step;
-        if let Some((&value, _)) = counts.iter().find(|(_, count)| start < end && **count > 0) {
+        let states = counts.iter().filter(|(_, count)| start < end && **count > 0).map(|(state, _)| *state);
+        // No endpoint is ready while others are kept, so `Kept` is then the best state.
+        if let Some(value) = states.min_by_key(|state| *state != State::Kept) {
             append(&mut spans, Span { start, end, value });
         }
     }
     spans
+}
+
+/// Marks a ready endpoint as kept during the periods `kept`, which must be sorted and must not overlap.
+pub(super) fn mark_kept(spans: Vec<Span<State>>, kept: &[Period]) -> Vec<Span<State>> {
+    let mut marked = Vec::new();
+    for span in spans {
+        if span.value != State::Ready {
+            marked.push(span);
+            continue;
+        }
+        marked.extend(Track(vec![(span.start, Some(State::Ready))]).spans(span.end, kept, State::Kept));
+    }
+    marked
 }
 
 /// Sorts periods, joins the periods that touch or overlap, and drops empty periods.

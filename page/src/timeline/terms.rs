@@ -3,18 +3,24 @@
 //! A term is the period in which one process runs the endpoint controllers, from the start of the controllers to the process's last line. A
 //! source (a file or stream) can have the lines of several processes, one after the other or mixed. A process that does not run the
 //! controllers, such as a standby replica or a webhook server, has no term.
+//!
+//! The lines of one process can also be spread over several sources, such as rotated files. Its reconcile IDs show which parts belong together.
 
 use std::collections::BTreeMap;
 
+use service_api::log_messages::LAB_SERVING;
 use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::report::format::{STARTED, WROTE_SLICES, parse_versions};
+use service_controllers_runtime::report::format::{
+    LEADING, LISTENING, STARTED, WROTE_SLICES, parse_versions,
+};
+use service_controllers_runtime::report::look::ReconcileId;
 
 use super::model::{LogLine, Millis};
 
 /// The controllers that publish endpoints.
 const CONTROLLERS: [Controller; 3] = [Controller::Slices, Controller::Mirrors, Controller::Endpoints];
 /// The messages that are logged when a process starts, when the lab (the local API server) starts, and when a replica takes the Lease.
-const STARTUP_MESSAGES: [&str; 3] = ["metrics and readiness", "serving", "leading"];
+const STARTUP_MESSAGES: [&str; 3] = [LISTENING, LAB_SERVING, LEADING];
 /// The threads of a process can log this far out of order.
 const MAX_LOG_REORDERING: Millis = 1000;
 
@@ -33,6 +39,14 @@ pub(super) struct Term {
     pub(super) version_at_start: Option<u64>,
     /// The highest resource version of the slices that the controller found or wrote.
     pub(super) newest_version: u64,
+    /// The time and the resource version of the first line that has one. A slice with no higher version was written before that time.
+    pub(super) first_version: Option<(Millis, u64)>,
+    /// Whether the start of the process is in the log. Otherwise the term may continue a term from another source.
+    has_start: bool,
+    /// The latest reconcile ID, and the time of its line.
+    last_id: Option<(ReconcileId, Millis)>,
+    /// Whether two IDs came from one process. If so, the log was not edited, and an unrelated ID proves that another process follows.
+    has_related_ids: bool,
     /// The times at which the host's clock stepped back. How much time really passed at each step is unknown.
     pub(super) clock_steps: Vec<Millis>,
     /// The previous term in the same source. It is set only if resource versions confirm the order of the two terms.
@@ -63,18 +77,38 @@ impl Term {
         self.clock
     }
 
+    /// Whether this term's process generated the ID, or `None` if there is nothing to compare.
+    fn owns(&self, id: Option<ReconcileId>) -> Option<bool> {
+        Some(self.last_id?.0.is_from_same_process(id?))
+    }
+
+    /// Appends a later term if it is another part of the same process's log. Returns whether it is.
+    fn join(&mut self, later: &Self) -> bool {
+        let is_same_process = !later.has_start && self.owns(later.last_id.map(|(id, _)| id)) != Some(false);
+        if is_same_process {
+            self.end = self.end.max(later.end);
+            self.newest_version = self.newest_version.max(later.newest_version);
+            self.first_version = self.first_version.or(later.first_version);
+            self.last_id = later.last_id.or(self.last_id);
+            self.clock_steps.extend(&later.clock_steps);
+        }
+        is_same_process
+    }
+
     const fn is_behind(&self, logged: Millis) -> bool {
         logged + self.stepped_back < self.clock - MAX_LOG_REORDERING
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Source {
     /// The index of the source's latest term.
     term: Option<usize>,
     /// When a new process may have started to write to this source: at the source's first line, or at its latest startup message.
     /// The field is cleared when the controllers log a line.
     other_process_start: Option<Millis>,
+    /// Whether `other_process_start` is the time of a startup message.
+    has_startup_message: bool,
     last_line: Millis,
     /// The highest resource version of the slice writes that this source logged, or 0.
     written_version: u64,
@@ -88,12 +122,11 @@ pub(super) struct Terms {
 
 impl Terms {
     pub(super) fn observe(&mut self, line: &LogLine<'_>) -> TermTime {
-        let new_source =
-            Source { term: None, other_process_start: Some(line.at), last_line: line.at, written_version: 0 };
+        let new_source = Source { other_process_start: Some(line.at), ..Source::default() };
         let source = self.sources.entry(line.source).or_insert(new_source);
         source.last_line = line.at;
         if STARTUP_MESSAGES.contains(&line.message) {
-            source.other_process_start = Some(line.at);
+            (source.other_process_start, source.has_startup_message) = (Some(line.at), true);
         }
         let controller = line.field("controller");
         if !CONTROLLERS.into_iter().any(|candidate| controller == Some(candidate.name())) {
@@ -116,8 +149,17 @@ impl Terms {
         let versions = line.field("versions").filter(|_| line.message == WROTE_SLICES);
         let written_version = versions.map_or(0, |versions| parse_versions(versions).1);
         let other_process_start = source.other_process_start.take();
+        let has_start = std::mem::take(&mut source.has_startup_message) || is_start;
+        let id = line.field("id").and_then(ReconcileId::parse);
+        // The other two controllers can run in another process at the same time.
+        let slice_id = id.filter(|_| controller == Some(Controller::Slices.name()));
         let continued_term = source.term.filter(|index| {
-            let term = &self.terms[*index];
+            let term = &mut self.terms[*index];
+            if !has_start && term.has_related_ids && term.owns(slice_id) == Some(false) {
+                // The start of this process is missing, so the lines after the previous ID may belong to either process.
+                term.end = term.last_id.map_or(term.end, |(_, at)| at);
+                return false;
+            }
             // A term without `version_at_start` comes from release 0.5.0, and any startup message after it counts as a restart. Later
             // releases log `STARTED` at every restart, so a startup message without `STARTED` must come from another process.
             let is_restart = is_start || (other_process_start.is_some() && term.version_at_start.is_none());
@@ -140,6 +182,7 @@ impl Terms {
                 clock: start,
                 version_at_start,
                 predecessor,
+                has_start,
                 ..Term::default()
             });
             self.terms.len() - 1
@@ -147,8 +190,18 @@ impl Terms {
         source.term = Some(index);
         source.written_version = source.written_version.max(written_version);
         let term = &mut self.terms[index];
-        term.newest_version = term.newest_version.max(version_at_start.unwrap_or(written_version));
-        TermTime { term: Some(index), at: term.advance(line.at) }
+        let at = term.advance(line.at);
+        let found_version = line.field("newest").map_or(0, |versions| parse_versions(versions).1);
+        let version = version_at_start.unwrap_or(written_version.max(found_version));
+        term.newest_version = term.newest_version.max(version);
+        if is_start || written_version > 0 {
+            term.first_version.get_or_insert((at, version));
+        }
+        term.has_related_ids |= term.owns(slice_id) == Some(true);
+        if slice_id.is_some() || term.last_id.is_none() {
+            term.last_id = id.map(|id| (id, at));
+        }
+        TermTime { term: Some(index), at }
     }
 
     /// Corrects for a clock that stepped back between two terms. If a term appears to end after its successor started, the term is moved
@@ -183,10 +236,12 @@ impl Terms {
             start: term.start - term.stepped_back,
             end: term.end - term.stepped_back,
             clock_steps: term.clock_steps.iter().map(|at| at - term.stepped_back).collect(),
+            first_version: term.first_version.map(|(at, version)| (at - term.stepped_back, version)),
             ..term.clone()
         };
         let mut terms: Vec<Term> = self.terms.iter().map(resolve).collect();
         terms.sort_by_key(|term| term.start);
+        terms.dedup_by(|later, earlier| earlier.join(later));
         if let Some((term, now)) = terms.last_mut().zip(now) {
             term.end = term.end.max(now);
         }

@@ -3,6 +3,10 @@
 use std::fmt::Write as _;
 
 use rstest::rstest;
+use service_controllers_runtime::report::format::{
+    KEEPING_ENDPOINTS, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED,
+};
+use service_controllers_runtime::report::look::ReconcileIds;
 use service_controllers_runtime::report::trigger::{Event, Trigger};
 
 use super::*;
@@ -10,6 +14,10 @@ use super::*;
 /// Builds the timeline of `shop/web` from lines of the form `SECOND message | key=value | ...`. The fields that name the Service and the
 /// controller are added according to the message. A line with only `+` starts another log file.
 fn timeline_of(log: &str) -> Timeline {
+    read(log).build(None)
+}
+
+fn read(log: &str) -> Builder {
     let mut builder = Builder::new("shop", "web");
     let mut source = 0;
     for (number, text) in (0..).zip(log.lines().map(str::trim).filter(|text| !text.is_empty())) {
@@ -20,7 +28,15 @@ fn timeline_of(log: &str) -> Timeline {
         let mut parts = text.split(" | ");
         let (second, message) = parts.next().unwrap().split_once(' ').unwrap();
         let mut fields: Vec<(&str, &str)> = parts.map(|part| part.split_once('=').unwrap()).collect();
-        let names_pods = ["wrote slices", "no ready endpoint", "more endpoints changed"].contains(&message);
+        let names_pods = [
+            "wrote slices",
+            "no ready endpoint",
+            "more endpoints changed",
+            KEEPING_ENDPOINTS,
+            STOPPED_KEEPING,
+            TRAFFIC_POLICY_CHANGED,
+        ]
+        .contains(&message);
         if names_pods
             || message.contains("Service")
             || message.contains("failed write")
@@ -38,11 +54,11 @@ fn timeline_of(log: &str) -> Timeline {
         let at = second.parse::<Millis>().unwrap() * 1000;
         builder.push(&LogLine { at, level: tracing::Level::INFO, message, fields: &fields, source, number });
     }
-    builder.build(None)
+    builder
 }
 
 /// Draws the timeline with one character per second. The result has one string per IP family with the number of ready endpoints, and then
-/// one string per pod: `#` for ready, `.` for not ready and `t` for terminating. In all strings, `?` means unknown.
+/// one string per pod: `#` for ready, `.` for not ready and `t` for terminating. In all strings, `?` means unknown and `K` kept.
 ///
 /// A space means that the Service or endpoint does not exist.
 fn draw(timeline: &Timeline) -> Vec<String> {
@@ -53,13 +69,18 @@ fn draw(timeline: &Timeline) -> Vec<String> {
             .map(|at| value_at(at).map_or(' ', |span| cell(span.value)))
             .collect()
     }
-    let count =
-        |count: Option<Count>| count.map_or('?', |count| char::from_digit(count.ready, 10).unwrap_or('+'));
+    let count = |count: Option<Count>| {
+        count.map_or(
+            '?',
+            |count| if count.kept { 'K' } else { char::from_digit(count.ready, 10).unwrap_or('+') },
+        )
+    };
     let state = |state| match state {
         State::Ready => '#',
         State::NotReady => '.',
         State::Terminating => 't',
         State::Unknown => '?',
+        State::Kept => 'K',
     };
     let counts = timeline.ready.iter().map(|family| cells(timeline, &family.spans, count));
     counts.chain(timeline.rows.iter().map(|row| cells(timeline, &row.spans, state))).collect()
@@ -115,6 +136,15 @@ fn build_names_the_cause_of_an_outage_and_what_prolonged_it() {
     "trigger=service changed (targetPort http -> htpp) | endpoints=1 of 1 ready (1 without a targetPort)",
     "no ready endpoint with every targetPort for 3 s so far; the Service changed (targetPort http -> htpp); the ready pods lack a named port"
 )]
+#[case::fields_instead_of_the_trigger(
+    "trigger=reworded (twice) | event=pod | changed=selector a -> b | endpoints=0 of 0 ready | selected=1",
+    "no ready endpoint for 3 s so far; the Service changed (selector a -> b)"
+)]
+#[case::terminating_pod_serves(
+    "endpoints=0 of 1 ready | serving=1 | left=a (terminating) at 10.0.0.1 | transitions=a (ready -> terminating) at 10.0.0.1
+    104 wrote slices | endpoints=0 of 1 ready | newest=11->12",
+    "no ready endpoint for 3 s so far; the last one left: a (terminating); terminating pods could still serve for 2 s of it"
+)]
 #[case::one_family(
     "trigger=service changed | endpoints=1 of 1 ready in IPv4, 0 of 1 ready in IPv6",
     "no ready IPv6 endpoint for 3 s so far; the Service changed"
@@ -125,7 +155,7 @@ fn build_names_the_cause_of_an_outage_and_what_prolonged_it() {
 )]
 fn build_describes_an_outage(#[case] fields: &str, #[case] expected: &str) {
     let log = format!("{SERVICE_CREATED}\n102 wrote slices | newest=10->11 | {fields}\n105 stopping");
-    assert_eq!(outages(&timeline_of(&log)), [expected]);
+    assert_eq!(outages(&read(&log).build(Some(105_000))), [expected]);
 }
 
 #[rstest]
@@ -161,7 +191,7 @@ fn build_lists_the_time_until_a_deleted_service_is_created_again() {
 #[case::nothing_was_written("newest=10", "", "11??1111")]
 #[case::another_service_may_have_changed("newest=15", "", "11??????")]
 #[case::the_next_write_shows_no_change("newest=15", "newest=10->20", "11??1100")]
-#[case::the_next_write_shows_a_change("newest=15", "newest=15->20", "11????00")]
+#[case::the_next_write_shows_a_change("newest=15", "newest=15->20", "11??1100")]
 fn build_keeps_states_after_a_restart_only_if_no_write_is_missing(
     #[case] start: &str,
     #[case] write: &str,
@@ -258,6 +288,137 @@ fn build_draws_the_ambiguous_states_of_release_0_5_0_as_unknown() {
         107 stopping",
     );
     assert_eq!(draw(&timeline), ["2110?00", "#.?    ", "###t?t "]);
+}
+
+#[rstest]
+#[case::only_the_recovery("", "for an unknown time")]
+#[case::an_earlier_line_has_a_later_version(
+    "100 wrote slices | service=other | newest=5->15",
+    "for at least 4 s"
+)]
+#[case::an_earlier_line_proves_nothing(
+    "100 wrote slices | service=other | newest=5->6",
+    "for an unknown time"
+)]
+fn build_lists_an_outage_that_began_before_the_log(#[case] first: &str, #[case] length: &str) {
+    let timeline = timeline_of(&format!("{first}\n104 wrote slices | newest=11->20 | {POD_RECOVERS}"));
+    assert_eq!(
+        outages(&timeline),
+        [format!("no ready endpoint {length}; the start of the outage is not in the log")]
+    );
+}
+
+#[rstest]
+fn build_joins_the_parts_of_a_log_only_if_one_process_wrote_them(
+    #[values(true, false)] is_same_process: bool,
+    #[values("+", "")] separator: &str,
+) {
+    let first = ReconcileIds::default();
+    let second = if is_same_process { first.clone() } else { ReconcileIds::default() };
+    let other = |at, ids: &ReconcileIds| {
+        format!("{at} wrote slices | service=other | newest=5->{at} | id={}", ids.next())
+    };
+    let earlier = format!(
+        "100 wrote slices | newest=10->11 | id={} | {POD_FAILS}\n{}",
+        first.next(),
+        other(102, &first)
+    );
+    let later = format!("{}\n{}", other(104, &second), other(106, &second));
+    for log in [format!("{earlier}\n{separator}\n{later}"), format!("{later}\n{separator}\n{earlier}")] {
+        assert_eq!(draw(&timeline_of(&log))[0], if is_same_process { "000000" } else { "00????" }, "{log}");
+    }
+}
+
+#[rstest]
+#[case::unchanged("11", 1, Present::Confirmed, "for 8 s so far;")]
+#[case::written_since("13", 1, Present::Changed, "for at least 2 s, and still at the end of the log;")]
+#[case::other_endpoints("11", 0, Present::Changed, "for at least 2 s, and still at the end of the log;")]
+fn the_last_state_lasts_until_now_only_if_the_slices_confirm_it(
+    #[case] version: &str,
+    #[case] endpoints: usize,
+    #[case] present: Present,
+    #[case] length: &str,
+) {
+    let slice = serde_json::json!({
+        "metadata": {"resourceVersion": version, "labels": {MANAGED_BY: SLICE_MANAGER}},
+        "addressType": "IPv4",
+        "endpoints": vec![serde_json::json!({"addresses": ["10.0.0.1"]}); endpoints],
+    });
+    let builder =
+        read(&format!("{SERVICE_CREATED}\n102 wrote slices | newest=10->11 | {POD_FAILS}\n104 stopping"));
+    let timeline = builder
+        .build_with_slices(&[serde_json::from_value(slice).unwrap()], 110_000)
+        .between(Some(108_000), None);
+    assert_eq!(timeline.present, Some(present));
+    assert!(outages(&timeline)[0].contains(length), "{timeline:?}");
+}
+
+#[test]
+fn a_row_has_the_latest_reason_of_the_drawn_period() {
+    let timeline = timeline_of(&format!(
+        "{SERVICE_CREATED}\n102 wrote slices | newest=10->11 | {POD_FAILS}\n104 wrote slices | newest=11->12 | {POD_RECOVERS}
+        108 wrote slices | newest=12->13 | {}",
+        POD_FAILS.replace(": OOMKilled", "")
+    ));
+    for (start, end, reason) in
+        [(100, 108, Some("not ready")), (103, 106, Some("not ready: OOMKilled")), (105, 107, None)]
+    {
+        let part = timeline.clone().between(Some(start * 1000), Some(end * 1000));
+        assert_eq!(part.rows[0].reason.as_deref(), reason);
+    }
+}
+
+#[rstest]
+#[case::routine("ContainerCreating", 103, true)]
+#[case::slow("ContainerCreating", 300, false)]
+#[case::failing("ImagePullBackOff", 103, false)]
+fn a_start_is_routine_unless_it_is_slow_or_fails(
+    #[case] reason: &str,
+    #[case] ready_at: u32,
+    #[case] is_routine: bool,
+    #[values("service-added", "start")] event: &str,
+) {
+    let timeline = timeline_of(&format!(
+        "100 no ready endpoint | endpoints=0 of 1 ready | newest=10->10 | waiting=b (no address)
+        100 wrote slices | event={event} | endpoints=0 of 1 ready | newest=0->10 | unready=a (not ready: {reason}) \
+            | transitions=a (absent -> not ready) at 10.0.0.1
+        {ready_at} wrote slices | newest=10->11 | {POD_RECOVERS}\n400 stopping"
+    ));
+    assert_eq!(
+        (timeline.outages[0].is_routine, timeline.rows[0].starting_until.is_some()),
+        (is_routine, is_routine)
+    );
+}
+
+#[rstest]
+#[case::recovery(format!("104 {STOPPED_KEEPING} | endpoints=1 of 1 ready | newest=10->10"), ["11KK11", "##KK##"])]
+#[case::eviction(
+    "104 wrote slices | endpoints=0 of 1 ready (1 kept) | newest=10->11 | transitions=a (ready -> terminating) at 10.0.0.1".to_owned(),
+    ["11KKKK", "##KKtt"]
+)]
+#[case::silent_new_leader("103 stopping\n104 started to publish pods | newest=10".to_owned(), ["11K???", "##K???"])]
+fn kept_endpoints_are_neither_ready_nor_an_outage(#[case] later: String, #[case] expected: [&str; 2]) {
+    let timeline = timeline_of(&format!(
+        "{SERVICE_CREATED}\n102 {KEEPING_ENDPOINTS} | endpoints=1 of 1 ready (1 kept) | newest=10->10\n{later}\n106 stopping"
+    ));
+    assert_eq!(draw(&timeline), expected);
+    assert_eq!((timeline.outages.len(), timeline.kept.len()), (0, 1));
+}
+
+#[test]
+fn a_log_that_begins_while_endpoints_are_kept_does_not_show_them_as_ready() {
+    let timeline = timeline_of(&format!(
+        "100 wrote slices | service=other | newest=5->15\n102 {STOPPED_KEEPING}
+        102 wrote slices | endpoints=1 of 2 ready | newest=10->16 | transitions=a (ready -> not ready)\n104 stopping"
+    ));
+    assert_eq!(draw(&timeline), ["KK11", "KK.."]);
+}
+
+#[test]
+fn build_marks_a_changed_traffic_policy() {
+    let log = format!("102 {TRAFFIC_POLICY_CHANGED} | policy=internalTrafficPolicy Cluster -> Local");
+    let change = timeline_of(&log).changes.remove(0);
+    assert!(change.kind == ChangeKind::Service && change.summary.ends_with("Cluster -> Local"), "{change:?}");
 }
 
 #[test]

@@ -2,30 +2,60 @@
 
 use std::collections::BTreeSet;
 
-use super::model::{Millis, Row, Span, Timeline};
+use super::model::{Ending, Millis, Outage, Period, Row, Span, State, Timeline};
 use super::spans::best_of;
 
 /// The ordinary rows are merged into at most this many groups, which is enough to show the progress of a rollout.
 const MAX_GROUPS: usize = 6;
+/// Changes belong to one group, such as a rollout, unless there is a longer pause between them.
+const MAX_PAUSE_IN_GROUP: Millis = 60_000;
+/// The least time that is shown before a group of changes, and after it.
+const MIN_MARGINS: (Millis, Millis) = (2000, 20_000);
 
 impl Timeline {
-    /// Returns the part of the timeline between two times. An outage that overlaps this part keeps its own start and end.
+    /// Returns the part of the timeline between two times. An outage that overlaps this part keeps its own start and end. So does an
+    /// earlier outage whose end is not in the log, if it is the last known state.
     #[must_use]
     pub fn between(mut self, start: Option<Millis>, end: Option<Millis>) -> Self {
         let (from, until) = (start.unwrap_or(Millis::MIN), end.unwrap_or(Millis::MAX));
+        let counts = self.ready.iter().flat_map(|count| &count.spans);
+        let last_known =
+            counts.filter(|span| span.value.is_some() && span.start <= from).map(|span| span.start).max();
+        let is_relevant = |outage: &Outage| {
+            let may_last =
+                matches!(outage.ending, Ending::Ongoing | Ending::Unknown) && last_known <= Some(outage.end);
+            outage.start <= until && (from <= outage.end || may_last)
+        };
+        self.outages.retain(is_relevant);
+        self.kept.retain(is_relevant);
+        self.present = self.present.filter(|_| self.end <= until);
         self.start = self.start.max(from).min(self.end);
         self.end = self.end.min(until).max(self.start);
         self.ready.iter_mut().for_each(|count| clip(&mut count.spans, from, until));
         self.ready.retain(|count| !count.spans.is_empty());
-        self.rows.iter_mut().for_each(|row| clip(&mut row.spans, from, until));
+        for row in &mut self.rows {
+            clip(&mut row.spans, from, until);
+            clip(&mut row.reasons, from, until);
+            row.reason = row.reasons.last().map(|reason| reason.value.clone());
+        }
         self.rows.retain(|row| !row.spans.is_empty());
         self.changes.retain(|change| (from..=until).contains(&change.at));
-        self.outages.retain(|outage| outage.start <= until && from <= outage.end);
         self.unknown.retain_mut(|period| {
             (period.start, period.end) = (period.start.max(from), period.end.min(until));
             period.start < period.end
         });
         self
+    }
+
+    /// The period around the latest group of changes.
+    pub(crate) fn latest_changes(&self) -> Option<Period> {
+        let group = self
+            .changes
+            .chunk_by(|earlier, later| later.at - earlier.at <= MAX_PAUSE_IN_GROUP)
+            .next_back()?;
+        let (first, last) = (group.first()?.at, group.last()?.at);
+        let (before, after) = MIN_MARGINS;
+        Some(Period { start: first - before.max((last - first) / 10), end: last + after.max(last - first) })
     }
 
     /// Merges rows until at most `limit` remain. Unusual pods keep their own rows if there is room. If there is not enough room for all of
@@ -72,12 +102,22 @@ fn group(rows: &[Row]) -> Row {
     }
     let endpoints: usize = rows.iter().map(|row| row.endpoints).sum();
     let reason = rows.first().and_then(|row| row.reason.clone());
+    let reason = reason.filter(|reason| rows.iter().all(|row| row.reason.as_ref() == Some(reason)));
+    let only_started = |row: &Row| {
+        row.spans.iter().all(|span| span.value != State::NotReady || Some(span.end) <= row.starting_until)
+    };
     Row {
+        starting_until: rows
+            .iter()
+            .filter_map(|row| row.starting_until)
+            .max()
+            .filter(|_| rows.iter().all(only_started)),
+        reasons: rows.first().filter(|_| reason.is_some()).map(|row| row.reasons.clone()).unwrap_or_default(),
         name: format!("{endpoints} pods"),
         node: None,
         endpoints,
         unusual: rows.iter().any(|row| row.unusual),
-        reason: reason.filter(|reason| rows.iter().all(|row| row.reason.as_ref() == Some(reason))),
+        reason,
         spans: best_of(rows.iter().map(|row| row.spans.clone()).collect()),
     }
 }

@@ -193,7 +193,16 @@ impl ApiServer {
 
     /// Starts a lab with these arguments, to test behaviour that only the lab has. The namespace is `default`.
     pub async fn lab(binary: &str, extra_flags: &[&str]) -> Result<Self, ServerError> {
-        let server = Launcher::Binary(binary.into()).start(&ranges(), extra_flags).await?;
+        Self::lab_with_ranges(binary, &ranges(), extra_flags).await
+    }
+
+    /// Like [`Self::lab`], but with other Service CIDRs or node ports.
+    pub async fn lab_with_ranges(
+        binary: &str,
+        ranges: &ServerOptions,
+        extra_flags: &[&str],
+    ) -> Result<Self, ServerError> {
+        let server = Launcher::Binary(binary.into()).start(ranges, extra_flags).await?;
         Ok(Self::new(ServerChoice::Lab, server.target.clone(), Backend::Lab(Box::new(server))))
     }
 

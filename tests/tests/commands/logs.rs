@@ -164,10 +164,12 @@ async fn an_unreadable_file_is_an_error_but_the_other_files_are_printed() {
 async fn a_log_that_cannot_be_found_gives_one_error_with_the_next_step() {
     let server = ApiServer::lab(BINARY, &["--controllers=none"]).await.unwrap();
     let home = tempfile::tempdir().unwrap();
+    let kubeconfig = home.path().join("lab").display().to_string();
+    fs::write(&kubeconfig, server.kubeconfig()).unwrap();
     for (flags, status, expected) in [
         (&["--from-cluster"][..], 1, "use --kubeconfig, or pass the log"),
         (
-            &["--from-cluster", "--kubeconfig", &server.kubeconfig()],
+            &["--from-cluster", "--kubeconfig", &kubeconfig],
             1,
             "for the lab or the systemd unit, pass the log",
         ),
@@ -181,7 +183,7 @@ async fn a_log_that_cannot_be_found_gives_one_error_with_the_next_step() {
         has(&errors, &[expected]);
     }
     // A kubeconfig alone does not select the cluster.
-    has(&logs(&["--kubeconfig", &server.kubeconfig()], &[]).await.1, &["the input is empty"]);
+    has(&logs(&["--kubeconfig", &kubeconfig], &[]).await.1, &["the input is empty"]);
     server.stop().await.unwrap();
 }
 

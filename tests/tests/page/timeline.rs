@@ -30,11 +30,15 @@ async fn the_timeline_shows_an_outage_and_the_lines_of_a_selected_change(#[case]
     viewer.open().await;
     viewer.navigate("#/service/default/web").await;
     viewer.until_text(".timeline-note", "its history is unknown").await;
+    viewer.until_text(".timeline-note", "logs --timeline").await;
     viewer.create_service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]})).await;
     viewer.create_pod("web-1", &json!({})).await;
     viewer.until("document.querySelector('.lane.endpoint .span.ready') !== null").await;
+    let alarms =
+        "document.querySelectorAll('.timeline :is(.fault, .outage-band, .zero, .track .notReady)').length";
+    assert_eq!(viewer.evaluate(alarms).await, 0, "a routine start should not be red");
     viewer.send("DELETE", &format!("{PODS}/web-1?gracePeriodSeconds=0"), &Value::Null).await;
-    viewer.until_text(".outages li", "to now").await;
+    viewer.until_text(".outages .fault", "UTC to now").await;
     viewer.create_pod("web-2", &json!({})).await;
     viewer.until("document.querySelector('.lane.endpoint[aria-label^=web-2] .span.ready') !== null").await;
     viewer.until("!document.querySelector('.outages').textContent.includes('to now')").await;

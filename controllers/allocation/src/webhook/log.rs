@@ -3,6 +3,7 @@
 //! A *value* is a cluster IP or a node port.
 
 use service_allocators::pools::object_name;
+use service_api::log_messages::SERVICE_REJECTED;
 
 use super::decide::{ChosenValue, Decision, Reason};
 use super::review::{Change, Stage, Verdict};
@@ -47,9 +48,9 @@ fn outcome(stage: Stage, change: &Change, decision: &Decision) {
     let (message, explanation) = match &decision.verdict {
         Verdict::Patch(_) => ("chose values for a request that will not be stored", None),
         Verdict::Admit => ("admitted a Service with a warning", decision.warnings.first()),
-        Verdict::Reject(explanation) => ("rejected a Service", Some(explanation)),
+        Verdict::Reject(explanation) => (SERVICE_REJECTED, Some(explanation)),
         Verdict::Superseded => ("asked for a retry of an update that another write overtook", None),
-        Verdict::AlreadyExists(_) => ("rejected a Service", None),
+        Verdict::AlreadyExists(_) => (SERVICE_REJECTED, None),
     };
     tracing::info!(
         webhook = ?stage,

@@ -130,7 +130,8 @@ impl Webhook {
             namespace = key.namespace(),
             service = key.name(),
             decision = message,
-            "rejected a Service"
+            "{}",
+            service_api::log_messages::SERVICE_REJECTED
         );
         Decision { verdict: Verdict::Reject(message), ..Decision::default() }
     }

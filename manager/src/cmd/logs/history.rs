@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use jiff::Timestamp;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use service_client::source::printable;
 use service_page::timeline::{Builder, LogLine, Timeline};
 
@@ -16,7 +17,9 @@ const MAX_CANDIDATES: usize = 8;
 #[derive(Debug, thiserror::Error)]
 pub enum TimelineError {
     /// The log has no line about any Service.
-    #[error("the log has no line about a Service; pass the log of the replica that leads")]
+    #[error(
+        "the log has no line about a Service; only the replica that leads logs them, and only when they change, so pass its older logs too, or run `explain` for the current state"
+    )]
     NoServices,
     /// No Service matches.
     #[error(
@@ -87,6 +90,8 @@ pub(super) struct History {
     service: Option<String>,
     matches: Candidates,
     others: Candidates,
+    /// The timeline, if it was compared with the Service's current slices.
+    compared: Option<Timeline>,
 }
 
 impl History {
@@ -100,6 +105,7 @@ impl History {
             service: None,
             matches: Candidates::default(),
             others: Candidates::default(),
+            compared: None,
         }
     }
 
@@ -134,6 +140,16 @@ impl History {
         is_match
     }
 
+    /// The namespace and the name of the Service that matched.
+    pub(super) fn service(&self) -> Option<(&str, &str)> {
+        self.service.as_ref()?.split_once('/')
+    }
+
+    /// Extends the last known state until `now` if the Service's current slices confirm it. Call this after the last line.
+    pub(super) fn confirm(&mut self, slices: &[EndpointSlice], now: Timestamp) {
+        self.compared = Some(self.builder.build_with_slices(slices, now.as_millisecond()));
+    }
+
     /// Returns the Service's name and the part of its timeline between two times.
     pub(super) fn finish(
         self,
@@ -149,15 +165,21 @@ impl History {
             }
             Some(service) => service,
         };
-        let timeline = self.builder.build(None);
+        let timeline = self.compared.unwrap_or_else(|| self.builder.build(None));
         let (since, until) = (since.map(Timestamp::as_millisecond), until.map(Timestamp::as_millisecond));
-        if since.is_some_and(|since| since > timeline.end)
-            || until.is_some_and(|until| until < timeline.start)
-        {
-            let (start, end) = (date_and_time(timeline.start), date_and_time(timeline.end));
+        let (start, end) = (timeline.start, timeline.end);
+        // By default, the healthy time before the first change is left out, because it can last for days.
+        let outages = timeline.outages.iter().chain(&timeline.kept).map(|outage| outage.start);
+        let first_change = outages.chain(timeline.changes.first().map(|change| change.at)).min();
+        let default_start = first_change.filter(|first| until.is_none_or(|until| *first <= until));
+        let timeline = timeline.between(since.or(default_start), until);
+        let is_excluded = since.is_some_and(|since| since > end) || until.is_some_and(|until| until < start);
+        // An outage that had not ended by the last line matters for any later time.
+        if is_excluded && timeline.outages.is_empty() && timeline.kept.is_empty() {
+            let (start, end) = (date_and_time(start), date_and_time(end));
             return Err(TimelineError::OutOfRange { service: printable(&service).into_owned(), start, end });
         }
-        Ok((service, timeline.between(since, until)))
+        Ok((service, timeline))
     }
 }
 

@@ -84,6 +84,7 @@ pub(super) fn log_rejection(service: &Service, requested: &[Value], error: &ApiE
         service = service.metadata.name.as_deref(),
         objects = (!objects.is_empty()).then(|| objects.join(", ")),
         decision = error.to_string(),
-        "rejected a Service"
+        "{}",
+        service_api::log_messages::SERVICE_REJECTED
     );
 }

@@ -5,7 +5,8 @@ use std::{fmt::Write as _, ops::RangeInclusive};
 use jiff::Timestamp;
 use service_client::source::printable;
 use service_page::timeline::{
-    ChangeKind, Count, Millis, Period, ReadyCount, Row, Span, State, Timeline, describe_length,
+    ChangeKind, Count, Ending, Millis, Outage, Period, Present, ReadyCount, Span, State, Timeline,
+    describe_length,
 };
 
 use crate::{
@@ -24,6 +25,7 @@ const MAX_ENTRIES: usize = 10;
 /// If the highest ready count needs more than one digit, counts are drawn as bars whose height is relative to the highest count.
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const UNKNOWN: char = '?';
+const KEPT: char = 'K';
 const SECOND: Millis = 1000;
 const DAY: Millis = 24 * 60 * 60 * SECOND;
 
@@ -36,6 +38,13 @@ struct Cell {
     style: Style,
 }
 
+impl Cell {
+    /// Red means a fault, so a routine start is drawn without it.
+    fn neutral_if(self, is_routine: bool) -> Self {
+        if is_routine && self.style == Style::Red { Self { style: Style::Plain, ..self } } else { self }
+    }
+}
+
 const EMPTY: Cell = Cell { rank: u64::MAX, symbol: ' ', style: Style::Plain };
 /// The blank cell for a time when an endpoint or a Service did not exist. If it shares a column with a ready cell, the blank is drawn.
 const ABSENT: Cell = Cell { rank: 1, ..EMPTY };
@@ -45,21 +54,66 @@ pub(super) fn draw(service: &str, timeline: Timeline, is_wide: bool, paint: Pain
     let (timeline, limit) =
         if is_wide { (timeline, usize::MAX) } else { (timeline.grouped(MAX_ROWS), MAX_ENTRIES) };
     let (start, length) = (date_and_time(timeline.start), describe_length(timeline.end - timeline.start));
-    let heading = format!("{service}: {length} from {start} UTC");
-    let mut sections = vec![paragraph(&heading, Style::Bold, paint), chart(&timeline, paint)];
+    let is_after_log = timeline.start == timeline.end && timeline.ready.is_empty() && has_open_end(&timeline);
+    let mut sections = if is_after_log {
+        vec![paragraph(
+            &format!("{service}: the log ends before --since; its last known state follows"),
+            Style::Bold,
+            paint,
+        )]
+    } else {
+        let heading = format!("{service}: {length} from {start} UTC");
+        vec![paragraph(&heading, Style::Bold, paint), chart(&timeline, paint)]
+    };
     sections.extend(lists(&timeline, limit, paint));
+    let end = describe_end(&timeline, Timestamp::now().as_millisecond());
+    sections.extend(end.map(|end| paragraph(&end, Style::Plain, paint)));
     sections.retain(|section| !section.is_empty());
     sections.join("\n")
+}
+
+/// Whether the log lacks the end of an outage, or of a period with kept endpoints.
+fn has_open_end(timeline: &Timeline) -> bool {
+    timeline
+        .outages
+        .iter()
+        .chain(&timeline.kept)
+        .any(|outage| matches!(outage.ending, Ending::Ongoing | Ending::Unknown))
+}
+
+/// Says how the end of the timeline relates to the present, if that is known or matters.
+fn describe_end(timeline: &Timeline, now: Millis) -> Option<String> {
+    let later = match timeline.present? {
+        Present::Confirmed => {
+            return Some("The Service's current slices confirm the last state until now.".to_owned());
+        }
+        Present::Changed => "the Service's current slices differ from those in the log, so run `explain`",
+        Present::Unknown if has_open_end(timeline) => "what happened later is unknown",
+        _ => return None,
+    };
+    let age = match now - timeline.end {
+        ..0 => String::new(),
+        age if age < 2 * DAY => format!(", {} ago", describe_length(age)),
+        age => format!(", {} days ago", age / DAY),
+    };
+    Some(format!("The log ends at {} UTC{age}; {later}.", date_and_time(timeline.end)))
 }
 
 /// Draws the time axis, the number of ready endpoints, a row that marks changes, the endpoints and the legend.
 pub(in crate::cmd) fn chart(timeline: &Timeline, paint: Paint) -> String {
     let mut out = format!("{:LABEL_WIDTH$} {}\n", "", paint.text(Style::Faint, &axis(timeline)));
     let mut legend = "█ ready  ░ not ready  ▒ terminating  ? unknown".to_owned();
+    if !timeline.kept.is_empty() {
+        let _ = write!(legend, "  {KEPT} kept");
+    }
+    let starts: Vec<&Outage> = timeline.outages.iter().filter(|outage| outage.is_routine).collect();
     for counts in &timeline.ready {
         let highest = counts.spans.iter().filter_map(|span| span.value).map(|count| count.ready).max();
         let highest = highest.unwrap_or_default();
-        let cells = cells(timeline, &counts.spans, |count| count_cell(*count, highest));
+        let cells = cells(timeline, &counts.spans, |span| {
+            let is_start = starts.iter().any(|start| start.start <= span.start && span.end <= start.end);
+            count_cell(span.value, highest).neutral_if(is_start)
+        });
         out += &row(&count_label(counts, highest), &cells, paint);
     }
     let mut marks = [EMPTY; COLUMNS];
@@ -74,7 +128,9 @@ pub(in crate::cmd) fn chart(timeline: &Timeline, paint: Paint) -> String {
         legend += "\nA allocation  S Service changed  ! problem";
     }
     for endpoint in &timeline.rows {
-        let cells = cells(timeline, &endpoint.spans, |state| state_cell(*state));
+        let cells = cells(timeline, &endpoint.spans, |span| {
+            state_cell(span.value).neutral_if(Some(span.end) <= endpoint.starting_until)
+        });
         out += &row(&endpoint.name, &cells, paint);
     }
     for line in legend.lines() {
@@ -106,11 +162,11 @@ fn columns(timeline: &Timeline, start: Millis, end: Millis) -> RangeInclusive<us
     first..=after_last.saturating_sub(1).max(first)
 }
 
-fn cells<T>(timeline: &Timeline, spans: &[Span<T>], cell: impl Fn(&T) -> Cell) -> [Cell; COLUMNS] {
+fn cells<T>(timeline: &Timeline, spans: &[Span<T>], cell: impl Fn(&Span<T>) -> Cell) -> [Cell; COLUMNS] {
     let mut cells = [EMPTY; COLUMNS];
     for span in spans {
         for column in columns(timeline, span.start, span.end) {
-            overlay(&mut cells[column], cell(&span.value));
+            overlay(&mut cells[column], cell(span));
         }
     }
     for (span, next) in spans.iter().zip(spans.iter().skip(1)).filter(|(span, next)| span.end < next.start) {
@@ -119,19 +175,20 @@ fn cells<T>(timeline: &Timeline, spans: &[Span<T>], cell: impl Fn(&T) -> Cell) -
         }
     }
     if let Some(last) = spans.last().filter(|span| span.end >= timeline.end) {
-        overlay(&mut cells[COLUMNS - 1], cell(&last.value));
+        overlay(&mut cells[COLUMNS - 1], cell(last));
     }
     cells
 }
 
 fn overlay(cell: &mut Cell, other: Cell) {
-    if other.rank < cell.rank {
+    if other.rank < cell.rank || (other.rank == cell.rank && other.style == Style::Red) {
         *cell = other;
     }
 }
 
 fn count_cell(count: Option<Count>, highest: u32) -> Cell {
     match count.map(|count| count.ready) {
+        _ if count.is_some_and(|count| count.kept) => state_cell(State::Kept),
         Some(0) => Cell { rank: 0, symbol: '0', style: Style::Red },
         None => Cell { rank: 1, symbol: UNKNOWN, style: Style::Faint },
         Some(ready) => {
@@ -147,6 +204,7 @@ const fn state_cell(state: State) -> Cell {
     match state {
         State::NotReady => Cell { rank: 0, symbol: '░', style: Style::Red },
         State::Terminating => Cell { rank: 1, symbol: '▒', style: Style::Yellow },
+        State::Kept => Cell { rank: 1, symbol: KEPT, style: Style::Yellow },
         State::Ready => Cell { rank: 3, symbol: '█', style: Style::Green },
         _ => Cell { rank: 2, symbol: UNKNOWN, style: Style::Faint },
     }
@@ -187,42 +245,58 @@ fn shorten(label: &str) -> String {
     characters[..head].iter().chain(&['…']).chain(&characters[characters.len() - tail..]).collect()
 }
 
-/// The sections below the chart: outages, gaps in the log, unusual endpoints and marked changes.
-fn lists(timeline: &Timeline, limit: usize, paint: Paint) -> [String; 4] {
+/// The sections below the chart: outages, kept endpoints, gaps in the log, unusual endpoints and marked changes.
+fn lists(timeline: &Timeline, limit: usize, paint: Paint) -> [String; 5] {
     let first_day = timeline.start.div_euclid(DAY);
     let time = |at: Millis| {
         let is_one_day = [at, timeline.end].iter().all(|at| at.div_euclid(DAY) == first_day);
         format_time(at, if is_one_day { "%H:%M:%S" } else { "%b %d %H:%M:%S" })
     };
-    let period = |start: Millis, end: Millis, text: &str| {
-        (end - start, format!("{} to {}  {text}", time(start), time(end)))
+    let outage = |outage: &Outage, style: Style| {
+        let (start, end) = (time(outage.start), time(outage.end));
+        let (priority, period) = match outage.ending {
+            Ending::Ongoing => (Millis::MAX, format!("since {start}")),
+            Ending::Unknown => (outage.end - outage.start, format!("from {start}")),
+            _ if outage.start == outage.end && !outage.start_is_known => {
+                (Millis::MAX, format!("until {end}"))
+            }
+            _ => (outage.end - outage.start, format!("{start} to {end}")),
+        };
+        (
+            priority,
+            if outage.is_routine { Style::Plain } else { style },
+            format!("{period}  {}", outage.description),
+        )
     };
-    let outages = timeline.outages.iter().map(|outage| period(outage.start, outage.end, &outage.description));
-    let mut outages = list(outages.collect(), limit, "shorter outages", Style::Red, paint);
-    if outages.is_empty() {
-        outages = paragraph(describe_no_outage(timeline), Style::Plain, paint);
-    }
+    let outages = if timeline.outages.is_empty() && timeline.kept.is_empty() {
+        paragraph(describe_no_outage(timeline), Style::Plain, paint)
+    } else {
+        list(
+            timeline.outages.iter().map(|one| outage(one, Style::Red)).collect(),
+            limit,
+            "shorter outages",
+            paint,
+        )
+    };
+    let kept = timeline.kept.iter().map(|one| outage(one, Style::Yellow));
     let gap = |gap: &Period| {
-        period(gap.start, gap.end, &format!("not covered by the log for {}", describe_length(gap.length())))
-    };
-    // A row may carry the reason for a failure outside the period of `--since` and `--until`. To hide it, skip the rows that stay ready.
-    let stays_ready = |row: &Row| {
-        row.spans.last().is_some_and(|span| span.end >= timeline.end)
-            && row.spans.iter().all(|span| matches!(span.value, State::Ready | State::Unknown))
+        let (start, end, length) = (time(gap.start), time(gap.end), describe_length(gap.length()));
+        (gap.length(), Style::Plain, format!("{start} to {end}  not covered by the log for {length}"))
     };
     let reasons = timeline
         .rows
         .iter()
-        .filter(|row| !stays_ready(row))
-        .filter_map(|row| Some((0, format!("{}  {}", row.name, row.reason.as_ref()?))));
+        .filter_map(|row| Some((0, Style::Plain, format!("{}  {}", row.name, row.reason.as_ref()?))));
     let changes = timeline.changes.iter().filter_map(|change| {
-        Some((change.at, format!("{}  {} {}", time(change.at), mark(change.kind)?.symbol, change.summary)))
+        let text = format!("{}  {} {}", time(change.at), mark(change.kind)?.symbol, change.summary);
+        Some((change.at, Style::Plain, text))
     });
     [
         outages,
-        list(timeline.unknown.iter().map(gap).collect(), limit, "shorter gaps", Style::Plain, paint),
-        list(reasons.collect(), limit, "other endpoints", Style::Plain, paint),
-        list(changes.collect(), limit, "earlier changes", Style::Plain, paint),
+        list(kept.collect(), limit, "shorter periods", paint),
+        list(timeline.unknown.iter().map(gap).collect(), limit, "shorter gaps", paint),
+        list(reasons.collect(), limit, "other endpoints", paint),
+        list(changes.collect(), limit, "earlier changes", paint),
     ]
 }
 
@@ -241,15 +315,16 @@ fn describe_no_outage(timeline: &Timeline) -> &'static str {
     }
 }
 
-/// Formats the `limit` entries with the highest priority, in their original order. Each entry is a priority and a text. A last line counts
+/// Formats the `limit` entries with the highest priority, in their original order. Each entry is a priority, a style and a text. A last line counts
 /// the omitted entries, with `others` as its label.
-fn list(entries: Vec<(i64, String)>, limit: usize, others: &str, style: Style, paint: Paint) -> String {
+fn list(entries: Vec<(i64, Style, String)>, limit: usize, others: &str, paint: Paint) -> String {
     let omitted = entries.len().saturating_sub(limit);
     let mut entries: Vec<_> = entries.into_iter().enumerate().collect();
-    entries.sort_by_key(|(_, (priority, _))| std::cmp::Reverse(*priority));
+    entries.sort_by_key(|(_, (priority, ..))| std::cmp::Reverse(*priority));
     entries.truncate(limit);
     entries.sort_by_key(|(index, _)| *index);
-    let mut out: String = entries.iter().map(|(_, (_, text))| paragraph(text, style, paint)).collect();
+    let mut out: String =
+        entries.iter().map(|(_, (_, style, text))| paragraph(text, *style, paint)).collect();
     if omitted > 0 {
         out += &paragraph(&format!("({others}: {omitted}; -o wide lists all)"), Style::Faint, paint);
     }

@@ -22,7 +22,7 @@ fn slice_write(at: Millis, list: &str, pod: &str, ready: usize, total: usize) ->
         ("endpoints", endpoints.as_str()),
         (list, pod),
         ("transitions", transition.as_str()),
-        ("versions", "1->1"),
+        ("versions", if at == 0 { "new->1" } else { "1->1" }),
         ("id", "1"),
     ];
     Line {
@@ -81,6 +81,15 @@ fn a_service_that_is_deleted_for_a_millisecond_leaves_a_gap() {
     created_again.fields.push(("trigger".to_owned(), "service added".to_owned()));
     let text = draw_lines(&[created, deletion(500), created_again], 1000, false);
     assert!(row_of(&text, "ready").contains("1 1") && row_of(&text, "web-1").contains("█ █"), "{text}");
+}
+
+#[test]
+fn kept_endpoints_are_drawn_as_neither_ready_nor_an_outage() {
+    let mut kept = slice_write(0, "joined", "web-1", 1, 1);
+    kept.fields.insert(0, ("endpoints".to_owned(), "1 of 1 ready (1 kept)".to_owned()));
+    let text = draw_lines(&[kept], 1000, false);
+    assert_eq!([row_of(&text, "ready"), row_of(&text, "web-1")], ["K".repeat(COLUMNS).as_str(); 2]);
+    assert!(text.contains("only kept endpoints") && !text.contains("ready endpoint"), "{text}");
 }
 
 #[test]
