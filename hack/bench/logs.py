@@ -28,6 +28,8 @@ QUIET_LINES = 200
 START = datetime(2026, 1, 1, tzinfo=UTC)
 MAX_CPU_RATIO = 12
 MEMORY_NOISE_MIB = 1
+# The HTTP client's buffers grow up to a limit, which a short log does not reach.
+RECEIVE_BUFFERS_MIB = 2
 WRAPPERS: dict[str, Callable[[str], str]] = {
     "plain": lambda line: line,
     "short": lambda line: f"Jan 01 00:00:00 cp-1 service-controller-manager[812]: {line}",
@@ -80,7 +82,8 @@ def serve_logs(directory: Path) -> None:
                 with (directory / parent).open("rb") as log:
                     shutil.copyfileobj(log, self.wfile)
             else:
-                self.wfile.write(json.dumps({"kind": "List", "items": pods if resource == "pods" else []}).encode())
+                items = pods if resource == "pods" else []
+                self.wfile.write(json.dumps({"apiVersion": "v1", "kind": "PodList", "items": items}).encode())
 
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -124,7 +127,8 @@ def measure(case: str, inputs: dict[int, Path]) -> None:
         figures.append((cpu, peak))
     (small_cpu, small_peak), (large_cpu, large_peak) = figures
     print(f"| {case} | Ratio | {large_cpu / small_cpu:.1f} | {large_peak / small_peak:.2f} |")
-    has_grown = large_peak > small_peak + MEMORY_NOISE_MIB and case != "timeline, many changes"
+    tolerance = MEMORY_NOISE_MIB + (RECEIVE_BUFFERS_MIB if "--from-cluster" in CASES[case] else 0)
+    has_grown = large_peak > small_peak + tolerance and case != "timeline, many changes"
     if large_cpu > MAX_CPU_RATIO * small_cpu or has_grown:
         sys.exit(f"ten times the input took over {MAX_CPU_RATIO} times the CPU, or more memory")
 

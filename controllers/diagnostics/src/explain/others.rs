@@ -96,14 +96,12 @@ fn pod_findings(snapshot: &Snapshot, namespace: &str, pod: &Pod, services: &[Pod
         let message = format!("Service {service}: {}.", verdict.message);
         let finding = match verdict.state {
             PodState::LeftOut => Code::LeftOut.problem(message),
-            PodState::NotReady => {
-                match snapshot.killing_probe(namespace, &pod.name).filter(|_| !pod.terminating) {
-                    Some(probe) => {
-                        Code::NotReady.warning(format!("Service {service}: {}; {probe}.", verdict.message))
-                    }
-                    None => Code::NotReady.warning(message),
+            PodState::NotReady => match snapshot.killing_probe(namespace, &pod.name) {
+                Some(probe) => {
+                    Code::NotReady.warning(format!("Service {service}: {}; {probe}.", verdict.message))
                 }
-            }
+                None => Code::NotReady.warning(message),
+            },
             PodState::Ready if has_failed_node => Code::NodeNotReady.warning(message),
             PodState::Ready if verdict.missing_ports.is_empty() => continue,
             PodState::Ready if has_every_port(snapshot, namespace, service) => {

@@ -1,6 +1,6 @@
 //! Selects the log lines to print. Whether a line is selected can depend on earlier lines.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, path::Path};
 
 use jiff::Timestamp;
 use service_controllers::report::format::LEADING;
@@ -55,14 +55,21 @@ pub(super) struct Interruptions {
 }
 
 impl Interruptions {
-    /// Takes a line that is not about the object, and returns it if it is to be printed now.
-    pub(super) fn print_now_or_defer(&mut self, line: Line) -> Option<Line> {
+    /// Takes a line that is not about the object, and returns it if it is to be printed now. If `log` is given, it is added to the line,
+    /// because the components log the same messages.
+    pub(super) fn print_now_or_defer(&mut self, mut line: Line, log: Option<&Path>) -> Option<Line> {
         let event = ProcessEvent::of(&line)?;
+        line.fields.extend(log.map(|log| ("in".to_owned(), log.display().to_string())));
         if self.has_matched && self.deferred.is_empty() && !self.printed.contains(&event) {
             self.printed.push(event);
             return Some(line);
         }
-        if let Some(index) = self.deferred.iter().position(|(deferred, _)| *deferred == event) {
+        // A new leader of one component must not hide that of another.
+        let is_replaced = |(kind, earlier): &(ProcessEvent, Line)| {
+            *kind == event
+                && (event != ProcessEvent::Leading || earlier.field("lease") == line.field("lease"))
+        };
+        if let Some(index) = self.deferred.iter().position(is_replaced) {
             self.deferred.remove(index);
             self.omitted += u64::from(self.has_matched);
         }
@@ -160,12 +167,23 @@ mod tests {
         let mut interruptions = Interruptions::default();
         let mut printed = interruptions.take_deferred();
         for attempt in 1..=100 {
-            printed.extend(interruptions.print_now_or_defer(line(&format!("ERROR failure {attempt}"))));
-            printed.extend(interruptions.print_now_or_defer(line("INFO leading")));
+            printed.extend(interruptions.print_now_or_defer(line(&format!("ERROR failure {attempt}")), None));
+            printed.extend(interruptions.print_now_or_defer(line("INFO leading"), None));
         }
         let (last, omitted) = interruptions.finish();
         let messages: Vec<&str> = printed.iter().chain(&last).map(|line| line.message.as_str()).collect();
         assert_eq!((messages, omitted), (vec!["failure 1", "leading", "failure 100", "leading"], 196));
+    }
+
+    #[test]
+    fn the_last_leader_of_each_component_is_printed_with_its_log() {
+        let mut interruptions = Interruptions::default();
+        for (lease, log) in [("controllers", "a"), ("controllers", "b"), ("ledger", "c")] {
+            interruptions
+                .print_now_or_defer(line(&format!("INFO leading lease={lease:?}")), Some(Path::new(log)));
+        }
+        let printed = interruptions.take_deferred();
+        assert_eq!(printed.iter().filter_map(|line| line.field("in")).collect::<Vec<_>>(), ["b", "c"]);
     }
 
     #[test]

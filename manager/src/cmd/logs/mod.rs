@@ -54,9 +54,6 @@ use crate::{
 const KINDS: [&str; 10] =
     ["svc", "service", "services", "po", "pod", "pods", "ep", "endpoints", "endpointslice", "endpointslices"];
 
-/// The width to assume for a terminal that does not report its width.
-const DEFAULT_WIDTH: usize = 80;
-
 /// A log that cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read {}: {source}{}", .file.display(), self.hint())]
@@ -220,7 +217,9 @@ fn print_lines<'a>(
                 printer.lock().print(interruptions.take_deferred().into_iter().chain([line]).map(Ok))?;
             }
             (Ok(line), Match::OtherSubject) if shows_interruptions => {
-                printer.lock().print(interruptions.print_now_or_defer(line).map(Ok))?;
+                // With `--follow`, the pods share one input.
+                let log = (flags.source.from_cluster && !flags.source.follow).then_some(file);
+                printer.lock().print(interruptions.print_now_or_defer(line, log).map(Ok))?;
             }
             (Err(record), _) if !has_subject => printer.lock().print([Err(record)])?,
             _ => {}
@@ -289,12 +288,6 @@ fn print_notes(notes: impl IntoIterator<Item = String>) {
     for note in notes {
         eprintln!("{}", printable(&note));
     }
-}
-
-/// The number of columns of standard output, or `None` if it is not a terminal.
-fn terminal_width() -> Option<usize> {
-    let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
-    Some(if size.ws_col == 0 { DEFAULT_WIDTH } else { size.ws_col.into() })
 }
 
 /// The objects that `--object` may refer to.

@@ -63,9 +63,7 @@ fn check_readiness(case: &Case<'_, '_>) -> Option<Finding> {
 fn cause(case: &Case<'_, '_>, pod: &PodVerdict) -> String {
     let id = ObjectId { kind: "Pod".to_owned(), key: (case.key.0.clone(), pod.name.clone()) };
     let from_status = pod.message.trim_end_matches('.');
-    if let Some(probe) = case.snapshot.killing_probe(&case.key.0, &pod.name)
-        && !matches!(pod.reason, Reason::Terminating | Reason::TerminalPhase)
-    {
+    if let Some(probe) = case.snapshot.killing_probe(&case.key.0, &pod.name) {
         return format!("{from_status}; {probe}");
     }
     match case.snapshot.warnings.get(&id).filter(|event| !pod.message.contains(&event.message)) {

@@ -199,8 +199,13 @@ impl Snapshot {
         }
     }
 
-    /// Quotes the Event of the probe for which the kubelet has probably killed a container of this pod.
+    /// Quotes the Event of the probe for which the kubelet has probably killed a container of this pod. A deletion or a failed
+    /// Node takes precedence as the cause.
     pub(in crate::explain) fn killing_probe(&self, namespace: &str, name: &str) -> Option<String> {
+        let (cached, _) = self.index.namespace(namespace)?.pods.get(name)?;
+        if cached.terminating || self.node_failure_of(&namespace.into(), cached).is_some() {
+            return None;
+        }
         let key = (namespace.to_owned(), name.to_owned());
         let (pod, failures) = (self.pods.get(&key)?, self.probe_failures.get(&key)?);
         let event = pod.exits.iter().find_map(|exit| exit.cause(&pod.uid, failures))?;
