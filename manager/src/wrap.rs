@@ -1,5 +1,14 @@
 //! Breaks text into rows for a terminal.
 
+/// The width to assume for a terminal that does not report its width.
+const DEFAULT_WIDTH: usize = 80;
+
+/// The number of columns of standard output, or `None` if it is not a terminal.
+pub(crate) fn terminal_width() -> Option<usize> {
+    let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok()?;
+    Some(if size.ws_col == 0 { DEFAULT_WIDTH } else { size.ws_col.into() })
+}
+
 /// Breaks one line of text into rows. The first row has at most `first_width` characters, and each later row has at most `width`.
 ///
 /// A row preferably ends after the last `separator` that fits, such as `"; "`. If the row would then be at most half full, it ends at

@@ -8,7 +8,7 @@ use serde_json::Value;
 pub const PREFIX: &str = "lab.service-controller-manager.io/";
 
 const DURATION_NAMES: &[&str] =
-    &["start-after", "ready-after", "init-takes", "flap", "fail", "complete", "ends-after"];
+    &["start-after", "ready-after", "init-takes", "flap", "fail", "complete", "ends-after", "out-of-memory"];
 const BOOLEAN_NAMES: &[&str] = &["init-fails", "never-ready", "run-commands"];
 
 /// Converts a duration such as `500ms`, `10s` or `2m` to milliseconds. A number without a unit is in seconds.

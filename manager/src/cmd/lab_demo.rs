@@ -16,7 +16,7 @@ use tracing::Level;
 use super::logs::{drawing, history::log_line};
 use crate::args::{ColorMode, Controller, LabArgs};
 use crate::logs::Line;
-use crate::paint::Paint;
+use crate::paint::{Paint, Style};
 
 /// The number of rows in the timeline: three pods, and a fourth pod that replaces one of them.
 const TIMELINE_ROWS: usize = 4;
@@ -48,7 +48,7 @@ impl Demo<'_> {
         demo::suggest_with(&mut out, self.access, &program(), Some(&self.link), announced)
     }
 
-    /// Prints the log line that reports a pod's removal from the Service `hello`. Then draws that Service's endpoints as a timeline.
+    /// Draws the timeline of the Service `hello` from the controller's log, and describes its last outage.
     fn show_log(&self, out: &mut impl Write) -> io::Result<()> {
         let captured: Vec<CapturedLine> = serde_json::from_str(&self.reconciles.since(0))?;
         let lines: Vec<Line> = captured
@@ -57,9 +57,6 @@ impl Demo<'_> {
             .filter(|line| line.field("controller") == Some(Controller::EndpointSlice.name()))
             .filter(|line| line.object().as_deref() == Some("demo/hello"))
             .collect();
-        let Some(pod_left_line) = lines.iter().find(|line| line.field("left").is_some()) else {
-            return Ok(());
-        };
         let mut builder = Builder::new("demo", "hello");
         for line in &lines {
             builder.push(&log_line(line, 0));
@@ -67,17 +64,12 @@ impl Demo<'_> {
         let mut timeline = builder.build(Some(Timestamp::now().as_millisecond())).grouped(TIMELINE_ROWS);
         // The only change that the timeline would mark is the creation of the Service, which is not worth a row and a legend.
         timeline.changes.clear();
-        writeln!(
-            out,
-            "The reconciliation log (--v 1) records each step, and `logs --timeline` draws the steps:"
-        )?;
-        writeln!(
-            out,
-            "demo/hello {}: {}\n",
-            pod_left_line.message,
-            pod_left_line.field("decision").unwrap_or_default()
-        )?;
-        out.write_all(drawing::chart(&timeline, Paint::of(ColorMode::Auto)).as_bytes())
+        let Some(outage) = timeline.outages.last() else { return Ok(()) };
+        let paint = Paint::of(ColorMode::Auto);
+        writeln!(out, "`logs --timeline` draws this from the log, which the demo prints with --v 1:\n")?;
+        out.write_all(drawing::chart(&timeline, paint).as_bytes())?;
+        let sentence = format!("hello had {}.", outage.description);
+        out.write_all(drawing::paragraph(&sentence, Style::Red, paint).as_bytes())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Tests a newcomer's first session: the demo, and then `explain` and `check` with typical mistakes.
 
-use std::{collections::BTreeSet, path::Path, time::Duration};
+use std::{collections::BTreeSet, path::Path, process::Stdio, time::Duration};
 
 use service_tests::{
     cli::{guide, user::has},
@@ -37,10 +37,18 @@ fn suggestions(text: &str) -> Vec<String> {
     at_line_ends.chain(in_backticks).filter(is_command).map(str::to_owned).collect()
 }
 
+/// Links and commands are exempt, because they must stay in one piece.
+fn assert_fits_80_columns(text: &str) {
+    let is_exempt = |line: &str| ["https://", "KUBECONFIG=", BINARY].iter().any(|part| line.contains(part));
+    for line in text.lines().filter(|line| !is_exempt(line)) {
+        assert!(line.chars().count() <= 80, "{line:?} is too wide in:\n{text}");
+    }
+}
+
 #[tokio::test]
-#[ignore = "needs kubectl"]
+#[ignore = "needs kubectl and script"]
 async fn every_suggestion_works_in_another_terminal() {
-    require::programs(&["kubectl"]);
+    require::programs(&["kubectl", "script"]);
     let dir = tempfile::Builder::new().prefix("Ann's lab").tempdir().unwrap();
     std::os::unix::fs::symlink(BINARY, dir.path().join(PROGRAM)).unwrap();
     let path = format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap());
@@ -55,13 +63,15 @@ async fn every_suggestion_works_in_another_terminal() {
     assert_eq!(pending.len(), 4, "the demo should print four commands: {pending:?}");
     let services = ["hello", "hello-headless", "hello-lb", "hello-np", "legacy-api", "registry"];
     pending.extend(services.map(|name| format!("{PROGRAM} explain service demo/{name}")));
+    pending.push(format!("{PROGRAM} ranges"));
     let mut done = BTreeSet::new();
     while let Some(command) = pending.pop() {
         if !done.insert(command.clone()) {
             continue;
         }
-        let mut shell = Command::new("sh");
-        clear_settings(&mut shell).arg("-c").arg(format!("{export}; {command}"));
+        let mut shell = Command::new("script");
+        clear_settings(&mut shell).args(["-qec", &format!("stty cols 80; {export}; {command}"), "/dev/null"]);
+        shell.env("SHELL", "/bin/sh").env("NO_COLOR", "1").stdin(Stdio::null());
         let output =
             shell.env("PATH", &path).env("HOME", dir.path()).current_dir("/").output().await.unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -69,6 +79,9 @@ async fn every_suggestion_works_in_another_terminal() {
         let expected = i32::from(command == format!("{PROGRAM} check -A"));
         assert_eq!(output.status.code(), Some(expected), "{command}: {text}");
         assert!(!text.contains("AddressNotAnnounced"), "{command}: {text}");
+        if matches!(command.split(' ').nth(1), Some("verify" | "explain" | "ranges")) {
+            assert_fits_80_columns(&text);
+        }
         pending.extend(suggestions(&text));
     }
     assert!(lab.terminate().await.unwrap().success());
@@ -93,7 +106,8 @@ async fn the_demo_converges_and_errors_suggest_a_next_step() {
     let row = output.lines().find(|line| line.contains(" LoadBalancer ")).unwrap();
     assert!(row.contains(" 192.168.10.200 ") && !output.contains("pending"), "{output}");
     assert!(output.contains("192.168.10.200 from the LoadBalancerPool demo"), "{output}");
-    assert!(output.lines().count() <= 72, "the demo's output should fit on two screens: {output}");
+    assert!(output.lines().count() <= 68, "the demo's output should fit on two screens: {output}");
+    assert_fits_80_columns(&output);
     let (_, ending) = output.split_once("Seconds later").unwrap();
     has(
         &output,

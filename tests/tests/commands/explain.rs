@@ -168,7 +168,7 @@ async fn explain_gives_the_same_result_for_a_server_and_its_dump() {
         "PODS: 2 selected, 1 ready, 1 not ready, 0 excluded",
         "readiness gate example.com/lb is not True",
         "1 pod, OneLabelOff: labeled tier=back instead of tier=front: other",
-        "recorded in NodePort 30080",
+        "in the lower band of 30000-32767 (NodePortRange kubernetes)\n",
     ] {
         assert!(text.contains(words), "{words:?} is not in\n{text}");
     }

@@ -27,7 +27,8 @@ pub enum LoadBalancers {
 
 impl Demo {
     pub(super) fn create_pool(&self) -> Result<(), DemoError> {
-        self.create(POOLS, "LoadBalancerPool", "", &objects::pool())
+        let has_ipv6 = self.service_ranges().iter().any(|range| range.addr().is_ipv6());
+        self.create(POOLS, "LoadBalancerPool", "", &objects::pool(has_ipv6))
     }
 
     pub(super) async fn wait_for_address(&self) -> bool {

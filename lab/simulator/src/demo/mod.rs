@@ -1,11 +1,12 @@
 //! `lab --demo` creates a Service of every type in the namespace `demo`, and shows their addresses, ports and endpoints.
 //!
-//! With simulated nodes it also runs a Deployment and replaces one of its pods. The output fits on two screens, and the user can run
-//! every command that it shows. Running the demo again on the same data directory reuses the existing objects.
+//! With simulated nodes it also runs a Deployment, replaces one pod and crashes all three. The output fits on two screens of 80 columns,
+//! and the user can run every command that it shows. Running the demo again on the same data directory reuses the existing objects.
 
 mod bands;
 mod load_balancer;
 mod objects;
+mod outage;
 mod slicing;
 
 use std::collections::BTreeSet;
@@ -98,6 +99,9 @@ pub async fn tour_with(
 ) -> Result<Option<IpAddr>, DemoError> {
     let demo = Demo::new(api);
     demo.create_namespace(NAMESPACE).await?;
+    // An earlier demo may have been stopped during its outage.
+    demo.set_out_of_memory(false);
+    demo.create_service_pool()?;
     if load_balancers != LoadBalancers::Pending {
         demo.create_pool()?;
     }
@@ -113,7 +117,7 @@ pub async fn tour_with(
     if load_balancers != LoadBalancers::Pending {
         demo.wait_for_address().await;
     }
-    writeln!(out, "\nThe namespace {NAMESPACE} has a Service of every type:\n")?;
+    writeln!(out, "\nThe namespace {NAMESPACE} has a Service of every type:")?;
     demo.show(out, "Service", SERVICES)?;
     let announced = demo.show_load_balancer(out, load_balancers).await?;
     demo.show_bands(out)?;
@@ -228,11 +232,14 @@ impl Demo {
         service.is_some_and(|service| service.pointer("/spec/ipFamilies/0") == Some(&json!("IPv6")))
     }
 
-    /// Prints the `kubectl get` command for `resource`, followed by a table of the demo's objects of that resource.
+    /// Prints the `kubectl get` command for `resource`, followed by its table without the last column, AGE.
     fn show(&self, out: &mut impl Write, kind: &str, resource: GroupResource) -> Result<(), DemoError> {
         let objects = self.local.list(resource, Some(NAMESPACE));
         writeln!(out, "$ kubectl -n {NAMESPACE} get {}", resource.1)?;
-        Ok(out.write_all(text_table(kind, &objects, false, Timestamp::now()).as_bytes())?)
+        for row in text_table(kind, &objects, false, Timestamp::now()).lines() {
+            writeln!(out, "{}", row.rsplit_once("  ").map_or(row, |(rest, _age)| rest.trim_end()))?;
+        }
+        Ok(())
     }
 
     /// Waits until `done` returns true for the list of objects of this `kind`. Returns false on a timeout.
@@ -250,7 +257,7 @@ impl Demo {
         tokio::time::timeout(self.wait_timeout, wait).await.is_ok()
     }
 
-    /// Deletes one pod of the Service `hello`, and shows the Service's endpoints while that pod terminates.
+    /// Deletes one pod of the Service `hello`, and shows the Service's endpoints while that pod terminates. Then causes an outage.
     async fn show_endpoints(&self, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
         if !self
             .wait(SLICES, Some(NAMESPACE), |slices| ready_endpoints(slices) >= 3 && have_same_pods(slices))
@@ -262,10 +269,11 @@ impl Demo {
         let pods = self.local.list(PODS, Some(NAMESPACE));
         let first_node_pod =
             pods.iter().filter(|pod| is_ready(pod)).min_by_key(|&pod| pod["spec"]["nodeName"].as_str());
-        match first_node_pod {
-            Some(pod) => self.replace_pod(out, pod).await,
-            None => Ok(()),
-        }
+        let Some(pod) = first_node_pod else { return Ok(()) };
+        self.replace_pod(out, pod).await?;
+        writeln!(out, " Then all pods run out of memory.")?;
+        self.cause_outage().await;
+        Ok(())
     }
 
     /// Prints why there are no endpoints to show.
@@ -295,9 +303,8 @@ impl Demo {
         // In a reused data directory, the Service may have no `trafficDistribution`, or the nodes may have no zones.
         let slices = self.local.list(SLICES, Some(NAMESPACE));
         let has_hints = endpoints(&slices).any(|endpoint| endpoint["hints"].is_object());
-        let preference =
-            if has_hints { "prefers endpoints in the client's zone" } else { "has no zone hints" };
-        writeln!(out, "\nThe Service hello {preference}. A deleted pod serves while it terminates:\n")?;
+        let preference = if has_hints { "prefers the client's zone" } else { "has no zone hints" };
+        writeln!(out, "\nhello {preference}. A deleted pod serves while it terminates:\n")?;
         // The pod may already be gone.
         let _ = self.local.delete(PODS, (NAMESPACE, name), None, Some(uid));
         let terminating =
@@ -308,7 +315,7 @@ impl Demo {
         };
         let outcome =
             if self.wait(SLICES, Some(NAMESPACE), replaced).await { "has been" } else { "has not been" };
-        Ok(writeln!(out, "\nSeconds later, that pod {outcome} replaced.")?)
+        Ok(write!(out, "\nSeconds later, that pod {outcome} replaced.")?)
     }
 
     /// Waits for the endpoints of Service `hello` to satisfy `done`, and prints them.
@@ -348,7 +355,7 @@ impl Demo {
     }
 }
 
-/// Prints aligned columns, as kubectl does.
+/// Prints aligned columns.
 fn write_table<const N: usize>(
     out: &mut impl Write,
     headings: [&str; N],
@@ -359,7 +366,7 @@ fn write_table<const N: usize>(
         std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or_default());
     for row in &rows {
         let cells: Vec<_> = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-        writeln!(out, "{}", cells.join("   ").trim_end())?;
+        writeln!(out, "{}", cells.join("  ").trim_end())?;
     }
     Ok(())
 }
@@ -458,6 +465,7 @@ mod tests {
             "hello-lb is pending: load-balancer-controller does not serve it",
             "None",
             "ghcr.io",
+            "ServicePool demo",
             "export KUBECONFIG=/tmp/lab.kubeconfig",
         ] {
             assert!(text.contains(expected), "{expected} is missing in:\n{text}");

@@ -1,5 +1,6 @@
 //! The objects of the demo: a Deployment, a Service of every type, and the endpoints of the Service without a selector.
 
+use ipnet::IpNet;
 use serde_json::{Value, json};
 
 fn labels() -> Value {
@@ -28,11 +29,13 @@ pub(super) fn services() -> [Value; 6] {
     let numeric_ports = json!([{"name": "http", "port": 80, "targetPort": 8080, "protocol": "TCP"}]);
     let service =
         |name: &str, spec: Value| json!({"metadata": {"name": name, "labels": labels()}, "spec": spec});
+    let mut hello = service(
+        "hello",
+        json!({"selector": labels(), "ports": ports, "trafficDistribution": "PreferSameZone"}),
+    );
+    hello["metadata"]["labels"]["pool"] = json!("demo");
     [
-        service(
-            "hello",
-            json!({"selector": labels(), "ports": ports, "trafficDistribution": "PreferSameZone"}),
-        ),
+        hello,
         service(
             "hello-np",
             json!({"type": "NodePort", "selector": labels(), "ports": [
@@ -68,9 +71,17 @@ pub(super) fn large_service() -> Value {
 }
 
 /// A LoadBalancerPool. Its addresses are on the nodes' network, so that the host can reach them when the lab runs with `--network`.
-pub(super) fn pool() -> Value {
+pub(super) fn pool(has_ipv6: bool) -> Value {
+    let mut addresses = vec!["192.168.10.200-192.168.10.249"];
+    addresses.extend(has_ipv6.then_some("fd00:192:168:10::200/120"));
+    json!({"metadata": {"name": "demo"}, "spec": {"addresses": addresses}})
+}
+
+/// A ServicePool that sets `addresses` aside for the Service `hello`.
+pub(super) fn service_pool(addresses: IpNet) -> Value {
     json!({"metadata": {"name": "demo"}, "spec": {
-        "addresses": ["192.168.10.200-192.168.10.249", "fd00:192:168:10::200/120"],
+        "serviceSelector": {"matchLabels": {"pool": "demo"}}, "addresses": [addresses.to_string()],
+        "lowerBand": {"addresses": 0}, "exclusive": true,
     }})
 }
 

@@ -38,10 +38,7 @@ pub async fn show_slicing(api: &Arc<Api>, out: &mut (impl Write + Send)) -> Resu
 
     let mut slices = demo.local.list(SLICES, Some(NAMESPACE));
     slices.sort_by_key(|slice| Reverse(size(slice)));
-    writeln!(
-        out,
-        "\nThe Service {NAMESPACE}/large has {pods} pods. A change to a pod rewrites only that pod's slice:\n"
-    )?;
+    writeln!(out, "\nThe Service {NAMESPACE}/large has {pods} pods. A pod's change rewrites one slice:\n")?;
     let rows = slices.iter().map(|slice| [meta(slice, "name").to_owned(), size(slice).to_string()]);
     Ok(write_table(out, ["ENDPOINTSLICE", "ENDPOINTS"], rows)?)
 }

@@ -18,7 +18,7 @@ const MAX_CANDIDATES: usize = 8;
 pub enum TimelineError {
     /// The log has no line about any Service.
     #[error(
-        "the log has no line about a Service; only the replica that leads logs them, and only when they change, so pass its older logs too, or run `explain` for the current state"
+        "the log has no line about a Service; only the replica that leads logs them, and only when they change, so pass its older logs too, or run `explain` for the current state (`lab --demo` logs them only with --v 1)"
     )]
     NoServices,
     /// No Service matches.

@@ -9,11 +9,12 @@ use std::{
 
 use parking_lot::Mutex;
 
-use super::{repeats::Repeats, story::HumanFormatter, terminal_width};
+use super::{repeats::Repeats, story::HumanFormatter};
 use crate::{
     args::{ColorMode, LinesFormat},
     logs::{Entry, Form, render, unreadable},
     paint::Paint,
+    wrap::terminal_width,
 };
 
 /// How often held entries are checked while the input is silent.

@@ -59,9 +59,13 @@ fn table(connections: &[Connection], paint: Paint) -> String {
     }
     match (targets.len(), target_count - targets.len()) {
         (0, _) => format!("  Every client reached all of its targets ({target_count} in total).\n"),
-        (_, 0) => paint.table(&rows),
+        (_, 0) => paint.table("  ", &rows),
         (_, hidden) => {
-            format!("{}  Not shown: {} without a failure.\n", paint.table(&rows), counted(hidden, "target"))
+            format!(
+                "{}  Not shown: {} without a failure.\n",
+                paint.table("  ", &rows),
+                counted(hidden, "target")
+            )
         }
     }
 }

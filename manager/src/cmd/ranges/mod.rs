@@ -10,9 +10,10 @@ use service_allocators::ranges::ReportOptions;
 pub(super) use self::load::ListError;
 use self::report::FullReport;
 use super::CommandError;
-use crate::args::{ExplainFormat, OutputFormat, RangesArgs};
+use crate::args::{ColorMode, ExplainFormat, OutputFormat, RangesArgs};
 use crate::cluster::{self, Watched};
 use crate::output::{format_output, to_stdout};
+use crate::paint::Paint;
 
 /// Prints the report. `format` overrides the output format in `args`.
 pub(super) async fn run(args: RangesArgs, format: Option<ExplainFormat>) -> Result<(), CommandError> {
@@ -35,5 +36,6 @@ pub(super) async fn run(args: RangesArgs, format: Option<ExplainFormat>) -> Resu
         OutputFormat::Text => ExplainFormat::Text,
         OutputFormat::Json => ExplainFormat::Json,
     });
-    to_stdout(&format_output(format, &report, || text::render(&report))).map_err(CommandError::Output)
+    let text = || text::render(&report, Paint::of(ColorMode::Never));
+    to_stdout(&format_output(format, &report, text)).map_err(CommandError::Output)
 }

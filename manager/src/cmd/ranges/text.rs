@@ -4,30 +4,21 @@
 
 use service_allocators::ranges::{BandUsage, ListDisplay, RangePreview};
 use service_api::crds::Fill as PoolUsage;
-use service_client::source::printable;
 
 use super::report::FullReport;
+use crate::paint::{Paint, Row, Style};
 
-pub(super) fn render(report: &FullReport) -> String {
-    let lines = [tables(report), sentences(report)].concat();
-    lines.iter().map(|line| printable(line).into_owned() + "\n").collect()
+pub(super) fn render(report: &FullReport, paint: Paint) -> String {
+    let mut out = tables(report, paint);
+    out.extend(sentences(report).iter().map(|line| paint.wrapped(Style::Plain, 0, line) + "\n"));
+    out
 }
 
-/// Returns the lines of a table with aligned columns, followed by a blank line. Returns no lines if there are no rows.
-fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Vec<String> {
-    let rows: Vec<[String; N]> = [head.map(str::to_owned)].into_iter().chain(rows).collect();
-    if rows.len() == 1 {
-        return Vec::new();
-    }
-    let widths: [usize; N] = std::array::from_fn(|column| {
-        rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default()
-    });
-    let line = |row: &[String; N]| {
-        let cells: Vec<String> =
-            row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-        cells.join("  ").trim_end().to_owned()
-    };
-    rows.iter().map(line).chain([String::new()]).collect()
+/// Returns a table followed by a blank line, or nothing if there are no rows.
+fn table<const N: usize>(paint: Paint, head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let rows = [head.map(str::to_owned)].into_iter().chain(rows);
+    let rows: Vec<Row> = rows.map(|row| row.map(|cell| (Style::Plain, cell)).into()).collect();
+    if rows.len() == 1 { String::new() } else { paint.table("", &rows) + "\n" }
 }
 
 fn usage(band: BandUsage, is_use_known: bool) -> String {
@@ -35,7 +26,7 @@ fn usage(band: BandUsage, is_use_known: bool) -> String {
     if is_use_known { format!("{}/{size}", band.used) } else { format!("?/{size}") }
 }
 
-fn tables(report: &FullReport) -> Vec<String> {
+fn tables(report: &FullReport, paint: Paint) -> String {
     let knows_services = report.knows("Service");
     let knows_addresses = knows_services || report.knows("IPAddress");
     let cidrs = report.ranges.service_cidrs.iter().map(|range| {
@@ -92,10 +83,15 @@ fn tables(report: &FullReport) -> Vec<String> {
         ]
     });
     [
-        table(["SERVICECIDR", "CIDR", "STATE", "LOWER USED", "UPPER USED"], cidrs),
-        table(["NODEPORTRANGE", "PORTS", "ROLE", "LOWER USED", "UPPER USED"], ports),
-        table(["SERVICEPOOL", "VALUES", "LOWER USED", "UPPER USED", "RESERVED", "COOLING", "FREE"], pools),
+        table(paint, ["SERVICECIDR", "CIDR", "STATE", "LOWER USED", "UPPER USED"], cidrs),
+        table(paint, ["NODEPORTRANGE", "PORTS", "ROLE", "LOWER USED", "UPPER USED"], ports),
         table(
+            paint,
+            ["SERVICEPOOL", "VALUES", "LOWER USED", "UPPER USED", "RESERVED", "COOLING", "FREE"],
+            pools,
+        ),
+        table(
+            paint,
             ["LOAD BALANCER POOL", "KIND", "ADDRESSES", "IPV4 USED", "IPV6 USED", "RESERVED", "COOLING"],
             balancers,
         ),

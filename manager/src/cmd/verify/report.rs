@@ -7,6 +7,7 @@ use crate::paint::{Paint, Style};
 
 /// The width of the column of step names.
 const NAME_WIDTH: usize = 18;
+const DETAIL_COLUMN: usize = "pass  ".len() + NAME_WIDTH + 1;
 
 #[derive(Debug, Serialize)]
 #[serde(tag = "result", rename_all = "lowercase")]
@@ -47,9 +48,13 @@ impl StepReport {
             Verdict::Fail { .. } => (Style::Red, "fail"),
             Verdict::Skip { .. } => (Style::Yellow, "skip"),
         };
-        let lines: Vec<String> =
-            self.verdict.lines().iter().map(|line| printable(line).into_owned()).collect();
-        let detail = lines.join(&format!("\n      {:NAME_WIDTH$} ", ""));
+        let lines: Vec<String> = self
+            .verdict
+            .lines()
+            .iter()
+            .map(|line| paint.wrapped(Style::Plain, DETAIL_COLUMN, line))
+            .collect();
+        let detail = lines.join(&format!("\n{:DETAIL_COLUMN$}", ""));
         format!("{}  {:NAME_WIDTH$} {detail}\n", paint.text(style, result), self.name)
     }
 

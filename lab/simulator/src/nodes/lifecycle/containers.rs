@@ -204,6 +204,12 @@ impl Timeline {
         Some((after(ended, -ending.after), ended))
     }
 
+    /// Returns whether a run ended for lack of memory. Probes, deadlines and evictions kill with the same exit code.
+    pub(super) fn ran_out_of_memory(&self, begun: Timestamp, ended: Timestamp) -> bool {
+        let after = millis_between(begun, ended);
+        self.ending == Some(RunEnd { after, exit_code: KILLED_EXIT_CODE, killed_by: None })
+    }
+
     /// Returns whether the pause after this run is a restart backoff.
     pub(super) fn backs_off(&self, run: &Run) -> bool {
         self.pause(run.restarts) == BACK_OFF

@@ -11,6 +11,7 @@
 //! | `never-ready` | `true`: the pod never becomes ready |
 //! | `flap` | once the pod is ready, its readiness toggles at this interval |
 //! | `fail` | the containers run for this long, then exit with status 1 |
+//! | `out-of-memory` | the containers run for this long, then are `OOMKilled` |
 //! | `complete` | the containers run for this long, then exit with status 0 |
 //! | `ends-after` | how long the containers take to terminate once the pod is deleted, at most the grace period |
 //!

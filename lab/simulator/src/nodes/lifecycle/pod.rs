@@ -327,6 +327,7 @@ impl<'a> ContainerBuilder<'a, '_> {
         let ending = |time: i64, exit_code| RunEnd { after: time.max(1), exit_code, killed_by: None };
         let run_end = duration("fail")
             .map(|time| ending(time, 1))
+            .or_else(|| duration("out-of-memory").map(|time| ending(time, KILLED_EXIT_CODE)))
             .or_else(|| duration("complete").map(|time| ending(time, 0)));
         let policy = self.pod.pointer("/spec/restartPolicy").and_then(Value::as_str).unwrap_or("Always");
         let is_never_ready = annotation(self.pod, "never-ready") == Some("true");

@@ -211,7 +211,11 @@ fn container_status(
     let uid = pod.pointer("/metadata/uid").and_then(Value::as_str).unwrap_or_default();
     let run = &container.run;
     let terminated_state = |begun: Timestamp, at: Timestamp, code: i64| {
-        let reason = if code == 0 { "Completed" } else { "Error" };
+        let reason = match code {
+            0 => "Completed",
+            _ if container.timeline.ran_out_of_memory(begun, at) => "OOMKilled",
+            _ => "Error",
+        };
         json!({"terminated": {
             "exitCode": code, "reason": reason, "startedAt": time(begun), "finishedAt": time(at),
         }})

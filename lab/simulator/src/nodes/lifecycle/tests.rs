@@ -62,6 +62,23 @@ fn annotations_and_probes_delay_readiness(
     assert_eq!(state_at(&pod, ready_at).status, state_at(&pod, ready_at + 60_000).status);
 }
 
+#[rstest]
+#[case("out-of-memory", "OOMKilled", 137)]
+#[case("fail", "Error", 1)]
+fn a_crash_is_reported_before_and_after_the_restart(
+    #[case] name: &str,
+    #[case] reason: &str,
+    #[case] code: i64,
+) {
+    let pod = pod(&[(name, "2s")], json!({}));
+    for (millis, has_restarted) in [(3000, false), (13_000, true)] {
+        let state = state_at(&pod, millis);
+        let last = &state.status["containerStatuses"][0]["lastState"]["terminated"];
+        assert_eq!((&last["reason"], &last["exitCode"]), (&json!(reason), &json!(code)));
+        assert_eq!(is_ready(&state), has_restarted);
+    }
+}
+
 /// Returns the key and count of each of the pod's Events.
 fn event_counts(pod_state: &PodState) -> Vec<(&str, i64)> {
     pod_state.pod_events.iter().map(|event| (event.key.as_str(), event.count)).collect()

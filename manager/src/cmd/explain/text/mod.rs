@@ -4,17 +4,16 @@ mod others;
 
 use std::fmt::Write as _;
 
-use service_client::source::printable;
 use service_controllers::explain::Reason;
 use service_controllers::explain::explanation::ServiceExplanation;
 use service_controllers::explain::finding::Finding;
 use service_controllers::explain::report::{
     AddressFacts, Change, EndpointsFacts, EventFacts, FamilyVerdict, HintFacts, Many as TruncatedList,
-    NearMiss, PodState, PodVerdict, PortFacts, Severity, SliceFacts, SliceState, Unknown, ZoneFacts,
+    NearMiss, Origin, PodState, PodVerdict, PortFacts, Severity, SliceFacts, SliceState, Unknown, ZoneFacts,
 };
 use service_controllers::words::counted;
 
-use crate::paint::{Paint, Style};
+use crate::paint::{Paint, Row, Style};
 
 pub(super) use others::{address, cidr, node_port, pod, range, slice};
 
@@ -55,8 +54,6 @@ struct Page {
     max_rows: usize,
 }
 
-type Row = Vec<(Style, String)>;
-
 fn plain(text: impl Into<String>) -> (Style, String) {
     (Style::Plain, text.into())
 }
@@ -78,9 +75,9 @@ impl Page {
 
     /// Prints the first line, which names the object and summarizes it.
     fn title(&mut self, what: &str, summary: &str) {
-        let what = self.paint.text(Style::Bold, what);
         let colon = if summary.is_empty() { "" } else { ": " };
-        let _ = writeln!(self.out, "{what}{colon}{}", printable(summary));
+        let title = self.paint.wrapped(Style::Bold, 0, &format!("{what}{colon}{summary}"));
+        let _ = writeln!(self.out, "{title}");
     }
 
     fn findings(&mut self, findings: &[Finding]) {
@@ -90,7 +87,8 @@ impl Page {
                 &format!("{} {}: {}", finding.severity, finding.reason, finding.message),
             );
             if let Some(fix) = finding.fix {
-                self.line(Style::Plain, &format!("  Fix: {fix}"));
+                let _ =
+                    writeln!(self.out, "    {}", self.paint.wrapped(Style::Plain, 4, &format!("Fix: {fix}")));
             }
         }
     }
@@ -110,17 +108,17 @@ impl Page {
     }
 
     fn heading(&mut self, text: &str) {
-        let text = self.paint.text(Style::Bold, text);
+        let text = self.paint.wrapped(Style::Bold, 0, text);
         let _ = writeln!(self.out, "\n{text}");
     }
 
     fn line(&mut self, style: Style, text: &str) {
-        let text = self.paint.text(style, text);
+        let text = self.paint.wrapped(style, 2, text);
         let _ = writeln!(self.out, "  {text}");
     }
 
     fn table(&mut self, rows: &[Row]) {
-        self.out += &self.paint.table(rows);
+        self.out += &self.paint.table("  ", rows);
     }
 
     fn service_header(&mut self, explanation: &ServiceExplanation) {
@@ -147,7 +145,9 @@ impl Page {
         if explanation.unknown.iter().any(Unknown::is_next_step) {
             let service = &explanation.service;
             let command = format!("service-controller-manager probe {}/{}", service.namespace, service.name);
-            self.line(Style::Plain, &format!("If connections fail, test them from the cluster: {command}"));
+            // A wrapped command could not be copied.
+            let command = self.paint.text(Style::Plain, &command);
+            let _ = writeln!(self.out, "  If connections fail, test them from the cluster: {command}");
         }
     }
 
@@ -155,7 +155,7 @@ impl Page {
         if !explanation.addresses.is_empty() {
             self.heading("ADDRESSES");
             let row = |entry: &AddressFacts| {
-                vec![plain(entry.role), plain(&entry.address), plain(&entry.origin.message)]
+                vec![plain(entry.role), plain(&entry.address), plain(short_origin(&entry.origin))]
             };
             let rows: Vec<Row> = with_header("TYPE ADDRESS ORIGIN", explanation.addresses.iter().map(row));
             self.table(&rows);
@@ -165,7 +165,7 @@ impl Page {
             let row = |entry: &PortFacts| {
                 let target = entry.target_port.as_deref().map(|target| format!(" -> {target}"));
                 let node = entry.node_port.map(|port| port.to_string()).unwrap_or_default();
-                let origin = entry.origin.as_ref().map(|origin| origin.message.clone()).unwrap_or_default();
+                let origin = entry.origin.as_ref().map(short_origin).unwrap_or_default();
                 let name = if entry.name.is_empty() { "-" } else { &entry.name };
                 let port = format!("{}/{}{}", entry.port, entry.protocol, target.unwrap_or_default());
                 vec![plain(name), plain(port), plain(node), plain(origin)]
@@ -312,6 +312,14 @@ impl Page {
                 self.line(Style::Faint, &format!("{}: {}; {}", unknown.kind, unknown.why, unknown.means));
             }
         }
+    }
+}
+
+/// An origin's last clause names its IPAddress or NodePort object, which is worth printing only if that object is wrong.
+fn short_origin(origin: &Origin) -> &str {
+    match (&origin.ledger, origin.message.rsplit_once("; ")) {
+        (Some(record), Some((rest, _))) if record.agrees => rest,
+        _ => &origin.message,
     }
 }
 

@@ -331,7 +331,7 @@ fn list(entries: Vec<(i64, Style, String)>, limit: usize, others: &str, paint: P
     out
 }
 
-fn paragraph(text: &str, style: Style, paint: Paint) -> String {
+pub(in crate::cmd) fn paragraph(text: &str, style: Style, paint: Paint) -> String {
     const INDENT: &str = "    ";
     let text = printable(text);
     let rows = wrap(&text, "; ", WIDTH, WIDTH - INDENT.len());
