@@ -51,6 +51,12 @@ pods:
       conditions: [{type: Ready, status: "False", lastTransitionTime: "2026-01-01T00:00:00Z"}]
       containerStatuses:
         - {name: c, state: {running: {startedAt: "2026-01-01T00:00:01Z"}}, lastState: {terminated: {exitCode: 137, reason: OOMKilled}}}
+  - metadata: {name: gated}
+    spec: {containers: [{name: c, image: x}], readinessGates: [{conditionType: example.test/unmet}]}
+    status: {conditions: [{type: Ready, status: "False"}, {type: ContainersReady, status: "True"}]}
+  - metadata: {name: unconfirmed}
+    spec: {containers: [{name: c, image: x}], readinessGates: [{conditionType: ContainersReady}]}
+    status: {conditions: [{type: Ready, status: "False"}, {type: ContainersReady, status: "True"}]}
   - metadata: {name: initializing}
     spec: {initContainers: [{name: done, image: x}, {name: i, image: x}], containers: [{name: c, image: x}]}
     status:
