@@ -240,7 +240,17 @@ impl Labs {
             self.pending.contains(request.name) && value_dependent_fields.into_iter().any(sets);
         // If a Service needs an address again, it gets its previous address back as long as the controller has not released that address.
         let affects_releasing = self.releasing.contains(request.name);
-        !matches!(request.verb, Verb::Create | Verb::Delete) && (affects_pending || affects_releasing)
+        // A client still owns a value that it requested after a change of type has cleared it. A replacement that omits the value ends that
+        // ownership only if the field has been filled in again.
+        let has_owned_value = |service: &Value| {
+            let owned = service["metadata"]["managedFields"].to_string();
+            ["f:clusterIP", "f:nodePort", "f:healthCheckNodePort"].iter().any(|field| owned.contains(field))
+        };
+        let affects_ownership = request.verb == Verb::Replace
+            && self.pending.contains(request.name)
+            && self.stored.get(request.name).is_some_and(has_owned_value);
+        !matches!(request.verb, Verb::Create | Verb::Delete)
+            && (affects_pending || affects_releasing || affects_ownership)
     }
 
     /// Sends a request to both labs, and compares the responses.
