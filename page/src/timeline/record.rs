@@ -3,8 +3,8 @@
 use service_api::log_messages::SERVICE_REJECTED;
 use service_controllers_runtime::controller::{Controller, ControllerId};
 use service_controllers_runtime::report::format::{
-    FOUND_CHANGES, KEEPING_ENDPOINTS, NO_READY_ENDPOINT, POLICY, SERVICE_DELETED, SLICE_EDITED,
-    SLICE_REMOVED, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED, WROTE_SLICES,
+    FOUND_CHANGES, KEEPING_ENDPOINTS, NO_READY_ENDPOINT, POLICY, PORTS_CHANGED, SERVICE_DELETED,
+    SLICE_EDITED, SLICE_REMOVED, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED, WROTE_SLICES,
 };
 use tracing::Level;
 
@@ -16,6 +16,8 @@ use super::terms::TermTime;
 /// The controllers that allocate addresses and ports. Their warnings mean that an allocation for a Service failed.
 const ALLOCATORS: [ControllerId; 2] =
     [ControllerId::Original(Controller::Allocation), ControllerId::LoadBalancer];
+/// The messages for changes of a Service that move traffic without changing a slice.
+const ROUTING_CHANGES: [&str; 2] = [TRAFFIC_POLICY_CHANGED, PORTS_CHANGED];
 
 /// A change of the Service. It comes from a reconcile or from a single log line.
 #[derive(Clone, Debug)]
@@ -55,7 +57,7 @@ impl Record {
         };
         let repeats_slices = matches!(effect, Effect::None)
             && line.level == Level::INFO
-            && line.message != TRAFFIC_POLICY_CHANGED
+            && !ROUTING_CHANGES.contains(&line.message)
             && line.field("controller") == Some(Controller::Endpoints.name());
         if line.level > Level::INFO || repeats_slices || line.field("dry_run").is_some() {
             return None;
@@ -112,7 +114,7 @@ fn kind(line: &LogLine<'_>, effect: &Effect) -> ChangeKind {
         {
             ChangeKind::Warning
         }
-        Effect::None if line.message == TRAFFIC_POLICY_CHANGED => ChangeKind::Service,
+        Effect::None if ROUTING_CHANGES.contains(&line.message) => ChangeKind::Service,
         Effect::None if line.message == SERVICE_REJECTED => ChangeKind::Refusal,
         Effect::None if is_warning && is_from_allocator && line.field("reason").is_some() => {
             ChangeKind::Refusal

@@ -34,6 +34,8 @@ struct Pod<'a> {
     reason: Track<&'a str>,
     /// Whether the pod's first endpoint was added while it was not ready.
     was_added_unready: bool,
+    /// Whether the pod was removed although it still exists, so that a missing write may have added it again.
+    may_return: bool,
     endpoints: BTreeMap<(SliceSource, Option<&'a str>), Track<State>>,
 }
 
@@ -218,7 +220,7 @@ impl<'a> Replay<'a> {
             }
             let complete_since = *self.complete_since.get_or_insert(at);
             for transition in &transitions {
-                self.apply_transition(at, complete_since, report.source, transition);
+                self.apply_transition(at, complete_since, report, transition);
             }
             self.update_counts(at, report, &transitions);
             self.versions.insert(report.source, report.versions.1);
@@ -290,7 +292,9 @@ impl<'a> Replay<'a> {
             });
         match self.uncertain_since {
             Some(uncertain_since) => {
-                (follows_last_write != Some(true) || contradicts_known_state).then_some(uncertain_since)
+                // Version 0 means that there was no slice, which can have been so more than once.
+                (follows_last_write != Some(true) || report.versions.0 == 0 || contradicts_known_state)
+                    .then_some(uncertain_since)
             }
             None => ((report.covers_all_slices && follows_last_write == Some(false))
                 || contradicts_known_state)
@@ -316,8 +320,9 @@ impl<'a> Replay<'a> {
     fn mark_endpoints_unknown(&mut self, at: Millis, is_affected: impl Fn(State) -> bool) {
         self.known_pods.retain(|name| {
             let mut is_known = false;
-            for track in self.pods.get_mut(name).into_iter().flat_map(|pod| pod.endpoints.values_mut()) {
-                if track.current().is_some_and(&is_affected) {
+            let Some(pod) = self.pods.get_mut(name) else { return false };
+            for track in pod.endpoints.values_mut() {
+                if track.current().map_or(pod.may_return, &is_affected) {
                     track.set(at, Some(State::Unknown));
                 }
                 is_known |= track.current().is_some_and(|state| state != State::Unknown);
@@ -330,7 +335,7 @@ impl<'a> Replay<'a> {
         &mut self,
         at: Millis,
         complete_since: Millis,
-        source: SliceSource,
+        report: &SliceReport,
         transition: &Transition<'a>,
     ) {
         let Transition { entry, from, to } = *transition;
@@ -344,14 +349,21 @@ impl<'a> Replay<'a> {
         if matches!(to, None | Some(State::Ready)) || matches!(from, None | Some(State::Ready)) {
             pod.reason.set(at, None);
         }
-        let track = pod.endpoints.entry((source, entry.address.as_deref())).or_default();
-        if track.is_empty() && from.is_some() {
+        pod.may_return = to.is_none() && (report.edit.is_some() || report.service_change().is_some());
+        let track = pod.endpoints.entry((report.source, entry.address.as_deref())).or_default();
+        if track.current().is_none() && from.is_some() {
             track.set(self.history_start, Some(State::Unknown));
         }
         // The log has no gap since `complete_since`, and no line in that time named the endpoint. The endpoint has therefore been in state
         // `from` since then.
         if track.current() == Some(State::Unknown) {
             track.set(complete_since, from);
+        }
+        // A slice that replaces a deleted one adds pods that may have been endpoints before.
+        let is_new_service =
+            report.is_creation() || (report.is_first_publication() && self.last_write.is_none());
+        if track.is_empty() && report.covers_all_slices && report.versions.0 == 0 && !is_new_service {
+            track.set(self.history_start, Some(State::Unknown));
         }
         track.set(at, to);
         self.known_pods.insert(entry.name.as_str());

@@ -168,7 +168,9 @@ impl SliceReport {
     /// Derives the counts before the writes by undoing the transitions. Returns `None` if the line does not prove them.
     pub(super) fn readiness_before(&self, transitions: &[Transition<'_>]) -> Option<Vec<Readiness>> {
         let had_slices = self.versions.0 > 0 && !self.is_creation();
-        if !had_slices || !self.is_complete() || self.unconfirmed_ms.is_some() {
+        // If another client deleted the slice during our write, the counts include that, but the transitions do not.
+        let hides_deletion = self.versions.1 == 0 && self.edit.is_none();
+        if !had_slices || hides_deletion || !self.is_complete() || self.unconfirmed_ms.is_some() {
             return None;
         }
         let may_change_spec = self.is_controller_start() || self.service_change().is_some();

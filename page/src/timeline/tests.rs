@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use rstest::rstest;
 use service_controllers_runtime::report::format::{
-    KEEPING_ENDPOINTS, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED,
+    KEEPING_ENDPOINTS, SLICE_REMOVED, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED,
 };
 use service_controllers_runtime::report::look::ReconcileIds;
 use service_controllers_runtime::report::trigger::{Event, Trigger};
@@ -34,6 +34,7 @@ fn read(log: &str) -> Builder {
             "more endpoints changed",
             KEEPING_ENDPOINTS,
             STOPPED_KEEPING,
+            SLICE_REMOVED,
             TRAFFIC_POLICY_CHANGED,
         ]
         .contains(&message);
@@ -412,6 +413,18 @@ fn a_log_that_begins_while_endpoints_are_kept_does_not_show_them_as_ready() {
         102 wrote slices | endpoints=1 of 2 ready | newest=10->16 | transitions=a (ready -> not ready)\n104 stopping"
     ));
     assert_eq!(draw(&timeline), ["KK11", "KK.."]);
+}
+
+#[test]
+fn a_deleted_slice_may_have_been_replaced_while_the_log_has_a_gap() {
+    let timeline = timeline_of(&format!(
+        "{SERVICE_CREATED}
+        102 {SLICE_REMOVED} | endpoints=0 of 0 ready | newest=10->0 | transitions=a (ready -> absent) at 10.0.0.1 | slices=web-x
+        104 started to publish pods | newest=30
+        104 wrote slices | endpoints=1 of 1 ready | newest=0->31 | transitions=b (absent -> ready)\n106 stopping"
+    ));
+    assert_eq!(draw(&timeline), ["11??11", "##????", "????##"]);
+    assert_eq!(timeline.outages[0].ending, Ending::Unknown);
 }
 
 #[test]
