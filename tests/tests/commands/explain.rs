@@ -168,10 +168,12 @@ async fn explain_gives_the_same_result_for_a_server_and_its_dump() {
         "PODS: 2 selected, 1 ready, 1 not ready, 0 excluded",
         "readiness gate example.com/lb is not True",
         "1 pod, OneLabelOff: labeled tier=back instead of tier=front: other",
-        "in the lower band of 30000-32767 (NodePortRange kubernetes)\n",
+        "in the lower band of 30000-32767",
     ] {
         assert!(text.contains(words), "{words:?} is not in\n{text}");
     }
+    let record = "recorded in NodePort 30080";
+    assert!(output.to_string().contains(record) && !text.contains(record), "{output}\n{text}");
     assert!(!text.contains('\u{1b}'));
     let yaml = run_explain(&["-o", "yaml"], dumped).await.out;
     assert!(yaml.starts_with("addresses:") && yaml.contains("\nkind: ServiceExplanation\n"), "{yaml}");
