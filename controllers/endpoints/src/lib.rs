@@ -27,6 +27,7 @@ mod reconcilers;
 mod relists;
 mod repairs;
 pub mod requests;
+mod routing;
 mod slices;
 mod stale_nodes;
 mod start;
@@ -34,7 +35,6 @@ mod state;
 pub mod target_ports;
 #[cfg(test)]
 mod tests;
-mod traffic_policies;
 mod trigger_times;
 mod watches;
 

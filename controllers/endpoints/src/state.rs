@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use foldhash::HashMap;
-use service_client::objects::TrafficPolicies;
 use service_client::text::Text;
 use service_controllers_runtime::cache::{Seconds, Service, Slice, SliceManager};
 use service_controllers_runtime::controller::{Controller, Key};
@@ -25,6 +24,7 @@ use crate::logged::{Kept, Logged};
 use crate::overlay::{Observed, Overlay};
 use crate::relists::{Awaited, Relists};
 use crate::repairs::Repairs;
+use crate::routing::Routing;
 use crate::trigger_times::{TriggerTimes, earlier_of};
 
 /// All state that the controllers share. A single lock protects it.
@@ -33,8 +33,8 @@ pub(crate) struct State {
     /// The cache. Only watch events change it.
     pub(crate) index: Index,
     pub(crate) keys: HashMap<Key, KeyState>,
-    /// The Services with a Local traffic policy, by namespace and name. Only the log needs them.
-    pub(crate) traffic_policies: HashMap<(Text, Text), TrafficPolicies>,
+    /// The traffic policies and port numbers of each Service, by namespace and name. Only the log needs them.
+    pub(crate) routing: HashMap<(Text, Text), Routing>,
     /// The controllers that run. A replica that is not the leader runs no controller, and only keeps its cache current.
     pub(crate) running: BTreeSet<Controller>,
     /// Whether Nodes are watched, but have not been listed yet.

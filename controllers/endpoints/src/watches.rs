@@ -290,7 +290,7 @@ impl State {
                 self.node_changed(&change);
             }
             ObjectKind::Services => {
-                self.traffic_policies.remove(&(namespace.clone(), name.clone()));
+                self.routing.remove(&(namespace.clone(), name.clone()));
                 if let Some(change) = self.index.delete_service(&namespace, &name) {
                     self.service_changed(&change);
                 }

@@ -146,11 +146,12 @@ async fn the_log_explains_why_an_endpoint_was_removed() {
 }
 
 #[tokio::test]
-async fn the_log_names_a_changed_traffic_policy_and_the_unready_container() {
+async fn the_log_names_a_changed_traffic_policy_or_port_and_the_unready_container() {
     let cluster = start(&[]).await;
     let changes = [
         json!({"internalTrafficPolicy": "Local"}),
         json!({"sessionAffinity": "ClientIP"}),
+        json!({"ports": [{"name": "moved", "port": 81, "targetPort": 8080}]}),
         json!({"type": "NodePort", "internalTrafficPolicy": "Cluster", "externalTrafficPolicy": "Local"}),
     ];
     for spec in changes {
@@ -168,6 +169,8 @@ async fn the_log_names_a_changed_traffic_policy_and_the_unready_container() {
     let (shown, _) = logs(&cluster.output(), &["--object", "hello"]);
     assert!(shown.contains("traffic policy changed: internalTrafficPolicy Cluster -> Local\n"), "{shown}");
     assert_eq!(shown.matches("traffic policy changed").count(), 2, "{shown}");
+    let (drawn, _) = logs(&cluster.output(), &["--timeline", "--object", "hello"]);
+    assert_eq!(drawn.matches("S ports changed: 80 -> 81\n").count(), 1, "{drawn}");
     cluster.stop().await.unwrap();
 }
 

@@ -41,6 +41,8 @@ pub const SLICE_REMOVED: &str = "another client deleted a slice";
 pub const TRAFFIC_POLICY_CHANGED: &str = "traffic policy changed";
 /// The field of that line, as in `internalTrafficPolicy Cluster -> Local`.
 pub const POLICY: &str = "policy";
+/// The message for changed port numbers of a Service, which no slice contains. The field `decision` has them, as in `80 -> 8080`.
+pub const PORTS_CHANGED: &str = "ports changed";
 
 /// The contents of the field `event`, which classifies the first event of a reconcile. The field `trigger` describes it for people.
 pub mod event {

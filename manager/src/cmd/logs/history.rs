@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use jiff::Timestamp;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use service_client::source::printable;
-use service_page::timeline::{Builder, LogLine, Timeline};
+use service_page::timeline::{Builder, LogLine, Present, Timeline};
 
 use super::drawing::date_and_time;
 use crate::logs::{Line, ObjectName, ObjectNames};
@@ -140,14 +140,34 @@ impl History {
         is_match
     }
 
-    /// The namespace and the name of the Service that matched.
+    /// The namespace and the name of the Service that matched, or else of the one that the user named.
     pub(super) fn service(&self) -> Option<(&str, &str)> {
-        self.service.as_ref()?.split_once('/')
+        match &self.service {
+            Some(service) => service.split_once('/'),
+            None => {
+                Some((self.namespace.as_deref().or(self.object.namespace.as_deref())?, &self.object.name))
+            }
+        }
     }
 
     /// Extends the last known state until `now` if the Service's current slices confirm it. Call this after the last line.
-    pub(super) fn confirm(&mut self, slices: &[EndpointSlice], now: Timestamp) {
-        self.compared = Some(self.builder.build_with_slices(slices, now.as_millisecond()));
+    /// Otherwise returns a note with their state, because the log may lack a whole outage that is still going on.
+    pub(super) fn confirm(&mut self, slices: &[EndpointSlice], now: Timestamp) -> Option<String> {
+        let timeline = self.compared.insert(self.builder.build_with_slices(slices, now.as_millisecond()));
+        if timeline.present == Some(Present::Confirmed) || slices.is_empty() {
+            return None;
+        }
+        let endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
+        let total = endpoints.clone().count();
+        let unready =
+            endpoints.filter_map(|endpoint| endpoint.conditions.as_ref()?.ready).filter(|ready| !ready);
+        let ready = total - unready.count();
+        let level = if ready == 0 { "warning" } else { "note" };
+        let (namespace, name) = self.service()?;
+        Some(format!(
+            "{level}: {namespace}/{name} now has {ready} of {total} endpoints ready, which these logs do not show; run `explain`, \
+            or pass the leader's older files from /var/log/pods"
+        ))
     }
 
     /// Returns the Service's name and the part of its timeline between two times.
@@ -187,4 +207,22 @@ impl History {
 pub(in crate::cmd) fn log_line(line: &Line, source: usize) -> LogLine<'_> {
     let Line { time, level, message, fields } = line;
     LogLine { at: time.as_millisecond(), level: *level, message, fields, source, number: 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn confirm_reports_a_current_outage_that_the_log_lacks() {
+        let object: ObjectName = "shop/db".parse().unwrap();
+        let mut history = History::new(object.clone(), std::iter::once(object).collect(), None);
+        let endpoint = json!({"addresses": ["10.1.0.5"], "conditions": {"ready": false}});
+        let slice = from_value(json!({"addressType": "IPv4", "endpoints": [endpoint]})).unwrap();
+        let note = history.confirm(&[slice], Timestamp::UNIX_EPOCH).unwrap();
+        assert!(note.starts_with("warning: shop/db now has 0 of 1 endpoints ready"), "{note}");
+        assert_eq!(history.confirm(&[], Timestamp::UNIX_EPOCH), None);
+    }
 }

@@ -247,15 +247,14 @@ fn draw(
         progress.set(summary.read);
     }
     drop(progress);
-    if let Some(client) = cluster {
-        Handle::current().block_on(confirm(client, &mut history));
-    }
+    let present_note = cluster.and_then(|client| Handle::current().block_on(confirm(client, &mut history)));
     let found = history.finish(since, until);
     let text = found
         .map(|(service, timeline)| drawing::draw(&service, timeline, is_wide, Paint::of(ColorMode::Auto)));
     if let Ok(text) = &text {
         io::stdout().write_all(text.as_bytes()).map_err(CommandError::Output)?;
     }
+    print_notes(present_note);
     // If the Service was not found, the likely reason is an input that is unreadable or from another program. Such inputs are reported
     // first.
     check_inputs(merge)?;
@@ -263,9 +262,9 @@ fn draw(
     text.map(drop).map_err(|error| SelectError::from(error).into())
 }
 
-/// Gives the history the Service's current slices, which show whether its last logged state still holds.
-async fn confirm(client: &Client, history: &mut History) {
-    let Some((namespace, name)) = history.service() else { return };
+/// Gives the history the Service's current slices, which show whether its last logged state still holds. May return a note.
+async fn confirm(client: &Client, history: &mut History) -> Option<String> {
+    let (namespace, name) = history.service()?;
     let (selector, now) = (format!("{}={name}", keys::SERVICE_NAME), Timestamp::now());
     let listed = pods::list::<EndpointSlice>(client, Kind::EndpointSlice, Some(namespace), &selector).await;
     let cause = match listed {
@@ -273,7 +272,7 @@ async fn confirm(client: &Client, history: &mut History) {
         Err(PodLogError::Denied(message)) => message,
         Err(error) => error.to_string(),
     };
-    print_notes([format!("warning: cannot check whether the last logged state still holds: {cause}")]);
+    Some(format!("warning: cannot check whether the last logged state still holds: {cause}"))
 }
 
 /// Fails if an input could not be read. If several inputs failed, the last error is returned and the others are printed.

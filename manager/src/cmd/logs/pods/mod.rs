@@ -64,7 +64,7 @@ pub enum PodLogError {
     NoPods,
     /// The API server denies a request, with this message.
     #[error(
-        "{0}; you need permission to list pods and to get pods/log in the namespace of service-controller-manager"
+        "{0}; you need permission to list pods and to get pods/log in the namespace of service-controller-manager; if you have it only there, make that your context's namespace"
     )]
     Denied(String),
     /// Every log has failed. This describes the first failure.
@@ -173,7 +173,12 @@ impl PodLogs {
                 within(max_silence, (&mut body).take(MAX_LINE_BYTES).read_until(b'\n', &mut line)).await??;
             io::Result::Ok((length > 0).then_some((line, body)))
         });
-        Ok(lines.try_filter(move |line| ready(logs.record_line(&key, line, resume_after))).boxed())
+        let subject = format!("all of {container}");
+        let lines = lines.try_filter(move |line| {
+            let error = kubelet_error(line).inspect(|error| logs.warn_once(&subject, error));
+            ready(error.is_none() && logs.record_line(&key, line, resume_after))
+        });
+        Ok(lines.boxed())
     }
 
     /// Records how far a pod's log has been read, and returns whether the line is new.
@@ -244,6 +249,13 @@ async fn within<T>(limit: Duration, future: impl Future<Output = T>) -> io::Resu
             format!("its kubelet did not respond within {} s", limit.as_secs()),
         )
     })
+}
+
+/// A kubelet sends the status 200 before it reads a log. If it then fails, it ends the response with its error, without a newline.
+fn kubelet_error(line: &[u8]) -> Option<io::Error> {
+    let is_error =
+        !line.ends_with(b"\n") && (line.starts_with(b"unable to ") || line.starts_with(b"failed to "));
+    is_error.then(|| io::Error::other(String::from_utf8_lossy(line).into_owned()))
 }
 
 fn request_error(error: &kube::Error) -> io::Error {

@@ -32,6 +32,7 @@ fn cluster(pods: &[Value]) -> Client {
                 Some("leader") if uri.contains("follow=true") => log(&[3, 5, 6]),
                 Some("leader") => log(&[3, 5]),
                 Some("crashing") => log(&[2, 4]),
+                Some("pruned") => (200, "unable to retrieve container logs for containerd://1f".to_owned()),
                 Some("cut-off") => std::future::pending().await,
                 _ => (403, json!({"kind": "Status", "code": 403, "message": "forbidden"}).to_string()),
             };
@@ -46,8 +47,12 @@ fn cluster(pods: &[Value]) -> Client {
 #[case::followed(true, "line-1 line-2 line-3 line-4 line-5 line-6")]
 #[tokio::test(start_paused = true)]
 async fn each_reachable_line_is_read_once_and_in_order(#[case] follows: bool, #[case] expected: &str) {
-    let pods =
-        [pod("leader", "running", true), pod("crashing", "waiting", true), pod("cut-off", "running", false)];
+    let pods = [
+        pod("leader", "running", true),
+        pod("crashing", "waiting", true),
+        pod("cut-off", "running", false),
+        pod("pruned", "waiting", true),
+    ];
     let sources = open(&cluster(&pods), follows).await.unwrap();
     let messages = tokio::task::spawn_blocking(move || {
         let mut sources = sources;

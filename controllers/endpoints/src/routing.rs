@@ -1,10 +1,31 @@
-//! Logs changes of a Service's traffic policies. They move traffic without changing any slice, so no reconcile would log them.
+//! Logs changes of a Service's traffic policies and port numbers. They move traffic without changing any slice, so no reconcile would log them.
 
 use service_client::objects::{TrafficPolicies, WatchedService};
 use service_controllers_runtime::line_of;
-use service_controllers_runtime::report::format::{POLICY, TRAFFIC_POLICY_CHANGED};
+use service_controllers_runtime::report::format::{POLICY, PORTS_CHANGED, TRAFFIC_POLICY_CHANGED};
 
 use crate::state::State;
+
+/// The fields of a Service that only the proxies act on.
+#[derive(Clone, Debug)]
+pub(crate) struct Routing {
+    policies: TrafficPolicies,
+    /// The port numbers, in ascending order.
+    ports: Box<[i32]>,
+}
+
+impl Routing {
+    fn of(watched: &WatchedService) -> Self {
+        let mut ports: Box<[i32]> = watched.service.spec.ports.iter().map(|port| port.port).collect();
+        ports.sort_unstable();
+        Self { policies: watched.policies, ports }
+    }
+
+    fn describe_ports(&self) -> String {
+        let ports: Vec<String> = self.ports.iter().map(i32::to_string).collect();
+        if ports.is_empty() { "none".to_owned() } else { ports.join(",") }
+    }
+}
 
 impl State {
     pub(crate) fn apply_watched_service(&mut self, watched: &WatchedService) {
@@ -14,16 +35,24 @@ impl State {
         let old_uid = uid(self);
         self.apply_service(&watched.service);
         let key = self.index.names(namespace, service);
-        let old = if watched.policies == TrafficPolicies::default() {
-            self.traffic_policies.remove(&key)
-        } else {
-            self.traffic_policies.insert(key, watched.policies)
-        };
+        let new = Routing::of(watched);
+        let old = self.routing.insert(key, new.clone());
         // Only the leader logs, and a new or recreated Service has not changed.
-        if let Some(&controller) = self.running.first()
-            && old_uid == uid(self)
-            && let Some(change) = describe_change(old.unwrap_or_default(), watched.policies)
-        {
+        let Some(&controller) = self.running.first() else { return };
+        let Some(old) = old.filter(|_| old_uid == uid(self)) else { return };
+        if old.ports != new.ports {
+            let change = format!("{} -> {}", old.describe_ports(), new.describe_ports());
+            line_of!(
+                controller,
+                info,
+                controller = controller.name(),
+                namespace,
+                service,
+                decision = change.as_str(),
+                "{PORTS_CHANGED}"
+            );
+        }
+        if let Some(change) = describe_change(old.policies, new.policies) {
             line_of!(
                 controller,
                 info,
