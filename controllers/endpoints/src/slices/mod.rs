@@ -101,10 +101,17 @@ impl Context {
             {
                 break;
             }
-            let requests: Vec<_> = writes
-                .iter()
-                .map(|write| self.write_slice(attempt, write, is_single_update).boxed())
-                .collect();
+            let mut requests = Vec::new();
+            for &write in &writes {
+                let emptying = order::update_before_delete(&self.state.lock().index, key, write);
+                let request = async move {
+                    if let Some(update) = emptying.filter(|_| !self.api.is_shadow()) {
+                        self.write_slice(attempt, &update, false).await?;
+                    }
+                    self.write_slice(attempt, write, is_single_update).await
+                };
+                requests.push(request.boxed());
+            }
             let responses: Vec<_> = stream::iter(requests).buffered(CONCURRENT_WRITES).collect().await;
             for (write, response) in writes.into_iter().zip(responses) {
                 match response {

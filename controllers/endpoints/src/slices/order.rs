@@ -1,12 +1,16 @@
 //! Orders the writes of a plan so that readers see new endpoints before they lose the old endpoints. This module does no I/O.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use foldhash::HashSet;
 use service_client::text::{Address, Text};
 use service_controllers_runtime::cache::{Endpoint, Slice};
+use service_controllers_runtime::controller::Key;
+use service_controllers_runtime::index::Index;
 
 use crate::requests::slices::SliceWrite;
+use crate::verdict::EndpointRules;
 
 /// The writes of one stage are sent concurrently, after the writes of the earlier stages have returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +53,26 @@ pub(super) fn stages(writes: &[SliceWrite]) -> BTreeMap<Stage, Vec<&SliceWrite>>
         stages.entry(stage).or_default().push(write);
     }
     stages
+}
+
+/// The update that must empty a slice before `write` deletes it, if there is one.
+///
+/// Linkerd looks up the ready pods of a deleted slice, and never drops the address of one that no longer exists. It handles an update
+/// correctly. Only the Service of a Deployment gets this update, because its rollouts delete slices that upstream would refill.
+pub(super) fn update_before_delete(index: &Index, key: &Key, write: &SliceWrite) -> Option<SliceWrite> {
+    let SliceWrite::Delete(old) = write else { return None };
+    let service = index.service(&key.namespace, &key.name)?;
+    let pods = &index.namespace(&key.namespace)?.pods;
+    let rules = EndpointRules::new(index, service);
+    let mut ready_pods =
+        old.endpoints.iter().filter(|endpoint| endpoint.is_ready()).filter_map(Endpoint::pod);
+    let is_needed = old.is_owned_by("Service", &service.uid)
+        && ready_pods.any(|name| pods.pod_of(&key.name, name).is_none_or(|pod| pod.finished))
+        && pods.pods_of(&key.name).any(|pod| rules.has_revision(&pod.name));
+    is_needed.then(|| SliceWrite::Update {
+        old: Arc::clone(old),
+        new: Slice { endpoints: Arc::default(), ..Slice::clone(old) },
+    })
 }
 
 /// Identifies the endpoints of a slice. The pod is part of the identity, so that an endpoint does not count as moved when

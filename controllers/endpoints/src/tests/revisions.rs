@@ -54,6 +54,29 @@ fn only_the_revisions_of_a_large_deployment_are_separated(
     assert_eq!((sim.slices.len(), mixed_slices(&sim)), slices_and_mixed);
 }
 
+#[rstest]
+#[case::ready_until_the_end(true, true, 1)]
+#[case::unready_first(true, false, 0)]
+#[case::without_the_label(false, true, 0)]
+fn a_slice_is_emptied_before_its_deletion_if_a_ready_pod_has_vanished(
+    #[case] has_label: bool,
+    #[case] is_ready: bool,
+    #[case] updates: usize,
+) {
+    let mut sim = Sim::new(1);
+    sim.service(service("web", "web"));
+    add_pod(&mut sim, 1, 0, has_label);
+    add_pod(&mut sim, 2, 0, has_label);
+    sim.set_ready("web-r1-0", is_ready);
+    sim.settle();
+    sim.writes.clear();
+
+    sim.remove_pod("web-r1-0");
+    sim.settle();
+    let count = |verb| sim.writes.get(&("endpointslices", verb)).copied().unwrap_or_default();
+    assert_eq!((count("update"), count("delete"), sim.slices.len()), (updates, 1, 1));
+}
+
 #[test]
 fn taking_over_mixed_slices_writes_nothing() {
     let mut sim = halfway_through_a_rollout(40, false);
