@@ -202,5 +202,10 @@ export class Store extends EventTarget {
     this.lines.push(...fresh);
     if (this.lines.length > MAX_LINES) this.lines.splice(0, this.lines.length - MAX_LINES);
     this.dispatchEvent(new CustomEvent("lines", { detail: fresh }));
+    // A reconcile can begin or stop keeping endpoints without a write. No row changes then, and its line has the same version twice.
+    if (fresh.some(({ fields }) => /^(\d+)->\1$/.test(fields.newest))) {
+      this.#stale = true;
+      this.#changed(["findings"]);
+    }
   }
 }

@@ -5,7 +5,7 @@ use rstest::rstest;
 use serde_json::{Value, json};
 use service_tests::servers::lab::SERVICES;
 
-use crate::viewer::{FITS_WINDOW, UiServer, Viewer};
+use crate::viewer::{FITS_WINDOW, PODS, UiServer, Viewer};
 
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const POOLS: &str = "/apis/service-control-plane.io/v1alpha1/loadbalancerpools";
@@ -99,6 +99,29 @@ async fn the_request_path_updates_during_a_rollout_and_marks_the_failing_step(#[
     viewer.browser.set_viewport(390, 844, true).await.unwrap();
     viewer.screenshot("path-broken-narrow-dark").await;
     assert_eq!(viewer.evaluate(FITS_WINDOW).await, true);
+    viewer.finish().await;
+}
+
+#[tokio::test]
+#[ignore = "needs chromedriver"]
+async fn keeping_is_shown_although_no_slice_changes() {
+    let viewer = Viewer::start(&["--keep-endpoints-during-node-disruption"]).await;
+    viewer.send("POST", "/api/v1/nodes", &json!({"metadata": {"name": "n1"}})).await;
+    viewer.create_service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]})).await;
+    let pod = json!({"metadata": {"name": "web-0", "labels": {"app": "web"}},
+        "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "x"}]}});
+    viewer.send("POST", PODS, &pod).await;
+    viewer.open().await;
+    for view in ["#/services", "#/service/default/web"] {
+        viewer.navigate(view).await;
+        for (ready, is_kept) in [("False", true), ("True", false)] {
+            let status = json!({"status": {"phase": "Running", "podIP": "10.1.0.1", "podIPs": [{"ip": "10.1.0.1"}],
+                "conditions": [{"type": "Ready", "status": ready}, {"type": "ContainersReady", "status": "True"}]}});
+            viewer.send("PATCH", &format!("{PODS}/web-0/status"), &status).await;
+            let text = "document.querySelector('.services-list, .request-path').textContent";
+            viewer.until(&format!("{text}.includes('EndpointsKept') === {is_kept}")).await;
+        }
+    }
     viewer.finish().await;
 }
 

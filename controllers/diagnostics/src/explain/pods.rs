@@ -142,7 +142,7 @@ pub(super) fn brief_verdict(
     let (state, reason) =
         best.map_or((PodState::LeftOut, Reason::NoAddressOfFamily), |best| (best.state, best.reason));
     let node_failure = snapshot.node_failure_of(&service.namespace, pod);
-    let message = message(reason, service, pod, detail, &missing, node_failure.as_deref());
+    let message = message(reason, rules, pod, detail, &missing, node_failure.as_deref());
     PodVerdict {
         name: pod.name.to_string(),
         node: None,
@@ -211,12 +211,13 @@ fn missing_ports(service: &Service, pod: &Pod) -> Vec<String> {
 
 fn message(
     reason: Reason,
-    service: &Service,
+    rules: &EndpointRules<'_>,
     pod: &Pod,
     detail: Option<&PodDetail>,
     missing: &[String],
     node_failure: Option<&str>,
 ) -> String {
+    let service = rules.service;
     let node = pod.node.as_deref().unwrap_or_default();
     // A failed Node comes first, because the rest of the pod's status may be stale.
     let node_failure = node_failure.filter(|_| !pod.ready && !pod.terminating);
@@ -239,7 +240,7 @@ fn message(
             let unmet_gates = detail.map(|detail| detail.unmet_gates.join(", ")).unwrap_or_default();
             format!("readiness gate {unmet_gates} is not True")
         }
-        Reason::Terminating if pod.ready => {
+        Reason::Terminating if pod.ready || rules.can_be_kept(pod) => {
             "terminating; receives traffic only if no endpoint is ready".to_owned()
         }
         Reason::Terminating => "terminating".to_owned(),

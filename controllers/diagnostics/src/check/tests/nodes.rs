@@ -90,6 +90,18 @@ fn a_service_with_kept_endpoints_is_never_healthy(#[case] edits: &[&str], #[case
     }
 }
 
+#[test]
+fn an_evicted_pod_is_described_as_kept_only_in_its_own_family() {
+    let dual_stack = "[IPv4] => [IPv4, IPv6]";
+    let objects = edited(&[STORED_SERVICE, POD, NODE], &[MARKED_NOT_READY, EVICTED, dual_stack]);
+    let mut snapshot = input(Subject::All, &objects, "").finish(0);
+    snapshot.index.options.keep_during_node_disruption = true;
+    let findings = explain::of_pod(&snapshot, "default", "web-5d-x", &Question::default()).unwrap().findings;
+    for expected in ["is known to be ready in IPv4.", "terminating; receives traffic"] {
+        assert!(findings.iter().any(|finding| finding.message.contains(expected)), "{findings:?}");
+    }
+}
+
 const POD_CIDR_IN_SERVICE_CIDR: &str = "10.1.0.0/24 => 10.96.7.0/24";
 
 #[rstest]

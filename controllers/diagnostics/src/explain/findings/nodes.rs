@@ -62,9 +62,11 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
 /// The finding for a Service whose endpoints are kept during a node disruption. It is a problem, because no pod is known to work.
 pub(in crate::explain) fn kept_endpoints(snapshot: &Snapshot, service: &Service) -> Option<Finding> {
     let rules = EndpointRules::new(&snapshot.index, service);
-    let (_, pods) = rules.kept().first()?;
+    let (family, pods) = rules.kept().first()?;
+    let is_partial = rules.kept().len() < service.slice_families().len();
+    let scope = if is_partial { format!(" in {}", family.name()) } else { String::new() };
     Some(Code::EndpointsKept.problem(format!(
-        "No pod of Service {} is known to be ready. Its traffic still goes to {} ({}), which may be dead: the kubelet has stopped reporting on {}.",
+        "No pod of Service {} is known to be ready{scope}. Its traffic still goes to {} ({}), which may be dead: the kubelet has stopped reporting on {}.",
         service.name,
         counted(pods.len(), "pod"),
         listed(pods.iter().map(|pod| &pod.name)),
