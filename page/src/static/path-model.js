@@ -62,7 +62,8 @@ const FINDING_STEPS = [
   ["slices", ["EndpointPortMismatch", "EndpointsDiffer", "HintsWithheld", "NamedPortMissing", "NoEndpoints"]],
   ["slices", ["NoEndpointsOfFamily", "NoPods", "OverCapacity", "SliceLabeledHeadless", "SlicesDiffer"]],
   ["pods", ["AllEndpointsUnhealthy", "EndpointUnhealthy", "ListensOnLoopback", "LocalPolicyDrops", "MixedBackends"]],
-  ["pods", ["NetworkPolicyBlocks", "EndpointsKept", "NoReadyEndpoint", "NodeNotReady", "NodeUnknown", "NotListening", "PodsRestarting"]],
+  ["pods", ["EndpointsKept", "NetworkPolicyBlocks", "NoReadyEndpoint"]],
+  ["pods", ["NodeNotReady", "NodeUnknown", "NotListening", "PodsRestarting"]],
   ["pods", ["ProbePortMissing", "ProbePortNotDeclared", "ProtocolMismatch", "TargetPortNotDeclared", "WaitsForItself"]],
 ];
 
