@@ -195,7 +195,7 @@ impl Scenario {
         }
     }
 
-    /// The health check counts the ready endpoints that clients reach, and the candidates are the nodes on which the most ports work.
+    /// The health check counts the ready endpoints that clients reach, and the candidates are the nodes on which any port works.
     fn check_health_and_announcer(&self, address: &str) {
         let (ip, seed) = (address.parse().unwrap(), self.seed);
         let scope = Scope {
@@ -211,12 +211,12 @@ impl Scenario {
             .filter_map(|slice| to_cached_slice(from_value(slice.clone()).unwrap()))
             .collect();
         let inputs = service.inputs(slices.iter(), ip);
-        let mut nodes_by_port_count: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        let mut port_counts = BTreeMap::new();
         for node in NODES {
             let (cluster, id) = (self.proxy(node, Mode::Nftables), NodeId::of(node));
             let reached = self.reached(&cluster, OUTSIDE, address);
             if !reached.is_empty() {
-                nodes_by_port_count.entry(reached.len()).or_default().insert(id);
+                port_counts.insert(id, reached.len());
             }
             let health = health_port(cluster.service(&key()).unwrap(), cluster.slices(&key()));
             assert_eq!(health.is_some(), self.is_local("externalTrafficPolicy"), "seed {seed}");
@@ -234,12 +234,18 @@ impl Scenario {
                 assert_eq!(state == EndpointState::Ready, !ready.is_empty(), "seed {seed}: rank of {node}");
             }
         }
-        if let Some((_, expected)) = nodes_by_port_count.pop_last() {
+        if let Some(most) = port_counts.values().max() {
+            let expected: BTreeMap<_, _> =
+                port_counts.iter().map(|(node, count)| (*node, count == most)).collect();
             let nodes = NODES.map(|node| scope.to_cached_node(from_value(node_object(node)).unwrap()));
             let found =
                 find_candidates(&[inputs], &[Advertisement::default()], nodes.iter(), (nodes[0].id, 0));
-            let candidates: BTreeSet<_> =
-                found.unwrap_or_default().candidates.iter().map(|candidate| candidate.node).collect();
+            let candidates: BTreeMap<_, _> = found
+                .unwrap_or_default()
+                .candidates
+                .iter()
+                .map(|candidate| (candidate.node, candidate.placement.serves_most_ports))
+                .collect();
             assert_eq!(candidates, expected, "seed {seed}: candidates for {address}");
         }
     }

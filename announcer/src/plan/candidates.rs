@@ -123,19 +123,18 @@ pub(crate) fn find_candidates<'a>(
         let ready = endpoints.clone().filter(|endpoint| **endpoint == EndpointState::Ready).count();
         let placement = Placement {
             is_node_ready: node.is_ready,
+            serves_most_ports: true,
             ready_services: ready.try_into().unwrap_or(u8::MAX),
             is_schedulable: !node.is_cordoned,
             weight,
         };
         let served_services = endpoints.count();
-        let ports = services.iter().filter_map(|service| service.served_ports.get(&node.id));
-        let served_ports: usize = ports.map(BTreeSet::len).sum();
-        selected.push(((served_services, served_ports), Candidate { node: node.id, placement }));
+        selected.push((served_services, Candidate { node: node.id, placement }));
     }
-    // The candidates are the nodes that can serve the most `Local` Services, and then the most ports. They need not serve all of them,
-    // so an address stays announced even if one of its Services or ports has no endpoints.
+    // The candidates are the nodes that can serve the most `Local` Services. They need not serve all of them, so a shared address stays
+    // announced even if one of its Services has no endpoints.
     let most_served = selected.iter().map(|(served, _)| *served).max().ok_or(Obstacle::NoEligibleNode)?;
-    if most_served == (0, 0) && services.iter().all(|service| service.local_endpoints.is_some()) {
+    if most_served == 0 && services.iter().all(|service| service.local_endpoints.is_some()) {
         let is_on_ineligible_node = services
             .iter()
             .flat_map(|service| &service.local_endpoints)
@@ -147,11 +146,27 @@ pub(crate) fn find_candidates<'a>(
         .filter(|(served, _)| *served == most_served)
         .map(|(_, candidate)| candidate)
         .collect();
+    rank_by_ports(&mut candidates, services);
     candidates.sort_by_cached_key(|candidate| {
         (Reverse(candidate.placement), xxh3_64_with_seed(&candidate.node.0.to_be_bytes(), seed))
     });
     let local_endpoints = local_endpoints(services);
     Ok(Eligibility { candidates, interfaces, local_endpoints, unready_nodes, ..Eligibility::default() })
+}
+
+/// Lowers the rank of the candidates that serve fewer ports than another. They remain candidates, because that other node may fail.
+fn rank_by_ports(candidates: &mut [Candidate], services: &[ServiceInputs<'_>]) {
+    let port_count = |candidate: &Candidate| -> usize {
+        services
+            .iter()
+            .filter_map(|service| service.served_ports.get(&candidate.node))
+            .map(BTreeSet::len)
+            .sum()
+    };
+    let most = candidates.iter().map(port_count).max().unwrap_or(0);
+    for candidate in candidates {
+        candidate.placement.serves_most_ports = port_count(candidate) == most;
+    }
 }
 
 fn local_endpoints(services: &[ServiceInputs<'_>]) -> Option<BTreeMap<NodeId, EndpointState>> {

@@ -30,6 +30,8 @@ pub(crate) struct Health {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Placement {
     pub(crate) is_node_ready: bool,
+    /// Whether no other candidate has serving endpoints for more ports of the address's `Local` Services.
+    pub(crate) serves_most_ports: bool,
     /// How many of the address's Services have the `Local` policy and a ready endpoint on the node.
     pub(crate) ready_services: u8,
     pub(crate) is_schedulable: bool,
@@ -55,9 +57,11 @@ impl Rank {
     pub(crate) fn takeover_delay(self, holder: Self, timers: Timers) -> Option<Millis> {
         let own = self.placement;
         let other = holder.placement;
+        let has_better_endpoints =
+            own.ready_services > other.ready_services || (own.serves_most_ports && !other.serves_most_ports);
         if self <= holder {
             None
-        } else if own.ready_services > other.ready_services || (own.is_schedulable && !other.is_schedulable) {
+        } else if has_better_endpoints || (own.is_schedulable && !other.is_schedulable) {
             Some(0)
         } else if (self.attachment, self.receives_frames) > (holder.attachment, holder.receives_frames) {
             Some(timers.idle_interval())

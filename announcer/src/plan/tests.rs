@@ -1,6 +1,5 @@
-use std::time::Duration;
-
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use service_allocators::load_balancer::{Advertisement, Labels, Pool};

@@ -42,6 +42,8 @@ const HAS_FRESH_CACHE: u8 = 16;
 const RECEIVES_FRAMES: u8 = 1;
 const IS_NODE_READY: u8 = 2;
 const IS_SCHEDULABLE: u8 = 4;
+/// Releases before 0.7 never set this flag, so an upgrade alone moves no address.
+const LACKS_PORTS: u8 = 32;
 /// The longest lifetime of a heartbeat, in milliseconds. Valid timers never produce a longer lifetime.
 const MAX_LIFETIME: u32 = 60_000;
 
@@ -170,7 +172,9 @@ fn put_rank(out: &mut Vec<u8>, rank: Rank) {
         Attachment::DefaultRoute => 1,
         Attachment::Attached => 2,
     });
-    let node = flag(placement.is_node_ready, IS_NODE_READY) | flag(placement.is_schedulable, IS_SCHEDULABLE);
+    let node = flag(placement.is_node_ready, IS_NODE_READY)
+        | flag(placement.is_schedulable, IS_SCHEDULABLE)
+        | flag(!placement.serves_most_ports, LACKS_PORTS);
     out.put_u8(flag(rank.receives_frames, RECEIVES_FRAMES) | health_flags(rank.health) | node);
     out.put_u8(placement.ready_services);
     out.put_i32(placement.weight);
@@ -188,6 +192,7 @@ fn get_rank(input: &mut &[u8]) -> Result<Rank, Malformed> {
         health: health_of(flags),
         placement: Placement {
             is_node_ready: flags & IS_NODE_READY != 0,
+            serves_most_ports: flags & LACKS_PORTS == 0,
             ready_services,
             is_schedulable: flags & IS_SCHEDULABLE != 0,
             weight: input.try_get_i32()?,

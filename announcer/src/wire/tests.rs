@@ -62,9 +62,11 @@ fn healths() -> impl Strategy<Value = Health> {
 fn ranks() -> impl Strategy<Value = Rank> {
     let attachments =
         prop::sample::select(&[Attachment::OtherFamily, Attachment::DefaultRoute, Attachment::Attached]);
-    (attachments, healths(), any::<([bool; 3], u8, i32)>()).prop_map(
-        |(attachment, health, ([receives_frames, is_node_ready, is_schedulable], ready_services, weight))| {
-            let placement = Placement { is_node_ready, ready_services, is_schedulable, weight };
+    (attachments, healths(), any::<([bool; 4], u8, i32)>()).prop_map(
+        |(attachment, health, (flags, ready_services, weight))| {
+            let [receives_frames, is_node_ready, serves_most_ports, is_schedulable] = flags;
+            let placement =
+                Placement { is_node_ready, serves_most_ports, ready_services, is_schedulable, weight };
             Rank { attachment, receives_frames, health, placement }
         },
     )
@@ -155,7 +157,7 @@ fn the_heartbeat_encoding_is_compatible_with_earlier_releases() {
         attachment: Attachment::Attached,
         receives_frames: true,
         health,
-        placement: Placement::default(),
+        placement: Placement { serves_most_ports: true, ..Placement::default() },
     };
     *claim = Claim::Holds { term: 3, intent: Intent::Offer, rank: Some(rank) };
     read.health = Some(health);

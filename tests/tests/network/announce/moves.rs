@@ -130,4 +130,10 @@ async fn a_local_address_is_on_the_node_that_serves_its_ports() {
 
     site.send("PATCH", &format!("{SLICES}/worker"), json!({"ports": ports})).await;
     until_only_responder(V4, "n2").await;
+
+    // Some ports are better than none, although the endpoints do not show the failure.
+    site.announcers.remove("n2").unwrap().kill().await.unwrap();
+    until_reached("client", V4, |node| node == "n1").await;
+    let _restarted = site.announcer("n2", "").await;
+    until_reached("client", V4, |node| node == "n2").await;
 }
