@@ -43,8 +43,8 @@ use crate::{
     upload::Uploads,
 };
 
-/// How long a request waits for the network of a running pod. The wait is limited because setting up the network may have failed.
-const SETUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a request or probe waits for the network of a running pod. The wait is limited because setting it up may have failed.
+pub(crate) const SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Namespace and name of a pod.
 type Key = (String, String);
@@ -388,7 +388,8 @@ impl PodSyncer<'_> {
         let is_same_pod =
             |connected: &ConnectedPod| connected.uid == meta(pod, "uid") && connected.addresses == addresses;
         if !has_terminated && self.pods.0.connected.read().get(&key).is_some_and(is_same_pod) {
-            return self.sync_containers(&key, pod);
+            self.stop_containers(&key, pod).await;
+            return self.start_containers(&key, pod);
         }
         if has_terminated {
             // The log must stay readable while the pod's network is removed.
@@ -404,7 +405,7 @@ impl PodSyncer<'_> {
         match self.connect_pod(&key, pod, addresses).await {
             Ok(Some(connected)) => {
                 self.pods.0.connected.write().insert(key.clone(), connected);
-                self.sync_containers(&key, pod);
+                self.start_containers(&key, pod);
             }
             Ok(None) => {}
             Err(error) => {
@@ -453,8 +454,31 @@ impl PodSyncer<'_> {
         }))
     }
 
-    /// Starts the containers that the pod's status shows as running, and stops the containers that have terminated or restarted.
-    fn sync_containers(&self, key: &Key, pod: &Value) {
+    /// Stops the containers that have terminated or restarted, and waits until their ports are free for the next run.
+    async fn stop_containers(&self, key: &Key, pod: &Value) {
+        let restart_counts: HashMap<_, _> = statuses(pod).filter_map(restart_count_if_running).collect();
+        let mut stopped = Vec::new();
+        if let Some(connected) = self.pods.0.connected.write().get_mut(key) {
+            for container in &mut connected.containers {
+                let run = connected.running.get_mut(&container.name);
+                if let Some(run) =
+                    run.filter(|run| restart_counts.get(&container.name) != Some(&run.restarts))
+                {
+                    // Abort first, so that the command does not report the end of its sandbox as an exit.
+                    run.tasks.iter_mut().for_each(JoinSet::abort_all);
+                    stopped.append(&mut run.tasks);
+                    connected.running.remove(&container.name);
+                    container.reset();
+                }
+            }
+        }
+        for mut tasks in stopped {
+            tasks.shutdown().await;
+        }
+    }
+
+    /// Starts the containers that the pod's status shows as running.
+    fn start_containers(&self, key: &Key, pod: &Value) {
         let restart_counts: HashMap<String, u64> =
             statuses(pod).filter_map(restart_count_if_running).collect();
         let services = match serving::default_server(pod) {
@@ -467,13 +491,6 @@ impl PodSyncer<'_> {
         let (is_terminating, addresses) =
             (Arc::clone(&connected.is_terminating), connected.addresses.clone());
         let uploads = connected.uploads.clone();
-        for container in &mut connected.containers {
-            let run = connected.running.get(&container.name);
-            if run.is_some_and(|run| restart_counts.get(&container.name) != Some(&run.restarts)) {
-                connected.running.remove(&container.name);
-                container.reset();
-            }
-        }
         connected.object.clone_from(pod);
         connected.open_undeclared_ports(&services);
         let new: Vec<(String, u64)> =
@@ -509,7 +526,12 @@ impl PodSyncer<'_> {
     async fn disconnect_pod(&self, key: &Key) {
         let Some(removed) = self.pods.0.connected.write().remove(key) else { return };
         removed.log.close();
-        drop(removed.running);
+        // The next `hostNetwork` pod may need the same ports.
+        for running in removed.running.into_values() {
+            for mut tasks in running.tasks {
+                tasks.shutdown().await;
+            }
+        }
         if let Some(link) = removed.link {
             self.fabric.remove_pod(&link).await;
         }

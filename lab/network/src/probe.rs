@@ -19,7 +19,7 @@ use service_lab_apiserver::local::PODS;
 use tokio::{net::TcpStream, process::Command, time::timeout};
 
 use crate::{
-    follow::Pods,
+    follow::{Pods, SETUP_TIMEOUT},
     namespace::Namespace,
     program::has_programs,
     sandbox::{self, CommandContext},
@@ -58,7 +58,7 @@ impl Pods {
         let time_limit = Duration::from_secs(seconds);
         let container_name = container.get("name").and_then(Value::as_str).unwrap_or_default();
         let running_target =
-            timeout(time_limit, self.running_target((namespace, name), container_name)).await;
+            timeout(SETUP_TIMEOUT, self.running_target((namespace, name), container_name)).await;
         let (node, ip) = running_target.ok().flatten().ok_or("the container is not running")?;
         if let Some(command) = probe.pointer("/exec/command").and_then(Value::as_array) {
             let command: Vec<&str> = command.iter().filter_map(Value::as_str).collect();

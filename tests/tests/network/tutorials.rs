@@ -209,8 +209,12 @@ async fn ordinary_pods_become_ready_and_are_reached_through_aliases() {
         ))
         .await;
     }
-    run_pod(&lab, "client", "--image=busybox").await;
     lab.ok("wait --for=condition=Ready --timeout=1m pod/web pod/agent").await;
+    assert_eq!(lab.ok("logs web").await.matches("the lab does not open port 7000").count(), 1);
+    // Containers that restart without a pause must get their ports back.
+    let restarts = [0, 1, 2].map(|index| json!({"op": "add", "path": format!("/status/containerStatuses/{index}/restartCount"), "value": 1}));
+    lab.ok(&format!("patch pod web --subresource=status --type=json -p {}", json!(restarts))).await;
+    run_pod(&lab, "client", "--image=busybox").await;
     for url in ["http://web", "https://web", "http://first"] {
         has(&exec(&lab, "client", &format!("curl -sk -m2 {url}")).await, &["hello from web"]);
     }
@@ -221,7 +225,8 @@ async fn ordinary_pods_become_ready_and_are_reached_through_aliases() {
 
     let failures = "get events --field-selector=involvedObject.name=unready,reason=Unhealthy -o jsonpath={.items[*].type}";
     until_prints(&lab, failures, "Warning").await;
-    assert_eq!(lab.ok("logs web").await.matches("the lab does not open port 7000").count(), 1);
+    let log = lab.ok("logs web").await;
+    assert!(!log.contains("failed to listen"), "{log}");
     until_prints(&lab, "get pod script -o jsonpath={.status.phase}", "Failed").await;
     has(&lab.ok("logs script").await, &["does not mount the volume at /scripts"]);
     lab.server.stop().await.unwrap();
