@@ -229,7 +229,7 @@ fn compare(timeline: &Timeline, truths: &[Truth<'_>], context: &str) -> usize {
     let mut known = 0;
     for (at, truth) in truths.iter().flat_map(|(start, end, truth)| [(*start, truth), (end - 1, truth)]) {
         let check = |is_right: bool, what: &str| {
-            assert!(is_right, "wrong {what} at {at}: {truth:?}\n{timeline:?}\n{context}")
+            assert!(is_right, "wrong {what} at {at}: {truth:?}\n{timeline:?}\n{context}");
         };
         let in_outage = timeline.outages.iter().any(|outage| (outage.start..outage.end).contains(&at));
         check(!in_outage || truth.ready() == 0, "outage");

@@ -161,7 +161,7 @@ impl Generator {
             Change::SecondPort => self.workload.ports.has_second_port ^= true,
             Change::TargetPort => self.workload.ports.targets_other_port ^= true,
             Change::ReuseNames => {
-                self.replace_pods(|old, new| (new.name, new.revision) = (old.name, old.revision))
+                self.replace_pods(|old, new| (new.name, new.revision) = (old.name, old.revision));
             }
             Change::ReuseAddresses => self.replace_pods(|old, new| new.ip = old.ip),
             Change::RemoveSelector => self.workload.is_selector_removed = true,
