@@ -78,6 +78,19 @@ fn a_slice_is_emptied_before_its_deletion_if_a_ready_pod_has_vanished(
 }
 
 #[test]
+fn a_reused_address_joins_the_slice_that_still_lists_it() {
+    let mut sim = halfway_through_a_rollout(40, true);
+    let mut successor = pod("web-r2-99", "web", "10.0.1.11");
+    successor.metadata.labels.0.push((keys::POD_TEMPLATE_HASH.into(), "r2".into()));
+    sim.pod(successor);
+    sim.settle();
+    let copies = sim
+        .slices_of("web")
+        .map(|slice| slice.endpoints.iter().filter(|endpoint| endpoint.addresses == ["10.0.1.11"]).count());
+    assert_eq!(copies.max(), Some(2));
+}
+
+#[test]
 fn taking_over_mixed_slices_writes_nothing() {
     let mut sim = halfway_through_a_rollout(40, false);
     for pod in sim.pods.values_mut() {

@@ -5,8 +5,11 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
-use super::draft::Draft;
+use foldhash::HashMap;
+
+use super::draft::{Action, Draft};
 use crate::cache::{Endpoint, Ports};
 use crate::verdict::EndpointRules;
 
@@ -44,13 +47,23 @@ pub(super) fn place_by_revision(
         drafts.iter().filter(|draft| anywhere.includes(draft)).map(|draft| draft.endpoints.len()).sum();
     let necessary_slices = (placed + endpoints.len()).div_ceil(max);
     // Some readers take each slice for the whole Service, so a Service that fits one slice is never split.
-    if necessary_slices <= 1 {
+    if necessary_slices <= 1 || endpoints.is_empty() {
         return place(drafts, &anywhere, endpoints);
     }
 
     let mut batches: BTreeMap<Option<String>, VecDeque<Endpoint>> = BTreeMap::new();
-    for endpoint in endpoints {
+    let listed_in = drafts_with_same_address(drafts, &anywhere, &endpoints);
+    for (endpoint, listed_in) in endpoints.into_iter().zip(listed_in) {
         let has_revision = endpoint.pod().is_some_and(|pod| rules.has_revision(pod));
+        // Cilium forgets an address when it leaves any slice, so a reused address joins the slice that still lists the old pod.
+        if has_revision
+            && let Some(draft) = listed_in.map(|index| &mut drafts[index])
+            && draft.endpoints.len() < max
+        {
+            Arc::make_mut(&mut draft.endpoints).push(endpoint);
+            draft.action = Action::Write;
+            continue;
+        }
         let revision = name_prefix(&endpoint).filter(|_| has_revision).map(str::to_owned);
         batches.entry(revision).or_default().push_back(endpoint);
     }
@@ -62,6 +75,22 @@ pub(super) fn place_by_revision(
         let revision = revision.filter(|_| slices < MAX_SLICES_PER_NECESSARY_SLICE * necessary_slices);
         place(drafts, &Destination { ports, revision }, batch);
     }
+}
+
+/// For each new endpoint, the index of a draft that already lists its address.
+fn drafts_with_same_address(
+    drafts: &[Draft],
+    destination: &Destination<'_>,
+    new: &VecDeque<Endpoint>,
+) -> Vec<Option<usize>> {
+    let positions: HashMap<_, usize> = new.iter().map(|endpoint| &endpoint.addresses).zip(0..).collect();
+    let mut found = vec![None; new.len()];
+    for (index, draft) in drafts.iter().enumerate().filter(|(_, draft)| destination.includes(draft)) {
+        for position in draft.endpoints.iter().filter_map(|listed| positions.get(&listed.addresses)) {
+            found[*position] = Some(index);
+        }
+    }
+    found
 }
 
 fn name_prefix(endpoint: &Endpoint) -> Option<&str> {
