@@ -1,8 +1,9 @@
-//! The state that a controller keeps for logging a Service's current outage and its failed writes. A healthy Service has no such state.
+//! The state that a controller keeps for logging a Service's outage, failed writes, kept endpoints and changes of routing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use service_client::objects::TrafficPolicies;
 use service_client::text::Labels;
 use service_controllers_runtime::cache::{AddressType, Pod, Slice};
 use tokio::time::Instant;
@@ -73,4 +74,12 @@ impl Kept {
     pub(crate) fn count(&self, family: AddressType) -> usize {
         self.planned.iter().find(|(planned, _)| *planned == family).map_or(0, |(_, count)| *count)
     }
+}
+
+/// The fields of a Service that only the proxies act on.
+#[derive(Clone, Debug)]
+pub(crate) struct Routing {
+    pub(crate) policies: TrafficPolicies,
+    /// The port numbers, in ascending order.
+    pub(crate) ports: Box<[i32]>,
 }

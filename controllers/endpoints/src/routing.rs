@@ -4,15 +4,8 @@ use service_client::objects::{TrafficPolicies, WatchedService};
 use service_controllers_runtime::line_of;
 use service_controllers_runtime::report::format::{POLICY, PORTS_CHANGED, TRAFFIC_POLICY_CHANGED};
 
+use crate::logged::Routing;
 use crate::state::State;
-
-/// The fields of a Service that only the proxies act on.
-#[derive(Clone, Debug)]
-pub(crate) struct Routing {
-    policies: TrafficPolicies,
-    /// The port numbers, in ascending order.
-    ports: Box<[i32]>,
-}
 
 impl Routing {
     fn of(watched: &WatchedService) -> Self {

@@ -20,11 +20,10 @@ use service_controllers_runtime::report::trigger::Event;
 use tokio::time::Instant;
 
 use crate::endpointslice::events::ServiceEvents;
-use crate::logged::{Kept, Logged};
+use crate::logged::{Kept, Logged, Routing};
 use crate::overlay::{Observed, Overlay};
 use crate::relists::{Awaited, Relists};
 use crate::repairs::Repairs;
-use crate::routing::Routing;
 use crate::trigger_times::{TriggerTimes, earlier_of};
 
 /// All state that the controllers share. A single lock protects it.

@@ -13,6 +13,7 @@
 
 mod model;
 mod older;
+mod older_triggers;
 mod outages;
 mod record;
 mod repeats;

@@ -1,34 +1,14 @@
-//! Derives the fields that earlier releases did not log from their sentences. Release 0.6.0 lacks `event`, `changed` and `selected`, and
+//! Derives the fields that earlier releases did not log from their sentences. Release 0.6.0 lacks `selected`, and
 //! release 0.5.0 also lacks `transitions`.
 //!
 //! In a line of 0.5.0, the field `left` lists the endpoints that stopped getting traffic. It does not show whether an endpoint was also removed
 //! from its slice, but the field `decision` has the number of removals. The strings in this file match the output of those releases, so they
 //! must not change.
 
-use service_controllers_runtime::report::format::{Entry, event};
+use service_controllers_runtime::report::format::Entry;
 
-use super::model::{LogLine, State};
+use super::model::State;
 use super::report::{SliceReport, Transition};
-
-/// The fields `event` and `changed`.
-pub(super) fn event_and_change<'a>(line: &LogLine<'a>) -> (&'static str, Option<&'a str>) {
-    let trigger = line.field("trigger").unwrap_or_default();
-    let events = [
-        ("start of the controller", event::START),
-        ("service added", event::SERVICE_ADDED),
-        ("service changed", event::SERVICE_CHANGED),
-        ("endpoints ", event::ENDPOINTS),
-    ];
-    let event = events.into_iter().find(|(start, _)| trigger.starts_with(start));
-    let change = trigger.split_once(" (").and_then(|(_, rest)| rest.rsplit_once(')'));
-    (event.map_or(event::OTHER, |(_, event)| event), change.map(|(change, _)| change))
-}
-
-/// The trigger of a write that replaced a deleted slice. The deletion had no line of its own.
-pub(super) fn slice_deletion<'a>(line: &LogLine<'a>) -> Option<&'a str> {
-    line.field("trigger")
-        .filter(|trigger| line.field("event").is_none() && trigger.contains(" deleted by another client"))
-}
 
 /// Whether a line of 0.6.0 shows that the Service has no pods, provided that no earlier line of the outage named a waiting pod.
 pub(super) fn has_no_pods(report: &SliceReport) -> bool {

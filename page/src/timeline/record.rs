@@ -9,7 +9,7 @@ use service_controllers_runtime::report::format::{
 use tracing::Level;
 
 use super::model::{ChangeKind, LogLine};
-use super::older;
+use super::older_triggers;
 use super::report::SliceReport;
 use super::terms::TermTime;
 
@@ -66,7 +66,7 @@ impl Record {
         let trigger = line.field("trigger").filter(|_| kind == ChangeKind::Service);
         let decision = line.field("decision").filter(|_| line.field("writes").is_some());
         let detail = ["decision", POLICY, "slices", "waiting"].into_iter().find_map(|name| line.field(name));
-        let summary = match (trigger.or_else(|| older::slice_deletion(line)).or(decision), detail) {
+        let summary = match (trigger.or_else(|| older_triggers::slice_deletion(line)).or(decision), detail) {
             (Some(summary), _) => summary.to_owned(),
             (None, Some(detail)) => format!("{}: {detail}", line.message),
             (None, None) => line.message.to_owned(),
@@ -110,7 +110,9 @@ fn kind(line: &LogLine<'_>, effect: &Effect) -> ChangeKind {
             ChangeKind::Warning
         }
         Effect::Slices(_)
-            if is_warning || line.message == SLICE_REMOVED || older::slice_deletion(line).is_some() =>
+            if is_warning
+                || line.message == SLICE_REMOVED
+                || older_triggers::slice_deletion(line).is_some() =>
         {
             ChangeKind::Warning
         }

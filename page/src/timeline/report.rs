@@ -8,7 +8,7 @@ use service_controllers_runtime::report::format::{
 };
 
 use super::model::{LogLine, Millis, State};
-use super::older;
+use super::older_triggers;
 
 /// The parsed fields of a log line about slices, including the fields of its continuation lines.
 #[derive(Clone, Debug, Default)]
@@ -199,7 +199,7 @@ impl SliceReport {
 pub(super) fn event_and_change<'a>(line: &LogLine<'a>) -> (&'a str, Option<&'a str>) {
     match line.field("event") {
         Some(event) => (event, line.field("changed")),
-        None => older::event_and_change(line),
+        None => older_triggers::event_and_change(line),
     }
 }
 

@@ -8,7 +8,7 @@ pub mod endpoints;
 pub(crate) mod listing;
 pub mod oddities;
 pub mod pods;
-mod reasons;
+pub(crate) mod reasons;
 pub mod sizes;
 pub mod slice_set;
 pub mod slices;

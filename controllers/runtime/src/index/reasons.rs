@@ -2,10 +2,10 @@
 
 use service_client::objects::{NodeWire, PodDetails};
 
+use self::reason::{COMPLETED, FAILED, NODE_GONE, NODE_NOT_READY, TERMINATING};
 use super::Index;
 use crate::cache::{Endpoint, Pod, Service, Target};
 use crate::controller::{Controller, Key};
-use crate::report::format::reason::{COMPLETED, FAILED, NODE_GONE, NODE_NOT_READY, TERMINATING};
 use crate::text::Text;
 
 /// The reason that is logged if a running pod fails its readiness probe or has not passed it yet.
@@ -15,6 +15,24 @@ pub const NOT_READY: &str = "not ready";
 #[must_use]
 pub fn is_probe_reason(reason: &str) -> bool {
     reason.strip_prefix(NOT_READY).is_some_and(|rest| rest.is_empty() || rest.starts_with(": container"))
+}
+
+/// The states with which the reason of a pod can begin. A colon and a word from the pod's status may follow.
+pub mod reason {
+    /// The pod's phase is `Failed`.
+    pub const FAILED: &str = "failed";
+    /// The pod's phase is `Succeeded`.
+    pub const COMPLETED: &str = "completed";
+    /// The pod is being deleted.
+    pub const TERMINATING: &str = "terminating";
+    /// The pod's Node was deleted.
+    pub const NODE_GONE: &str = "its Node is gone";
+    /// Neither the pod nor its Node is ready.
+    pub const NODE_NOT_READY: &str = "its Node is not ready";
+    /// The Service needs an IPv4 endpoint, and the pod has only an IPv6 address.
+    pub const NO_IPV4: &str = "no IPv4 address";
+    /// The Service needs an IPv6 endpoint, and the pod has only an IPv4 address.
+    pub const NO_IPV6: &str = "no IPv6 address";
 }
 
 impl Index {

@@ -12,6 +12,8 @@
 
 use std::fmt;
 
+pub use crate::index::reasons::reason;
+
 /// The message that a process logs when it starts.
 pub const LISTENING: &str = "metrics and readiness";
 /// The message of a replica that has acquired the Lease.
@@ -58,24 +60,6 @@ pub mod event {
     pub const POD: &str = "pod";
     /// Any other event.
     pub const OTHER: &str = "other";
-}
-
-/// The states with which the reason of a pod can begin. A colon and a word from the pod's status may follow.
-pub mod reason {
-    /// The pod's phase is `Failed`.
-    pub const FAILED: &str = "failed";
-    /// The pod's phase is `Succeeded`.
-    pub const COMPLETED: &str = "completed";
-    /// The pod is being deleted.
-    pub const TERMINATING: &str = "terminating";
-    /// The pod's Node was deleted.
-    pub const NODE_GONE: &str = "its Node is gone";
-    /// Neither the pod nor its Node is ready.
-    pub const NODE_NOT_READY: &str = "its Node is not ready";
-    /// The Service needs an IPv4 endpoint, and the pod has only an IPv6 address.
-    pub const NO_IPV4: &str = "no IPv4 address";
-    /// The Service needs an IPv6 endpoint, and the pod has only an IPv4 address.
-    pub const NO_IPV6: &str = "no IPv6 address";
 }
 
 const SEPARATOR: &str = ", ";
