@@ -60,6 +60,13 @@ impl Pod<'_> {
         });
         let starting_until = start.map(|span| span.end);
         let mut spans = spans::mark_kept(spans, kept);
+        // The pod may have been added again while the log has a gap, even if no later write reveals that.
+        if self.may_return {
+            let removed_at = spans.last().map_or(timeline.start, |span| span.end);
+            for gap in timeline.unknown.iter().filter(|gap| gap.end > removed_at) {
+                spans.push(Span { start: gap.start.max(removed_at), end: gap.end, value: State::Unknown });
+            }
+        }
         // The log's last line can be the one that begins to keep the endpoint.
         let last = Span { start: timeline.end, end: timeline.end, value: State::Kept };
         if timeline.kept.last().is_some_and(|kept| kept.start == last.start)

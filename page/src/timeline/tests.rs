@@ -428,6 +428,16 @@ fn a_deleted_slice_may_have_been_replaced_while_the_log_has_a_gap() {
 }
 
 #[test]
+fn a_deleted_slice_may_have_been_replaced_after_the_controllers_stopped() {
+    let timeline = timeline_of(&format!(
+        "{SERVICE_CREATED}
+        102 {SLICE_REMOVED} | endpoints=0 of 0 ready | newest=10->0 | transitions=a (ready -> absent) at 10.0.0.1 | slices=web-x
+        103 stopping\n+\n105 metrics and readiness"
+    ));
+    assert_eq!(draw(&timeline), ["110??", "## ??"]);
+}
+
+#[test]
 fn build_marks_a_changed_traffic_policy() {
     let log = format!("102 {TRAFFIC_POLICY_CHANGED} | policy=internalTrafficPolicy Cluster -> Local");
     let change = timeline_of(&log).changes.remove(0);
