@@ -29,7 +29,7 @@ CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "servic
 RELEASE = "b1526901"
 # This trait only allows constants as patterns, and no constant can hold an Arc.
 UNOBSERVABLE = ("::text::Labels: StructuralPartialEq",)
-# Types that are re-exported under their released names, which signatures no longer use.
+# Types that have two names: the one that signatures use, and the one that was released first.
 RENAMED = {
     "AddressRecord": "Holding",
     "AllocationTracker": "LiveLedger",
@@ -41,15 +41,21 @@ RENAMED = {
     "LedgerCache": "Known",
     "ListDisplay": "Shown",
     "Listeners": "Told",
+    "ManagedSlice": "SliceKept",
     "OutOfRangeValue": "Stray",
+    "ParentKind": "Whose",
+    "PodUpdate": "PodFact",
+    "PriorAllocations": "TakenBefore",
     "RangePreview": "Outlook",
     "ReconcileClock": "Look",
     "ReconcileId": "LookId",
     "ReconcileIds": "LookIds",
     "Record": "Entry",
     "RecordKind": "EntryKind",
+    "RelatedObjects": "Around",
     "ReportOptions": "Questions",
     "ServiceFilter": "Asked",
+    "Settings": "Question",
     "SinglePoolChooser": "Steered",
     "SliceKeeper": "SliceManager",
     "Trimmable": "Kept",

@@ -1,4 +1,4 @@
-//! The two bands of a range of values. A *value* is an IP address or a node port.
+//! The two bands of a range of values.
 //!
 //! The lower band is the first part of a range, and the upper band is the rest. Automatic allocation uses the lower band only when the
 //! upper band is full, which leaves the lower band for Services that request a specific value. A Service may request a value of either

@@ -1,7 +1,7 @@
 //! Allocation of cluster IPs and node ports for Kubernetes Services.
 //!
-//! The crate does no I/O: the caller supplies the time and the randomness, and stores the objects. In this documentation, a *value* is
-//! a cluster IP or a node port.
+//! The crate does no I/O: the caller supplies the time and the randomness, and stores the objects. In this documentation, a *value* is an
+//! IP address or a node port, and the *lab* is this project's embedded API server.
 //!
 //! # Allocating for a Service
 //!

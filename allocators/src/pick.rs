@@ -1,4 +1,4 @@
-//! Chooses uniformly among the free values of several intervals. A *value* is a cluster IP or a node port, as a number.
+//! Chooses uniformly among the free values of several intervals. Values are represented as numbers.
 //!
 //! The *rank* of a free value is the number of free values before it:
 //!

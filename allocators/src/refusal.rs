@@ -1,4 +1,4 @@
-//! Why a ServicePool denies a Service a value (a cluster IP or node port), and the messages that the user sees.
+//! Why a ServicePool denies a Service a value, and the messages that the user sees.
 //!
 //! The rules themselves are in `pools`.
 

@@ -1,5 +1,5 @@
-//! The allocated values of a set of ranges, and the choice of a free value. A *value* is a cluster IP or a node port. The lower *band* is
-//! the first part of a range, which automatic allocation uses last, and the upper band is the rest.
+//! The allocated values of a set of ranges, and the choice of a free value. The lower *band* is the first part of a range, which automatic
+//! allocation uses last, and the upper band is the rest.
 //!
 //! Ranges may overlap, and each has its own two bands. So the values are split at every boundary of a range or a band. The
 //! resulting *segments* do not overlap, and all values of one segment are in the same ranges and bands:

@@ -1,4 +1,4 @@
-//! Types that let the same code handle cluster IPs and node ports. A *value* is either of the two.
+//! Types that let the same code handle cluster IPs and node ports.
 
 use std::net::IpAddr;
 

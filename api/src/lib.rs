@@ -1,5 +1,5 @@
 //! Defaulting, validation and update rules for Services and related objects. The errors match those of Kubernetes v1.36. This crate also
-//! defines the types of this project's CRDs.
+//! defines the types of this project's CRDs. A *value* is a cluster IP or a node port.
 //!
 //! Everything is a pure function of API objects, with no I/O, clock or randomness. Allocation is in `service-allocators`.
 //!

@@ -1,7 +1,7 @@
 //! Connections, lists, watches and retries against a Kubernetes API server.
 //!
-//! Every consumer (controllers, node proxy, web UI, commands) reaches the API server through this crate. It makes no
-//! decision about Services.
+//! Every consumer (controllers, node proxy, web UI, commands) reaches the API server through this crate. It makes no decision about
+//! Services. The *lab* is this project's embedded API server.
 //!
 //! | Module | Purpose |
 //! | --- | --- |

@@ -1,6 +1,7 @@
 //! The `service-controller-manager` program: command line, output, start-up and shutdown.
 //!
-//! This crate wires the controllers, the node proxy, the lab and the web UI together. It makes no decisions about Services.
+//! This crate wires the controllers, the node proxy, the lab and the web UI together. It makes no decisions about Services. A *value* is a
+//! cluster IP or a node port, and the *lab* is this project's embedded API server.
 //!
 //! This library is internal. The documented libraries are `service-api` and `service-allocators`.
 

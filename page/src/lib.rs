@@ -1,4 +1,5 @@
-//! The web UI: maps of cluster IP and node port ranges, Services with their endpoints, and recent reconciles.
+//! The web UI: maps of cluster IP and node port ranges, Services with their endpoints, and recent reconciles. The *lab* is this project's
+//! embedded API server.
 //!
 //! ```text
 //! API server -> follow (watches) -> tables (one row per object) -> live (viewers) -> routes -> browser

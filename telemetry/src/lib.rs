@@ -1,6 +1,6 @@
 //! How a running process is observed: logging, log queries, traces, and the authenticated port for health and metrics.
 //!
-//! The controllers decide what to report; this crate formats, serves and exports it.
+//! The controllers decide what to report; this crate formats, serves and exports it. The *lab* is this project's embedded API server.
 //!
 //! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 

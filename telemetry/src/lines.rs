@@ -16,8 +16,8 @@ use tracing_subscriber::{
 
 /// The prefix of this project's log targets.
 const OWN_TARGETS: &str = "service_";
-/// The web UI shows the lines that have one of these fields. `service` is included because the lab (the local API server) logs its
-/// allocations without a `controller` field.
+/// The web UI shows the lines that have one of these fields. `service` is included because the lab logs its allocations without a
+/// `controller` field.
 const SHOWN_FIELDS: [&str; 3] = ["controller", "service", "lease"];
 
 /// Returns the layer that passes lines to the web UI.

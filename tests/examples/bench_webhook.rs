@@ -1,4 +1,5 @@
-//! Measures the admission webhook as a whole process, and prints a table without asserting anything. `hack/bench/webhook.sh` runs it.
+//! Measures the admission webhook as a whole process, and prints a table without asserting anything. `hack/bench/webhook.sh` runs it. The
+//! *lab* is this project's embedded API server.
 #![allow(clippy::print_stdout, clippy::print_stderr, clippy::cast_precision_loss)]
 
 use std::{
@@ -52,7 +53,7 @@ fn admission_review(uid: u32) -> Value {
         "dryRun": true}})
 }
 
-/// Starts the webhook against `lab`, the embedded API server. Returns the webhook's process and URL.
+/// Starts the webhook against `lab`. Returns the webhook's process and URL.
 async fn start_webhook(binary: &str, lab: &Lab, dir: &Path) -> BenchResult<(Process, String)> {
     let kubeconfig = dir.join("kubeconfig");
     std::fs::write(&kubeconfig, kubeconfig_text(&lab.server.target.url()))?;

@@ -1,4 +1,5 @@
-//! The harness of the system tests and the benchmarks. `tests/README.md` describes the layout of this crate.
+//! The harness of the system tests and the benchmarks. `tests/README.md` describes the layout of this crate. The *lab* is this project's
+//! embedded API server.
 
 pub mod case;
 pub mod cli;

@@ -3,8 +3,8 @@
 //! An address is allocated while an IPAddress object exists for it or a Service has the address. A port is allocated while a NodePort
 //! object exists for it or a Service has the port. The caller watches the objects, and passes in each change and the time.
 //!
-//! A *value* is an address or a port. After a value is released, its ServicePool may keep it for a while for the Service that last had it.
-//! This period is called the *cool-down*.
+//! After a value is released, its ServicePool may keep it for a while for the Service that last had it. This period is called the
+//! *cool-down*.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

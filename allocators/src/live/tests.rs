@@ -1,6 +1,6 @@
 //! Tests the tracker with objects that arrive in different orders.
 //!
-//! A *value* is a cluster IP or a node port. After a value is released, it *cools down*: for a while, only its last owner can get it.
+//! After a value is released, it *cools down*: for a while, only its last owner can get it.
 
 use serde_json::json;
 

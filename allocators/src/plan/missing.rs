@@ -1,4 +1,4 @@
-//! Plans a Service in two steps, for an API server that does not allocate. A *value* is a cluster IP or a node port.
+//! Plans a Service in two steps, for an API server that does not allocate.
 //!
 //! 1. The server calls [`Allocations::check_requests`], and stores the Service with only its requested values. The Service is
 //!    then *pending*.
@@ -32,6 +32,7 @@ pub struct TakenBefore {
     /// Health check node ports.
     pub health_checks: Vec<u16>,
 }
+pub use TakenBefore as PriorAllocations;
 
 impl Allocations {
     /// Checks the values that `new` requests, and fills in its IP families. `old` is the stored Service, or `None` for a create.
@@ -73,7 +74,7 @@ impl Allocations {
     pub fn plan_missing(
         &self,
         service: &mut Service,
-        reusable: &TakenBefore,
+        reusable: &PriorAllocations,
         source: &mut impl Source,
     ) -> Result<(), PlanError> {
         let mut spec = service.spec.clone().unwrap_or_default();
@@ -136,7 +137,7 @@ fn add_missing_node_ports(
 /// It skips a value that the ranges or pools no longer allow, such as an address of a deleted ServiceCIDR. The API server would reject
 /// that value on every retry.
 struct Reusing<'a, S> {
-    reusable: &'a TakenBefore,
+    reusable: &'a PriorAllocations,
     fallback: &'a mut S,
 }
 

@@ -5,7 +5,7 @@
 //! [`Allocations::commit`].
 //!
 //! A Service is planned in three steps. Each step checks the values that the Service requests, and takes the remaining values from a
-//! [`Source`]. A *value* is a cluster IP or a node port.
+//! [`Source`].
 //!
 //! 1. [`crate::families`] fills in `ipFamilies` and `ipFamilyPolicy`.
 //! 2. `addresses` plans one cluster IP for each family.
@@ -38,7 +38,7 @@ use crate::value::Value;
 
 /// An earlier name of [`Allocations`], kept for compatibility.
 pub use self::Allocations as Ledger;
-pub use missing::TakenBefore;
+pub use missing::{PriorAllocations, TakenBefore};
 pub use source::{Source, WholeRanges};
 
 /// The options of a plan.

@@ -1,4 +1,4 @@
-//! The source of a plan's *values*, which are cluster IPs and node ports. A source is either all ranges or a part of them, such as a pool.
+//! The source of a plan's values. A source is either all ranges or a part of them, such as a pool.
 //!
 //! A source chooses values but never allocates them.
 

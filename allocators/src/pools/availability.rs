@@ -1,4 +1,4 @@
-//! Counts the values (cluster IPs or node ports) of a pool that a new Service can get, and the values that are withheld.
+//! Counts the values of a pool that a new Service can get, and the values that are withheld.
 //!
 //! A value is *withheld* if it is reserved for a Service, or if it is *cooling down*: kept for a while for the Service that released it.
 

@@ -1,4 +1,4 @@
-//! The released values (cluster IPs and node ports) of one pool, in the order of their release.
+//! The released values of one pool, in the order of their release.
 //!
 //! For a period after its release, called the *cool-down*, a value is available only to the Service that released it. The value is still
 //! remembered after its cool-down, so that the pool can first reuse the value that has been unused for longest.

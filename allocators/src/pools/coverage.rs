@@ -1,4 +1,4 @@
-//! Checks that the ranges and reservations of each pool lie within the cluster's ranges. A *value* is a cluster IP or a node port.
+//! Checks that the ranges and reservations of each pool lie within the cluster's ranges.
 
 use super::{Kind, PoolFault, Pools, Reserved, Value, entries_of_kind};
 use crate::plan::Allocations;

@@ -1,7 +1,7 @@
 //! Parses the selectors and ranges of one ServicePool, and finds their faults (configuration errors).
 //!
-//! A *value* is a cluster IP or a node port, and its *key* is a number that identifies it. The lower *band* is the first part of a range,
-//! which automatic allocation uses last. The upper band is the rest.
+//! A value's *key* is a number that identifies it. The lower *band* is the first part of a range, which automatic allocation uses last. The
+//! upper band is the rest.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

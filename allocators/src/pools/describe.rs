@@ -1,10 +1,8 @@
 //! Describes an allocation: the field, the value, where it comes from, and why.
 //!
-//! The allocation controller, the test API server (the lab) and the webhook all log this description, and the `explain` command uses
-//! its [`Origin`].
+//! The allocation controller, the lab and the webhook all log this description, and the `explain` command uses its [`Origin`].
 //!
-//! A *value* is a cluster IP or a node port. The lower *band* is the first part of a range or pool, which automatic allocation uses last.
-//! The upper band is the rest.
+//! The lower *band* is the first part of a range or pool, which automatic allocation uses last. The upper band is the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Names a *value* (a cluster IP or node port) in log messages, either by its field in the Service or by its IPAddress or NodePort object.
+//! Names a value in log messages, either by its field in the Service or by its IPAddress or NodePort object.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,6 +1,6 @@
 //! ServicePools, which assign parts of the ranges to the Services that they select.
 //!
-//! A *value* is a cluster IP or a node port. A pool *withholds* a value from other Services while the value is:
+//! A pool *withholds* a value from other Services while the value is:
 //!
 //! * allocated,
 //! * reserved for a Service,

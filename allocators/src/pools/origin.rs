@@ -1,7 +1,6 @@
 //! The range or pool that a value comes from, and the value's band in that range or pool.
 //!
-//! A *value* is a cluster IP or a node port. The lower *band* is the first part of a range or pool, which automatic allocation uses last.
-//! The upper band is the rest.
+//! The lower *band* is the first part of a range or pool, which automatic allocation uses last. The upper band is the rest.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Which values (cluster IPs and node ports) a Service may have. Admission, the audits and the diagnostics all apply these rules.
+//! Which values a Service may have. Admission, the audits and the diagnostics all apply these rules.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,6 +1,6 @@
 //! Reads the reservations of a pool, and warns about reservations that a Service does not use or may use for the wrong port.
 //!
-//! A *reservation* sets aside one *value*, which is a cluster IP or a node port, for one Service.
+//! A *reservation* sets aside one value for one Service.
 
 use std::collections::BTreeSet;
 

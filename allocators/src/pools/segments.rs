@@ -1,7 +1,7 @@
 //! A common interface for the address ranges and the node port ranges, so that pools can treat both alike.
 //!
-//! A *value* is a cluster IP or a node port, and its *key* is the value as a number. The lower *band* is the first part of a range, which
-//! automatic allocation uses last. The upper band is the rest.
+//! A value's *key* is the value as a number. The lower *band* is the first part of a range, which automatic allocation uses last. The upper
+//! band is the rest.
 
 use super::{Key, Kind};
 use crate::bands::Band;

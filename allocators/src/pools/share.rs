@@ -1,4 +1,4 @@
-//! Divides the free values (cluster IPs or node ports) among several replicas. Each replica chooses only from its own *share*.
+//! Divides the free values among several replicas. Each replica chooses only from its own *share*.
 //!
 //! Each run of values is divided into as many adjacent shares as there are replicas. Two replicas therefore never choose the
 //! same value, even if their caches are outdated.

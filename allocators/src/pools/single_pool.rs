@@ -1,4 +1,4 @@
-//! A variant of [`Chooser`] in which the caller names the Service's pool. That one pool is used for all kinds of *value*: IPv4 addresses,
+//! A variant of [`Chooser`] in which the caller names the Service's pool. That one pool is used for all kinds of value: IPv4 addresses,
 //! IPv6 addresses and node ports.
 
 use std::net::IpAddr;

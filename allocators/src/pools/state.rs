@@ -1,7 +1,7 @@
 //! Records which values of the pools are allocated, cooling down or held, and expires holds and reservations.
 //!
-//! A *value* is a cluster IP or a node port. After its release, a value *cools down*: for a while, only the Service that had it can get it.
-//! A value is *held* while it has been chosen for a request whose Service is not stored yet.
+//! After its release, a value *cools down*: for a while, only the Service that had it can get it. A value is *held* while it has been
+//! chosen for a request whose Service is not stored yet.
 
 use super::{Key, Kind, Pools, Release, Seconds, Value};
 use crate::plan::Allocations;

@@ -1,6 +1,6 @@
 //! Uses a pool's status to save the values that are cooling down, and restores them after a restart.
 //!
-//! A *value* is a cluster IP or a node port. After its release, a value *cools down*: for a while, only the Service that had it can get it.
+//! After its release, a value *cools down*: for a while, only the Service that had it can get it.
 
 use service_api::crds::ServicePool;
 use service_api::crds::cooling::CoolingPort;

@@ -1,6 +1,6 @@
 //! Counts the used values of a pool, and rates how full the pool is. A condition and an Event report that rating, which is a [`Level`].
 //!
-//! A *value* is a cluster IP or a node port. The lower *band* is the first part of a pool, which automatic allocation uses last.
+//! The lower *band* is the first part of a pool, which automatic allocation uses last.
 
 use std::collections::BTreeMap;
 

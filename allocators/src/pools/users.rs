@@ -1,4 +1,4 @@
-//! For each pool, counts the values (cluster IPs and node ports) that each namespace uses.
+//! For each pool, counts the values that each namespace uses.
 //!
 //! The counts are updated for each value that is allocated or released, so finding the largest users needs no pass over all
 //! Services.

@@ -1,8 +1,8 @@
 //! A report on the ranges of a cluster, for an administrator who wants to change them.
 //!
 //! The report shows the usage of each range, the Services that block a range's removal, the Services whose values are outside all ranges,
-//! overlaps with other networks, and the effect of switching to a different range. A *value* is a cluster IP or a node port. The objects
-//! for the report can come from an API server or from a file.
+//! overlaps with other networks, and the effect of switching to a different range. The objects for the report can come from an API server
+//! or from a file.
 
 mod inventory;
 mod output;

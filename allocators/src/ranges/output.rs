@@ -1,6 +1,6 @@
 //! The types of a report. The `ranges` command prints them as JSON, so their field names must not change.
 //!
-//! A *value* is a cluster IP or a node port. The lower *band* is the first part of a range, and the upper band is the rest.
+//! The lower *band* is the first part of a range, and the upper band is the rest.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -8,7 +8,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::{Value, from_value, json};
 use service_allocators::load_balancer::Advertisement;
 use service_api::address::Family;
-use service_controllers_diagnostics::explain::{self, Kind, Question, Snapshot, Subject};
+use service_controllers_diagnostics::explain::{self, Kind, Settings, Snapshot, Subject};
 use service_nodeproxy::{
     agent::health_port,
     config::{LocalTraffic, Mode, NodeView, RuleSettings},
@@ -262,7 +262,7 @@ impl Scenario {
                 snapshot.add(kind, object.to_string().as_bytes()).unwrap();
             }
         }
-        let explanation = explain::of_service(&snapshot, "demo", "dns", &Question::default()).unwrap();
+        let explanation = explain::of_service(&snapshot, "demo", "dns", &Settings::default()).unwrap();
         let facts = explanation.traffic_policies.into_iter().find(|facts| facts.policy == policy);
         let drops = |node: &&str| {
             let cluster = self.proxy(node, Mode::Nftables);

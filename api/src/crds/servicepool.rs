@@ -3,8 +3,8 @@
 //! This module validates one pool by itself. The crate `service-allocators` detects pools that overlap or lie outside the cluster's
 //! ranges. Such problems are reported in the pool's conditions.
 //!
-//! In this module, a *value* is a cluster IP or a node port. Each CIDR and port range is split into two *bands*, and automatic allocation
-//! uses the lower band last. A released value *cools down*: for a while, it is withheld from other Services.
+//! Each CIDR and port range is split into two *bands*, and automatic allocation uses the lower band last. A released value *cools down*:
+//! for a while, it is withheld from other Services.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, Time};
 use kube_derive::{CustomResource, KubeSchema};

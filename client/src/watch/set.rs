@@ -49,8 +49,8 @@ impl WatchSet {
         let shutdown = self.shutdown.clone();
         self.spawn(async move {
             prerequisite.await;
-            // Check for shutdown first. In the lab (the local test cluster), the API server stops together with the controllers and closes
-            // their watches. Those closed watches should not be logged as failures.
+            // Check for shutdown first. In the lab, the API server stops together with the controllers and closes their watches. Those
+            // closed watches should not be logged as failures.
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => {}

@@ -10,7 +10,7 @@ use crate::explain::report::{
     AddressFacts, Change, EndpointsFacts, EventFacts, HintFacts, NearMiss, PodCounts, PodVerdict,
     PolicyFacts, PortFacts, ServiceFacts, Severity, SliceFacts, Unknown,
 };
-use crate::explain::{self, Question, Snapshot, explanation, finding};
+use crate::explain::{self, Settings, Snapshot, explanation, finding};
 
 /// Explains a Service, if it exists.
 #[must_use]
@@ -18,15 +18,15 @@ pub fn service(
     snapshot: &Snapshot,
     namespace: &str,
     name: &str,
-    question: &Question,
+    settings: &Settings,
 ) -> Option<ServiceExplanation> {
-    explain::of_service(snapshot, namespace, name, question).map(Into::into)
+    explain::of_service(snapshot, namespace, name, settings).map(Into::into)
 }
 
 /// Explains a pod, if it exists.
 #[must_use]
-pub fn pod(snapshot: &Snapshot, namespace: &str, name: &str, question: &Question) -> Option<PodExplanation> {
-    explain::of_pod(snapshot, namespace, name, question).map(Into::into)
+pub fn pod(snapshot: &Snapshot, namespace: &str, name: &str, settings: &Settings) -> Option<PodExplanation> {
+    explain::of_pod(snapshot, namespace, name, settings).map(Into::into)
 }
 
 /// Explains an EndpointSlice, if it exists.
@@ -35,15 +35,15 @@ pub fn slice(
     snapshot: &Snapshot,
     namespace: &str,
     name: &str,
-    question: &Question,
+    settings: &Settings,
 ) -> Option<SliceExplanation> {
-    explain::of_slice(snapshot, namespace, name, question).map(Into::into)
+    explain::of_slice(snapshot, namespace, name, settings).map(Into::into)
 }
 
 /// Explains every Service of the snapshot's subject whose labels match `selector`.
 #[must_use]
-pub fn services(snapshot: &Snapshot, selector: &Selector, question: &Question) -> Vec<ServiceExplanation> {
-    explain::of_services(snapshot, selector, question).into_iter().map(Into::into).collect()
+pub fn services(snapshot: &Snapshot, selector: &Selector, settings: &Settings) -> Vec<ServiceExplanation> {
+    explain::of_services(snapshot, selector, settings).into_iter().map(Into::into).collect()
 }
 
 /// Something wrong with an object, or worth knowing about it.

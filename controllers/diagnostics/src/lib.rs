@@ -1,4 +1,4 @@
-//! Checks, explains and simulates Services from a snapshot of a cluster.
+//! Checks, explains and simulates Services from a snapshot of a cluster. A *value* is a cluster IP or a node port.
 //!
 //! The crate uses the same planning code as the controllers. It does no I/O: the caller supplies the objects and prints the reports.
 //!

@@ -73,8 +73,8 @@ impl Context {
     /// A running reconcile can find such a cache in two cases: the reconcile was enqueued before the relist began, or the reconcile has
     /// just read objects that are newer than the cached pods.
     pub(crate) fn require_usable_caches(&self, attempt: &Attempt) -> Result<(), Error> {
-        // The reconcile may remove an endpoint, so it waits for the relist only as long as a removal may wait (`Urgency::Out`).
-        self.state.lock().blocker(attempt.key(), Urgency::Out).map_or(Ok(()), |_| Err(Error::Postponed))
+        // The reconcile may remove an endpoint, so it waits for the relist only as long as a removal may wait.
+        self.state.lock().blocker(attempt.key(), Urgency::REMOVAL).map_or(Ok(()), |_| Err(Error::Postponed))
     }
 
     /// Lists the reconciled Service, its Endpoints object or its slices. The controllers' role does not allow `get` on Services.

@@ -70,11 +70,12 @@ pub enum Named {
 }
 
 /// The objects that have been read, by API path. `None` means that the object does not exist.
-pub type Around = BTreeMap<String, Option<Value>>;
+pub type RelatedObjects = BTreeMap<String, Option<Value>>;
+pub use RelatedObjects as Around;
 
 /// Finds the row that explains a difference. If the result is [`Named::Read`], the caller reads that path, adds the result to `fetched` and
 /// calls this function again.
-pub fn name(difference: &Difference<'_>, fetched: &Around) -> Named {
+pub fn name(difference: &Difference<'_>, fetched: &RelatedObjects) -> Named {
     let segments: Vec<&str> = difference.path.trim_matches('/').split('/').collect();
     let row = match segments[..] {
         [.., "namespaces", namespace, "endpointslices"]
@@ -104,7 +105,7 @@ type PathToRead = String;
 
 struct Classifier<'a> {
     difference: &'a Difference<'a>,
-    fetched: &'a Around,
+    fetched: &'a RelatedObjects,
     namespace: &'a str,
 }
 
@@ -338,7 +339,7 @@ mod tests {
         };
         let path = "/apis/networking.k8s.io/v1/servicecidrs/more/status";
         let classify = |live: &Value, body: &Value| {
-            name(&Difference { method: "PATCH", path, body, live: Some(live) }, &Around::new())
+            name(&Difference { method: "PATCH", path, body, live: Some(live) }, &RelatedObjects::new())
         };
         let (short, long) =
             (condition("There are still IPs"), condition("There are still IPs: 2, of shop/web"));
@@ -353,7 +354,7 @@ mod tests {
         let slice = |endpoints: Value| json!({"metadata": {"labels": {"kubernetes.io/service-name": "web"}}, "endpoints": endpoints});
         let live = slice(json!([endpoint("10.0.0.1", "a"), endpoint("10.0.0.2", "b")]));
         let path = "/apis/discovery.k8s.io/v1/namespaces/shop/endpointslices/web-x";
-        let mut fetched = Around::new();
+        let mut fetched = RelatedObjects::new();
         let mut classify = |body: &Value| loop {
             match name(&Difference { method: "PUT", path, body, live: Some(&live) }, &fetched) {
                 Named::Read(path) => {

@@ -103,7 +103,7 @@ impl State {
 
     /// Returns the cache that must be relisted before this key can be reconciled, if any.
     pub(crate) fn blocker(&self, key: &Key, urgency: Urgency) -> Option<&Awaited> {
-        let is_removal = urgency == Urgency::Out;
+        let is_removal = urgency == Urgency::REMOVAL;
         self.relists.blocker(key.controller, is_removal, || {
             let stored = match key.controller {
                 Controller::Endpoints => self.endpoints(key).map(|object| object.version),
@@ -172,16 +172,16 @@ impl State {
         for key in keys {
             let state = self.key_state(&key);
             (state.is_orphaned, state.needs_orphan_check) = (true, true);
-            self.enqueue(WorkItem::new(key, Urgency::Settle, Event::EndpointsChanged));
+            self.enqueue(WorkItem::new(key, Urgency::DEBOUNCED, Event::EndpointsChanged));
         }
     }
 
     /// Enqueues a key because another client changed one of its objects.
     ///
-    /// The reconcile is debounced (`Urgency::Settle`), because manual edits often come in series, and the object may have been deleted
-    /// together with its Service.
+    /// The reconcile is debounced, because manual edits often come in series, and the object may have been deleted together with its
+    /// Service.
     pub(crate) fn changed_by_others(&mut self, key: &Key, object: &Observed) {
-        let item = |event| WorkItem::new(key.clone(), Urgency::Settle, event);
+        let item = |event| WorkItem::new(key.clone(), Urgency::DEBOUNCED, event);
         if key.controller != Controller::Endpoints {
             let event = if object.is_gone { Event::SliceDeleted } else { Event::SliceChanged };
             self.enqueue(item(event).about(Some(&object.name)));

@@ -11,7 +11,7 @@ use service_controllers_runtime::cache::{self, Endpoint, Service, Slice, SliceMa
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::effect::Effect;
 use service_controllers_runtime::index::pods::PodChange;
-use service_controllers_runtime::index::{Home, NodeChange, PodFact, ServiceChange};
+use service_controllers_runtime::index::{Home, NodeChange, PodUpdate, ServiceChange};
 use service_controllers_runtime::line_of;
 use service_controllers_runtime::reconcile::WorkItem;
 use service_controllers_runtime::reconcile::pacing::Urgency;
@@ -56,16 +56,16 @@ impl State {
     }
 
     /// Describes an update of a pod in which only the details changed.
-    fn unchanged_pod(&mut self, namespace: &str, name: &str) -> Option<PodFact> {
+    fn unchanged_pod(&mut self, namespace: &str, name: &str) -> Option<PodUpdate> {
         let (namespace, name) = self.index.names(namespace, name);
         let pods = &self.index.namespace(&namespace)?.pods;
         let pod = Some(Arc::clone(pods.get(&name)?.0));
         let services = pods.services_of(&name).iter().map(|service| (service.clone(), false)).collect();
-        Some(PodFact { namespace, name, change: PodChange { old: pod.clone(), new: pod, services } })
+        Some(PodUpdate { namespace, name, change: PodChange { old: pod.clone(), new: pod, services } })
     }
 
     /// `may_remove` is whether the pod's details can make this change a removal, as when an unready pod is a kept endpoint.
-    fn pod_changed(&mut self, PodFact { namespace, name, change }: &PodFact, may_remove: bool) {
+    fn pod_changed(&mut self, PodUpdate { namespace, name, change }: &PodUpdate, may_remove: bool) {
         for (service, joined_or_left) in &change.services {
             let effect = if *joined_or_left {
                 let pods = self.index.namespace(namespace).map(|namespace| &namespace.pods);
@@ -74,20 +74,20 @@ impl State {
                 Effect::of(change)
             };
             let urgency = match effect {
-                _ if may_remove => Some(Urgency::Out),
+                _ if may_remove => Some(Urgency::REMOVAL),
                 Effect::None => continue,
                 // A new transition time alone changes no endpoint, so no reconcile is needed. The next plan reads that time.
-                Effect::Times => None,
-                // `In` adds or updates an endpoint. `Out` takes an endpoint out of service. `Look` only updates the trigger time.
-                Effect::Look | Effect::In => Some(Urgency::In),
-                Effect::Out => Some(Urgency::Out),
+                Effect::TIMESTAMP_ONLY => None,
+                Effect::RECONCILE_ONLY | Effect::UPDATE => Some(Urgency::UPDATE),
+                Effect::REMOVAL => Some(Urgency::REMOVAL),
             };
             for controller in POD_CONTROLLERS {
                 if self.running.contains(&controller) {
                     let key = Key::new(controller, namespace, service);
                     self.key_state(&key).pod_changed(name);
                     let Some(urgency) = urgency else { continue };
-                    let is_ready = effect == Effect::In && change.new.as_ref().is_some_and(|pod| pod.ready);
+                    let is_ready =
+                        effect == Effect::UPDATE && change.new.as_ref().is_some_and(|pod| pod.ready);
                     let mut item = WorkItem::new(key, urgency, Event::of_pod(change)).about(Some(name));
                     item.is_first_endpoint = is_ready && !self.has_ready_endpoint(&item.key);
                     self.work.push(item);
@@ -236,7 +236,9 @@ impl State {
         // too, because it removes its own endpoints once this slice has replaced them.
         let other = Key::new(other, namespace, service);
         if slice.is_changed && !cached_slices(&self.index, &other).is_empty() {
-            self.enqueue(WorkItem::new(other, Urgency::Settle, Event::SliceChanged).about(Some(&slice.name)));
+            self.enqueue(
+                WorkItem::new(other, Urgency::DEBOUNCED, Event::SliceChanged).about(Some(&slice.name)),
+            );
         }
     }
 

@@ -153,7 +153,7 @@ impl Task {
             // A failed probe is urgent if `failureThreshold` is above 1. Other results are debounced, because the Service's other endpoints
             // are probed at the same time, and their results could still change which conditions are written.
             let is_urgent = matches!(result, ProbeResult::Failed(_)) && self.check.failure_threshold > 1;
-            let urgency = if is_urgent { Urgency::Out } else { Urgency::Settle };
+            let urgency = if is_urgent { Urgency::REMOVAL } else { Urgency::DEBOUNCED };
             let mut item = WorkItem::new(self.service.clone(), urgency, Event::Time);
             item.detail = Some("a probe's result changed".into());
             self.queue.enqueue(item);

@@ -9,7 +9,7 @@ use kube::Client;
 use serde_json::Value;
 use service_client::status::METADATA;
 use service_controllers_endpoints::differences::{
-    Around as RelatedObjects, Difference, Named as Classification, name as classify,
+    Difference, Named as Classification, RelatedObjects, name as classify,
 };
 use tokio::time::timeout;
 

@@ -15,7 +15,7 @@ use kube::client::Body;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use service_controllers::controller::Controller;
-use service_controllers::differences::{Around, Difference, Named, name};
+use service_controllers::differences::{Difference, Named, RelatedObjects, name};
 use service_controllers::runtime::{Settings, start};
 use tokio_util::sync::CancellationToken;
 use tower::service_fn;
@@ -150,8 +150,8 @@ async fn the_cidr_controller_differs_from_upstream_only_as_documented() {
                     .iter()
                     .find(|range| range["metadata"]["name"] == cidr_name);
                 let difference = Difference { method: &method, path: &path, body: &body, live };
-                // `name` finds the row of `docs/differences.md` that explains the write. `Around` holds related objects; none are needed.
-                match name(&difference, &Around::new()) {
+                // `name` finds the row of `docs/differences.md` that explains the write.
+                match name(&difference, &RelatedObjects::new()) {
                     Named::Known(row) => rows.entry(row).or_default().push(case.clone()),
                     named => failures.push(format!("{case}, state {i}: {method} {path} {body}: {named:?}")),
                 }

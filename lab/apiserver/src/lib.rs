@@ -1,4 +1,4 @@
-//! The lab's embedded Kubernetes API server.
+//! The lab's embedded Kubernetes API server. A *value* is a cluster IP or a node port.
 //!
 //! This crate implements the served kinds and their verbs, HTTP, discovery and an API server's background tasks. A Service and its
 //! allocations are stored in one transaction. The controllers connect over HTTP; the simulator calls [`local`] in process.

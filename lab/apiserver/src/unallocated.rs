@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::PlanError;
-use service_allocators::plan::TakenBefore;
+use service_allocators::plan::PriorAllocations;
 use service_allocators::pools::{Chooser, values_of};
 use service_api::crds;
 use tokio::time::MissedTickBehavior;
@@ -24,8 +24,8 @@ use crate::registry::verbs::Api;
 use crate::registry::{Allocation, LabIndex};
 use crate::store::{EventType, ListWatch, Stored, Update, View};
 
-/// How long a Service may wait for a value (a cluster IP or a node port) before it is overdue. The wait restarts when the Service
-/// changes, and when any Service gets a value.
+/// How long a Service may wait for a value before it is overdue. The wait restarts when the Service changes, and when any Service gets a
+/// value.
 const PERIOD: Duration = Duration::from_secs(3);
 
 /// Stored Services by namespace and name.
@@ -134,7 +134,7 @@ fn state_of(api: &Api, stored: &Stored) -> State {
             labels.map(|(key, value)| (key.to_string(), value.to_string())).collect();
         let (tracker, mut rng) = (&view.index().services.live, rand::rng());
         let mut chooser = Chooser::new(&tracker.pools, &service, &labels, now(), &mut rng);
-        tracker.ledger.plan_missing(&mut planned, &TakenBefore::default(), &mut chooser)
+        tracker.ledger.plan_missing(&mut planned, &PriorAllocations::default(), &mut chooser)
     });
     match result {
         _ if service.metadata.deletion_timestamp.is_some() => State::NothingToDo,

@@ -15,7 +15,7 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use service_lab_apiserver::{
-    http::pods::{PodRequest, Whose},
+    http::pods::{ParentKind, PodRequest},
     local::{GroupResource, Local, PODS, SERVICES},
 };
 use tokio::{net::TcpStream, time::timeout};
@@ -57,11 +57,11 @@ pub(crate) fn target(
 ) -> Result<Target, TargetError> {
     // The field `whose` says whether the request is for a pod or for a Service.
     match pod_request.whose {
-        Whose::Pod => pod_target(
+        ParentKind::Pod => pod_target(
             &local.get(PODS, pod_request.namespace, pod_request.name).unwrap_or_default(),
             pod_request.port,
         ),
-        Whose::Service => {
+        ParentKind::Service => {
             let service = local.get(SERVICES, pod_request.namespace, pod_request.name).unwrap_or_default();
             let slices = local.list(SLICES, Some(pod_request.namespace));
             service_target(&service, pod_request.name, &slices, pod_request.port, endpoint_selector)

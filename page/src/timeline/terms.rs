@@ -19,7 +19,7 @@ use super::model::{LogLine, Millis};
 
 /// The controllers that publish endpoints.
 const CONTROLLERS: [Controller; 3] = [Controller::Slices, Controller::Mirrors, Controller::Endpoints];
-/// The messages that are logged when a process starts, when the lab (the local API server) starts, and when a replica takes the Lease.
+/// The messages that are logged when a process starts, when the lab starts, and when a replica takes the Lease.
 const STARTUP_MESSAGES: [&str; 3] = [LISTENING, LAB_SERVING, LEADING];
 /// The threads of a process can log this far out of order.
 const MAX_LOG_REORDERING: Millis = 1000;

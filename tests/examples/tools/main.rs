@@ -1,5 +1,5 @@
 //! The programs behind the scripts in `hack`. They share one executable, because every separate executable would have to link the whole
-//! product.
+//! product. The *lab* is this project's embedded API server.
 #![allow(clippy::print_stdout, clippy::print_stderr, clippy::cast_precision_loss)]
 
 mod bench_allocation;

@@ -1,4 +1,4 @@
-//! Simulates a user who runs kubectl commands against a lab (the embedded API server) and reads their output.
+//! Simulates a user who runs kubectl commands against a lab and reads their output.
 
 #![allow(
     clippy::unwrap_used,

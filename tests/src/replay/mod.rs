@@ -1,6 +1,6 @@
 //! The replayer. It reads a recorded case, sends its requests to a server over HTTP, and compares every response as
 //! `tests/conformance/README.md` specifies. The replayer needs only a server's URL and a token, so it does not depend on the internals of
-//! the lab (the embedded API server).
+//! the lab.
 //!
 //! ```text
 //! case ──> runner ──> http ──> server (lab, or any API server)

@@ -1,7 +1,7 @@
 //! The service accounts and RBAC permissions that `manifests/` defines for this project's programs.
 //!
 //! Requests to a server with RBAC impersonate these accounts, so a request is denied if the manifest lacks the permission for it. The lab
-//! (the embedded API server) has no RBAC.
+//! has no RBAC.
 
 use std::{error::Error, iter};
 

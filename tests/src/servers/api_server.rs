@@ -5,7 +5,7 @@
 //! 1. If `SCM_TEST_KUBECONFIG` is set, the test uses the cluster of that kubeconfig.
 //! 2. If `KUBEBUILDER_ASSETS` is set, the test starts a real kube-apiserver from the binaries in that directory (etcd, kube-apiserver and
 //!    kubectl, as in envtest).
-//! 3. Otherwise, the test starts the lab, which is this project's embedded API server.
+//! 3. Otherwise, the test starts the lab.
 //!
 //! In each case, the test gets all permissions, our CRDs and its own namespace. When the test runs a program against the server, that
 //! program has the permissions of a service account from `manifests/`.

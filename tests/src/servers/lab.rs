@@ -1,4 +1,4 @@
-//! Starts a lab (the embedded API server) from the product's binary. Helper methods let tests create, change and read its objects.
+//! Starts a lab from the product's binary. Helper methods let tests create, change and read its objects.
 
 use std::path::{Path, PathBuf};
 

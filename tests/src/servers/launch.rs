@@ -1,6 +1,6 @@
 //! Starts servers and controllers as separate processes, and waits until they are ready.
 //!
-//! The *lab* is this project's embedded API server, and a *case* is a recorded conformance test.
+//! A *case* is a recorded conformance test.
 
 use std::{
     ffi::OsString,

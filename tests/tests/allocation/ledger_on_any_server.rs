@@ -1,6 +1,6 @@
 //! Tests the ledger: the controllers that maintain a *record* (an IPAddress or NodePort object) for each cluster IP and node port.
 //!
-//! The environment selects the API server: the lab (our own API server), kube-apiserver or a cluster.
+//! The environment selects the API server: the lab, kube-apiserver or a cluster.
 
 use serde_json::{Value, json};
 use service_controllers::ledger::IN_USE;

@@ -143,8 +143,8 @@ async fn send(client: &Client, method: Method, path: &str, body: &Value) {
     }
 }
 
-/// Creates an object. Like kube-apiserver, the lab (our own API server) rejects a Service whose address or port already has a restored
-/// IPAddress or NodePort object. So this function deletes such an object first.
+/// Creates an object. Like kube-apiserver, the lab rejects a Service whose address or port already has a restored IPAddress or NodePort
+/// object. So this function deletes such an object first.
 async fn create(client: &Client, path: &str, object: &Value) {
     let spec = &object["spec"];
     if let Some(address) = spec["clusterIP"].as_str() {

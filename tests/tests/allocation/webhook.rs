@@ -1,5 +1,4 @@
-//! Tests the `webhook` command against a lab (our own API server). The webhook must watch the lab's objects, serve HTTPS and shut down
-//! gracefully.
+//! Tests the `webhook` command against a lab. The webhook must watch the lab's objects, serve HTTPS and shut down gracefully.
 
 use std::time::Duration;
 

@@ -8,8 +8,7 @@ use std::{
 use service_tests::{cli::guide, require};
 use tempfile::TempDir;
 
-/// Simulates a user's terminals. Variables persist from one command to the next. Starting a lab (the product's built-in API server) stops
-/// the previous lab.
+/// Simulates a user's terminals. Variables persist from one command to the next. Starting a lab stops the previous lab.
 struct Terminal {
     home: TempDir,
     servers: Vec<Child>,

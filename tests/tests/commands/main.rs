@@ -1,4 +1,4 @@
-//! Tests the commands that read a cluster or files.
+//! Tests the commands that read a cluster or files. The *lab* is this project's embedded API server.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

@@ -7,7 +7,7 @@ use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 
-/// Runs a command against the lab (the product's built-in API server), and asserts its exit status and parts of its output.
+/// Runs a command against the lab, and asserts its exit status and parts of its output.
 async fn assert_prints(lab: &Lab, command: &str, status: i32, expected: &[&str]) {
     let kubeconfig = lab.server.dir.path().join("commands.kubeconfig");
     std::fs::write(&kubeconfig, kubeconfig_text(&lab.server.target.url())).unwrap();

@@ -1,4 +1,4 @@
-//! Compares the predictions of `simulate` with what happens in a lab (the product's built-in API server).
+//! Compares the predictions of `simulate` with what happens in a lab.
 //!
 //! `simulate` predicts the effects of a random sequence of edits. Then kubectl makes the same edits in the lab.
 

@@ -1,4 +1,5 @@
-//! Tests the controllers as a running process: logs, metrics, traces, permissions and replicas.
+//! Tests the controllers as a running process: logs, metrics, traces, permissions and replicas. The *lab* is this project's embedded API
+//! server.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

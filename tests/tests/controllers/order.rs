@@ -1,5 +1,5 @@
 //! Tests that no stale state remains when events arrive in an unusual order, such as a slice before its Service. The tests use real
-//! watches, and run on either kube-apiserver or the lab (the product's built-in API server).
+//! watches, and run on either kube-apiserver or the lab.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! Uses the real Helm and kubectl to install a chart in the lab (the product's built-in API server). The chart has a database, a node
-//! agent, a hook, RBAC and a CRD.
+//! Uses the real Helm and kubectl to install a chart in the lab. The chart has a database, a node agent, a hook, RBAC and a CRD.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Tests the lab (the product's built-in API server) with third-party clients: the Python clients `kubernetes` and `kr8s`, the JavaScript
-//! client `@kubernetes/client-node`, and Helm with its default storage driver.
+//! Tests the lab with third-party clients: the Python clients `kubernetes` and `kr8s`, the JavaScript client `@kubernetes/client-node`, and
+//! Helm with its default storage driver.
 //!
 //! `hack/install-clients.sh` installs the pinned libraries into `CLIENTS_DIR`, so the tests download nothing.
 

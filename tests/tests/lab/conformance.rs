@@ -4,8 +4,7 @@
 //! Environment variables:
 //!
 //! - `CASES=a,b` runs only the cases whose name contains `a` or `b`.
-//! - `KEEP_GOING=1` continues a case on kube-apiserver after a failed step. On the lab (the product's built-in API server), a case always
-//!   continues.
+//! - `KEEP_GOING=1` continues a case on kube-apiserver after a failed step. On the lab, a case always continues.
 //! - `CONTROL_PLANE_BINARY=FILE` tests that binary instead of the one that cargo built.
 
 use std::{

@@ -1,5 +1,4 @@
-//! Kills the lab (the product's built-in API server) under write load, and checks that no acknowledged write is lost. `hack/crash-loop.sh`
-//! runs a longer version of this test.
+//! Kills the lab under write load, and checks that no acknowledged write is lost. `hack/crash-loop.sh` runs a longer version of this test.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,5 @@
-//! Checks that the lab (the product's built-in API server) can still use a data directory in version 1 of the storage format. Never
-//! regenerate the fixture; add another fixture for a new format.
+//! Checks that the lab can still use a data directory in version 1 of the storage format. Never regenerate the fixture; add another fixture
+//! for a new format.
 //!
 //! The fixture was written by `lab --data-dir` at the released commit 1cebba0, and the lab was stopped with SIGTERM. The CA's files, the
 //! process ID in `lock` and the zeros at the end of the journal were then removed.

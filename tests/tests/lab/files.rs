@@ -1,4 +1,4 @@
-//! Checks that each command overwrites only its own files, and that the lab (the product's built-in API server) leaves no files behind.
+//! Checks that each command overwrites only its own files, and that the lab leaves no files behind.
 
 use std::{
     fs,

@@ -1,5 +1,5 @@
-//! Checks the feedback that the lab (the product's built-in API server) gives its users. It must report mistakes in pools, warn about
-//! objects and fields that it ignores, and log its allocations.
+//! Checks the feedback that the lab gives its users. It must report mistakes in pools, warn about objects and fields that it ignores, and
+//! log its allocations.
 
 use bytes::Bytes;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Runs the real kubectl against the lab (the product's built-in API server), and checks kubectl's output.
+//! Runs the real kubectl against the lab, and checks kubectl's output.
 
 use service_tests::cli::kubectl::program;
 use service_tests::cli::user::{LabUser, has};

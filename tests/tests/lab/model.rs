@@ -1,5 +1,5 @@
-//! Sends random requests to a lab (the product's built-in API server), restarts it, and compares its state with a simple model. No address
-//! or port may be allocated twice, or stay allocated without a Service. A rejected request must change nothing.
+//! Sends random requests to a lab, restarts it, and compares its state with a simple model. No address or port may be allocated twice, or
+//! stay allocated without a Service. A rejected request must change nothing.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,5 @@
-//! Tests NodePorts, NodePortRanges and ServicePools in the lab (the product's built-in API server). The lab writes a NodePort object for
-//! each node port of a Service. Node port ranges can be added while the lab runs.
+//! Tests NodePorts, NodePortRanges and ServicePools in the lab. The lab writes a NodePort object for each node port of a Service. Node port
+//! ranges can be added while the lab runs.
 
 use serde_json::{Value, json};
 use service_tests::servers::lab::Lab;

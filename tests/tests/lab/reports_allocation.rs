@@ -1,5 +1,5 @@
-//! Tests how the lab (the product's built-in API server) allocates and releases IP addresses and node ports. The tests follow the problem
-//! reports P01, P03, P09 and P13 in `tests/reports`. The comment on a test says which report and steps it covers.
+//! Tests how the lab allocates and releases IP addresses and node ports. The tests follow the problem reports P01, P03, P09 and P13 in
+//! `tests/reports`. The comment on a test says which report and steps it covers.
 
 use std::collections::BTreeSet;
 

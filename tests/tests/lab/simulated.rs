@@ -1,5 +1,5 @@
-//! Uses kubectl to test the simulated nodes, pods and system objects of the lab (the product's built-in API server). The tests cover IP
-//! families, readiness, failed nodes, relabelled pods, the `kubernetes` Service and namespaces.
+//! Uses kubectl to test the simulated nodes, pods and system objects of the lab. The tests cover IP families, readiness, failed nodes,
+//! relabelled pods, the `kubernetes` Service and namespaces.
 
 use std::time::{Duration, Instant};
 

@@ -409,7 +409,7 @@ async fn kubectl_applies_the_manifests() {
     let user = LabUser::start(BINARY, program, &["--nodes", "2"]).await;
     let all = user.ok(&format!("kustomize {manifests}")).await;
     assert_eq!(all.matches("\nkind: ").count(), 7, "{all}");
-    // Skip the RBAC objects and the PodDisruptionBudget, because the lab (the product's built-in API server) does not enforce them.
+    // Skip the RBAC objects and the PodDisruptionBudget, because the lab does not enforce them.
     let supported = all
         .split("---\n")
         .filter(|object| !object.contains("rbac.authorization.k8s.io") && !object.contains("policy/v1"));

@@ -73,8 +73,8 @@ async fn exercise_controllers(cluster: &ExternalControllers) {
     cluster.send("POST", SERVICES, &web).await.unwrap();
     let renamed = json!({"spec": {"ports": [{"name": "b", "port": 80, "nodePort": 30080}]}});
     cluster.send("PATCH", &format!("{SERVICES}/web"), &renamed).await.unwrap();
-    // Make the ledger patch the range's finalizers. On the lab (the product's built-in API server), the ledger adds a finalizer. On
-    // kube-apiserver, it only removes the finalizer of an older release, so the range must start with that finalizer.
+    // Make the ledger patch the range's finalizers. On the lab, the ledger adds a finalizer. On kube-apiserver, it only removes the
+    // finalizer of an older release, so the range must start with that finalizer.
     let finalizers = (!cluster.server.is_lab()).then_some([service_api::crds::nodeportrange::FINALIZER]);
     let range = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
         "metadata": {"name": "more", "finalizers": finalizers}, "spec": {"firstPort": 31000, "lastPort": 31009}});

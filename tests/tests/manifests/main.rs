@@ -1,4 +1,4 @@
-//! Checks that the manifests and install scripts agree with the program.
+//! Checks that the manifests and install scripts agree with the program. The *lab* is this project's embedded API server.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

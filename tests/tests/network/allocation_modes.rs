@@ -1,5 +1,5 @@
-//! Tests that new Services carry traffic in both allocation modes. In `transaction` mode, the lab (this project's local API server)
-//! allocates the cluster IPs and node ports. In `reconcile` mode, the allocation controller allocates them.
+//! Tests that new Services carry traffic in both allocation modes. In `transaction` mode, the lab allocates the cluster IPs and node ports.
+//! In `reconcile` mode, the allocation controller allocates them.
 
 use std::fmt::Write as _;
 

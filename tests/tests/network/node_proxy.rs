@@ -1,5 +1,5 @@
-//! Tests `proxy` as a separate process in a network namespace. The proxy reaches the lab (the local API server) through a TCP relay that
-//! the test opens and closes.
+//! Tests `proxy` as a separate process in a network namespace. The proxy reaches the lab through a TCP relay that the test opens and
+//! closes.
 //!
 //! The tests cover an unreachable API server, a second proxy on the same node, a Node without an address, and shutdown.
 

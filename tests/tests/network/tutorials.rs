@@ -1,5 +1,5 @@
-//! Follows the Kubernetes tutorials about Services, using this project's local cluster (`lab --network`). Each step must either work, or
-//! fail with a message that suggests an alternative.
+//! Follows the Kubernetes tutorials about Services, using `lab --network`. Each step must either work, or fail with a message that suggests
+//! an alternative.
 
 use serde_json::json;
 use service_tests::{

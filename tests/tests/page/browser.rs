@@ -1,7 +1,7 @@
 //! Tests the web UI in headless Chromium.
 //!
-//! The tests open the link that the lab (our own API server) prints, and use the mouse and the keyboard. They cover light and dark themes
-//! in narrow and wide windows. With `PAGE_PICTURES=DIR` they save screenshots.
+//! The tests open the link that the lab prints, and use the mouse and the keyboard. They cover light and dark themes in narrow and wide
+//! windows. With `PAGE_PICTURES=DIR` they save screenshots.
 //!
 //! They need Debian's `chromium` and `chromium-driver` packages, or the same programs from another source.
 

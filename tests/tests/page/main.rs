@@ -1,4 +1,4 @@
-//! Tests the web UI, over HTTP and in a browser.
+//! Tests the web UI, over HTTP and in a browser. The *lab* is this project's embedded API server.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

@@ -32,7 +32,7 @@ async fn write_announced_status(viewer: &Viewer, status: &str, message: &str) {
     viewer.send("PATCH", &format!("{SERVICES}/web/status"), &status).await;
 }
 
-/// Starts a browser and a lab (our own API server). The lab has a LoadBalancer Service `web` with four pods in two zones.
+/// Starts a browser and a lab. The lab has a LoadBalancer Service `web` with four pods in two zones.
 async fn viewer_with_load_balancer(ui_server: UiServer) -> Viewer {
     let viewer = Viewer::start_on(ui_server, &["--nodes=2", "--zones=a,b"]).await;
     viewer.browser.set_viewport(1400, 900, false).await.unwrap();

@@ -1,5 +1,4 @@
-//! Tests the web UI over HTTP: access control, data and live updates. Two commands serve the UI: `lab` (our own API server) and
-//! `run --page`.
+//! Tests the web UI over HTTP: access control, data and live updates. Two commands serve the UI: `lab` and `run --page`.
 
 use std::time::Duration;
 

@@ -122,7 +122,7 @@ async fn store_password_everywhere(lab: &Lab) {
     send(lab, "PATCH", &format!("{PODS}/web-1/status"), &status).await;
 }
 
-/// This test uses the UI of the lab (our own API server). That UI may read every object, so a missing permission cannot hide a leak.
+/// This test uses the UI of the lab. That UI may read every object, so a missing permission cannot hide a leak.
 #[tokio::test]
 async fn no_route_reveals_a_password() {
     let lab = Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", &[]).await.unwrap();

@@ -1,4 +1,4 @@
-//! The fixture of the browser tests: a lab (our own API server), a process that serves the web UI, and a browser that shows the UI.
+//! The fixture of the browser tests: a lab, a process that serves the web UI, and a browser that shows the UI.
 
 use std::path::PathBuf;
 

@@ -5,10 +5,10 @@ use rand::rngs::StdRng;
 use service_api::crds::Role;
 
 use super::*;
-use crate::plan::{TakenBefore, WholeRanges};
+use crate::plan::{PriorAllocations, WholeRanges};
 
 /// The spec after `plan_missing`. `reusable` has the values that an earlier attempt already allocated to the Service.
-fn fill_missing(cluster: &Cluster, spec: Value, reusable: &TakenBefore) -> Result<Value, PlanError> {
+fn fill_missing(cluster: &Cluster, spec: Value, reusable: &PriorAllocations) -> Result<Value, PlanError> {
     let mut service = service("web", spec);
     let mut rng = StdRng::seed_from_u64(3);
     cluster.ledger.plan_missing(&mut service, reusable, &mut WholeRanges(&mut rng))?;
@@ -18,7 +18,7 @@ fn fill_missing(cluster: &Cluster, spec: Value, reusable: &TakenBefore) -> Resul
 #[test]
 fn plan_missing_keeps_stored_values_and_reuses_earlier_allocations() {
     let cluster = Cluster::new(&["10.96.0.0/24", "fd00::/120"], "30000-30019");
-    let reusable = TakenBefore {
+    let reusable = PriorAllocations {
         addresses: vec!["10.96.0.200".parse().unwrap(), "fd00::77".parse().unwrap()],
         ports: vec![30003],
         health_checks: vec![30004],
@@ -49,7 +49,7 @@ fn plan_missing_does_not_convert_prefer_dual_stack_when_the_cluster_changes_fami
         "type": "NodePort", "ports": [{"port": 80}], "ipFamilyPolicy": "PreferDualStack",
         "ipFamilies": families, "clusterIP": ips.first(), "clusterIPs": ips,
     });
-    let filled = fill_missing(&cluster, spec, &TakenBefore::default()).unwrap();
+    let filled = fill_missing(&cluster, spec, &PriorAllocations::default()).unwrap();
     assert_eq!(filled["ipFamilies"], json!(families));
     assert_eq!(filled["clusterIPs"].as_array().unwrap().len(), families.len());
     assert!(filled["ports"][0]["nodePort"].is_number(), "{filled}");
@@ -60,7 +60,7 @@ fn plan_missing_defaults_prefer_dual_stack_to_both_families() {
     let filled = fill_missing(
         &dual_stack_cluster(),
         json!({"ipFamilyPolicy": "PreferDualStack"}),
-        &TakenBefore::default(),
+        &PriorAllocations::default(),
     )
     .unwrap();
     assert_eq!(filled["ipFamilies"], json!(["IPv4", "IPv6"]));
@@ -76,7 +76,7 @@ fn plan_missing_leaves_the_service_unchanged_in_a_full_range() {
     let mut rng = StdRng::seed_from_u64(3);
     let error = cluster
         .ledger
-        .plan_missing(&mut service, &TakenBefore::default(), &mut WholeRanges(&mut rng))
+        .plan_missing(&mut service, &PriorAllocations::default(), &mut WholeRanges(&mut rng))
         .unwrap_err();
     assert!(error.to_string().contains("failed to allocate a nodePort: range is full"), "{error}");
     assert_eq!(service, before);
@@ -87,7 +87,7 @@ fn plan_missing_leaves_the_service_unchanged_in_a_full_range() {
 #[case(json!({"clusterIP": "None", "clusterIPs": ["None"], "selector": {"a": "b"}}))]
 fn plan_missing_gives_no_address_to_a_service_that_needs_none(#[case] spec: Value) {
     let cluster = Cluster::new(&["10.96.0.0/24"], "30000-30019");
-    let filled = fill_missing(&cluster, spec, &TakenBefore::default()).unwrap();
+    let filled = fill_missing(&cluster, spec, &PriorAllocations::default()).unwrap();
     assert!(filled.get("clusterIP").is_none_or(|ip| ip == "None"), "{filled}");
 }
 
@@ -101,8 +101,11 @@ fn plan_missing_skips_earlier_allocations_that_the_ranges_no_longer_allow() {
         .unwrap();
     cluster.ledger.ports.set_range("excluded", "30000-30000".parse().unwrap(), Role::Excluded, None);
     cluster.ledger.ports.set_range("static", "30001-30001".parse().unwrap(), Role::StaticOnly, None);
-    let reusable =
-        TakenBefore { addresses: vec![ip("10.97.0.50")], ports: vec![30000, 30001], health_checks: vec![] };
+    let reusable = PriorAllocations {
+        addresses: vec![ip("10.97.0.50")],
+        ports: vec![30000, 30001],
+        health_checks: vec![],
+    };
     let filled =
         fill_missing(&cluster, json!({"type": "NodePort", "ports": [{"port": 80}]}), &reusable).unwrap();
     assert!(filled["clusterIP"].as_str().unwrap().starts_with("10.96.0."), "{filled}");
@@ -117,7 +120,10 @@ fn plan_missing_does_not_share_a_node_port_between_ports_of_the_same_protocol() 
         {"name": "b", "port": 80, "protocol": "UDP", "nodePort": 30000},
         {"name": "c", "port": 53, "protocol": "UDP"},
     ]});
-    assert_eq!(fill_missing(&cluster, spec, &TakenBefore::default()).unwrap()["ports"][2]["nodePort"], 30001);
+    assert_eq!(
+        fill_missing(&cluster, spec, &PriorAllocations::default()).unwrap()["ports"][2]["nodePort"],
+        30001
+    );
 }
 
 #[test]
@@ -129,7 +135,10 @@ fn plan_missing_does_not_use_a_number_and_protocol_that_another_service_holds() 
     let spec = json!({"type": "NodePort", "ports": [
         {"name": "a", "port": 53, "nodePort": 30000}, {"name": "b", "port": 53, "protocol": "UDP"},
     ]});
-    assert_eq!(fill_missing(&cluster, spec, &TakenBefore::default()).unwrap()["ports"][1]["nodePort"], 30001);
+    assert_eq!(
+        fill_missing(&cluster, spec, &PriorAllocations::default()).unwrap()["ports"][1]["nodePort"],
+        30001
+    );
 }
 
 #[test]
@@ -152,6 +161,6 @@ fn plan_missing_trusts_the_families_that_the_server_stored(#[case] policy: &str,
     let mut cluster = single_stack_cluster();
     cluster.ledger.addresses.set_range("added", &["fd00::/120".parse().unwrap()], RangeState::Ready).unwrap();
     let spec = json!({"ipFamilyPolicy": policy, "ipFamilies": families});
-    let filled = fill_missing(&cluster, spec, &TakenBefore::default()).unwrap();
+    let filled = fill_missing(&cluster, spec, &PriorAllocations::default()).unwrap();
     assert!(filled["clusterIPs"][families.len() - 1].as_str().unwrap().starts_with("fd00::"), "{filled}");
 }

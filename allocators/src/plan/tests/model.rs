@@ -1,5 +1,5 @@
-//! Runs random sequences of operations on Services. Each allocated value (cluster IP or node port) must belong to exactly one Service,
-//! and rebuilding the allocations from the Services must give the same result.
+//! Runs random sequences of operations on Services. Each allocated value must belong to exactly one Service, and rebuilding the allocations
+//! from the Services must give the same result.
 
 use std::collections::BTreeSet;
 

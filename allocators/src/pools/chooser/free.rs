@@ -1,5 +1,5 @@
-//! Chooses among the free values (cluster IPs or node ports). A value is free unless it is allocated, reserved or in its *cool-down*: the
-//! period for which a pool keeps a released value for the Service that had it.
+//! Chooses among the free values. A value is free unless it is allocated, reserved or in its *cool-down*: the period for which a pool keeps
+//! a released value for the Service that had it.
 //!
 //! The lower *band* is the first part of a range or pool, and is used only when the rest, the upper band, is full. Each `skip` parameter
 //! lists values to leave out, in ascending order.

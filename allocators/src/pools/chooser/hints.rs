@@ -1,4 +1,4 @@
-//! Hints about requests in flight. An admission webhook passes them to the code that chooses a value (a cluster IP or node port).
+//! Hints about requests in flight. An admission webhook passes them to the code that chooses a value.
 //!
 //! A value is *held* while it has been chosen for a request whose Service is not stored yet. A value has *leaked* if the API server
 //! allocated it for a request that failed, and has not freed it.

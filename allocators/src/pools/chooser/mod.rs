@@ -1,5 +1,4 @@
-//! Chooses the *values* of one Service, which are its cluster IPs and node ports. [`Chooser`] tries these alternatives in order, and takes
-//! the first available value:
+//! Chooses the values of one Service. [`Chooser`] tries these alternatives in order, and takes the first available value:
 //!
 //! | Choice | Module |
 //! | --- | --- |

@@ -1,4 +1,4 @@
-//! Chooses a value (a cluster IP or node port) that a pool reserves for the Service.
+//! Chooses a value that a pool reserves for the Service.
 //!
 //! A reservation names a Service, but does not say which of the Service's ports gets the value. A reserved node port therefore goes to the
 //! port that had it before. If no such port is known, it goes to the first port that needs a node port.

@@ -1,7 +1,7 @@
 //! Chooses a value that was used before: by the same Service, by an earlier attempt of its request, or by a request that failed.
 //!
-//! A *value* is a cluster IP or a node port. It is *held* while it has been chosen for a request whose Service is not stored yet. It has
-//! *leaked* if the API server allocated it for a request that failed, and has not freed it.
+//! A value is *held* while it has been chosen for a request whose Service is not stored yet. It has *leaked* if the API server allocated it
+//! for a request that failed, and has not freed it.
 
 use std::cmp::Reverse;
 

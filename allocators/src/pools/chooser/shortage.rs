@@ -1,4 +1,4 @@
-//! Explains why a pool or the ranges have no value (cluster IP or node port) for a Service.
+//! Explains why a pool or the ranges have no value for a Service.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! One value (a cluster IP or node port) that a Service needs, and the ranges that it can come from.
+//! One value that a Service needs, and the ranges that it can come from.
 
 use k8s_openapi::api::core::v1::ServicePort;
 

@@ -1,4 +1,4 @@
-//! Tests that the description of an allocation matches how its value (a cluster IP or node port) was chosen.
+//! Tests that the description of an allocation matches how its value was chosen.
 //!
 //! The lower *band* is the first part of a range or pool, which automatic allocation uses last. The upper band is the rest.
 

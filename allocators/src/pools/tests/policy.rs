@@ -1,4 +1,4 @@
-//! Tests how ServicePools choose and check values (cluster IPs and node ports), with an `AllocationTracker` as the state of the cluster.
+//! Tests how ServicePools choose and check values, with an `AllocationTracker` as the state of the cluster.
 
 use rstest::rstest;
 use serde_json::Value as Json;

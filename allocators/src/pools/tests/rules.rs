@@ -1,4 +1,4 @@
-//! One test for each rule of a pool. A *value* is a cluster IP or a node port, and a *member* of a pool is a Service that the pool selects.
+//! One test for each rule of a pool. A *member* of a pool is a Service that the pool selects.
 //!
 //! The lower *band* is the first part of a pool or range, which automatic allocation uses last. A *cool-down* keeps a released value for
 //! its last Service. A *hold* sets a chosen value aside until its Service is stored. A *share* is one replica's part of the free values.

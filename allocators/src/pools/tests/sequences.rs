@@ -1,7 +1,6 @@
 //! Tests pools with random sequences of creates, deletes and holds.
 //!
-//! A *value* is a cluster IP or a node port. A *hold* sets a chosen value aside for a few seconds without storing a Service. A *member* of
-//! a pool is a Service that the pool selects.
+//! A *hold* sets a chosen value aside for a few seconds without storing a Service. A *member* of a pool is a Service that the pool selects.
 
 use std::collections::BTreeSet;
 

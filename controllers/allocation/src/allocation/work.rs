@@ -26,14 +26,12 @@ pub(crate) struct Queues(pub(super) BTreeMap<Controller, Arc<WorkQueue>>);
 impl Queues {
     /// Enqueues the keys that a change of the ledger affects.
     pub(crate) fn ledger_changed(&self, changes: &Changes) {
-        // `Event::Fill` means that the usage of a range or pool has changed.
-        let event = if changes.ranges { Event::RangesOrPools } else { Event::Fill };
+        let event = if changes.ranges { Event::RangesOrPools } else { Event::USAGE_CHANGED };
         for (controller, queue) in &self.0 {
             if matches!(controller, Controller::PortRanges | Controller::Pools) {
                 if changes.ranges || changes.usage_changed() {
                     // A new range is reconciled immediately, because nothing protects it from deletion until it has its finalizer.
-                    // A change of usage is debounced (`Urgency::Settle`).
-                    let urgency = if changes.ranges { Urgency::Now } else { Urgency::Settle };
+                    let urgency = if changes.ranges { Urgency::Now } else { Urgency::DEBOUNCED };
                     self.enqueue_everything(*controller, urgency, event);
                 }
                 continue;
@@ -44,7 +42,7 @@ impl Queues {
                 );
             }
             if changes.ranges {
-                self.enqueue_everything(*controller, Urgency::Settle, event);
+                self.enqueue_everything(*controller, Urgency::DEBOUNCED, event);
             }
         }
     }

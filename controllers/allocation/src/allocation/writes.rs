@@ -25,8 +25,7 @@ use crate::ledger::{IN_USE, LAST_CLAIM, Ledger, MANAGED_BY, MANAGER, Record, Rec
 use crate::objects::Stored;
 use crate::text::Uid;
 
-/// The field manager of these writes. Our embedded API server (the lab) recognizes this name, and then omits the allocated fields
-/// of a Service from `managedFields`.
+/// The field manager of these writes. The lab recognizes this name, and then omits the allocated fields of a Service from `managedFields`.
 const FIELD_MANAGER: &str = "service-allocation-controller";
 
 /// The API server, with the requests that the ledger's controllers send.

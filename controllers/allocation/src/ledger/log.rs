@@ -1,6 +1,6 @@
 //! Logs a line whenever a Service gets or releases a cluster IP or node port. kube-apiserver does not log this.
 //!
-//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated.
+//! A *record* is the IPAddress or NodePort object that marks a value as allocated.
 //!
 //! This module only observes Services and cannot tell who chose a value, so the line says "recorded" rather than "allocated".
 

@@ -9,7 +9,7 @@
 //! [`Ledger`] is a shared handle to the [`LedgerCache`]. In the cache, an `AllocationTracker` keeps the `Allocations` current. The
 //! `Allocations` consist of an `AddressLedger` and a `PortLedger`. All of these are in memory; only the API objects are durable.
 //!
-//! A *value* is a cluster IP or a node port, and its *record* is the IPAddress or NodePort object that is named after it.
+//! A value's *record* is the IPAddress or NodePort object that is named after it.
 //!
 //! The ledger decides nothing and writes nothing. After each write, a controller puts the response into the cache, so that the next
 //! decision in this process sees the write even before the watch delivers it.

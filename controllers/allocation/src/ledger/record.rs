@@ -1,6 +1,4 @@
 //! The record of an allocation: an IPAddress or NodePort object, reduced to the fields that decisions depend on.
-//!
-//! The *value* of a record is the cluster IP or node port that it marks as allocated.
 
 use std::net::IpAddr;
 

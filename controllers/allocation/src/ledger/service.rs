@@ -1,4 +1,4 @@
-//! A Service reduced to the fields that matter for allocating its values. A *value* is a cluster IP or a node port.
+//! A Service reduced to the fields that matter for allocating its values.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -131,8 +131,9 @@ impl State {
         for (service, change) in [(old, -1), (new, 1)] {
             let Some(service) = service.filter(|service| is_served(service)) else { continue };
             self.metrics.count_service(service, change);
-            // `Event::Fill` means that the usage of the pool may have changed.
-            self.enqueue_pools(Event::Fill, |pool| recorded_pools(service).any(|recorded| recorded == pool));
+            self.enqueue_pools(Event::USAGE_CHANGED, |pool| {
+                recorded_pools(service).any(|recorded| recorded == pool)
+            });
         }
         self.update_allocator(name);
         let event = match (old, new) {
@@ -179,7 +180,7 @@ impl State {
         neighbours.extend(allocator.neighbours(&key));
         let pools: Vec<String> =
             addresses.iter().filter_map(|ip| Some(allocator.pool_of(*ip)?.name.clone())).collect();
-        self.enqueue_pools(Event::Fill, |pool| pools.iter().any(|affected| affected == pool));
+        self.enqueue_pools(Event::USAGE_CHANGED, |pool| pools.iter().any(|affected| affected == pool));
         for other in neighbours {
             let item = WorkItem::new(
                 ObjectName::new(other.namespace(), other.name()),
@@ -266,7 +267,7 @@ impl State {
     pub(super) fn enqueue_pools(&self, event: Event, is_affected: impl Fn(&str) -> bool) {
         let all = self.caches.native_pools.keys().chain(self.caches.metallb_pools.keys());
         for name in all.filter(|name| is_affected(&name.name)) {
-            self.pool_queue.enqueue(WorkItem::new(name.clone(), Urgency::Settle, event));
+            self.pool_queue.enqueue(WorkItem::new(name.clone(), Urgency::DEBOUNCED, event));
         }
     }
 

@@ -1,7 +1,7 @@
 //! The text of a replica's annotation in the Lease, and the choice of which claims to omit if they do not all fit.
 //!
-//! A *claim* lists the values (cluster IPs and node ports) that the webhook has admitted for one request. It reserves those values
-//! until the API server has stored the Service. The replicas share their claims through one Lease.
+//! A *claim* lists the values that the webhook has admitted for one request. It reserves those values until the API server has stored the
+//! Service. The replicas share their claims through one Lease.
 
 use std::cmp::Reverse;
 

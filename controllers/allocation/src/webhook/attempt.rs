@@ -1,7 +1,6 @@
 //! One attempt to decide a request from the cache and the known claims, and the check that the decision is still valid after the
 //! replicas have exchanged their claims.
 //!
-//! * A *value* is a cluster IP or a node port.
 //! * A *claim* lists the values that a replica has admitted for a request. While the claim *holds* them, no other request gets them.
 //! * A request is *superseded* if another write changes the Service before the webhook decides the request. The webhook rejects a
 //!   superseded update, so the API server frees its values. Those values are *rolled back*.

@@ -1,7 +1,7 @@
 //! Decides requests in batches, so that concurrent requests share one write of the Lease and one read of each namespace.
 //!
-//! A *value* is a cluster IP or a node port. A *claim* lists the values that a replica has admitted for a request that is not stored yet.
-//! The replicas exchange their claims through the Lease, so that they do not choose the same values.
+//! A *claim* lists the values that a replica has admitted for a request that is not stored yet. The replicas exchange their claims through
+//! the Lease, so that they do not choose the same values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

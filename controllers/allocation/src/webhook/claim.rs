@@ -1,7 +1,7 @@
 //! A claim: the values that the webhook has admitted for one request, and what the watches show about the outcome of that request.
 //!
-//! A *value* is a cluster IP or a node port. While a claim *holds* a value, no other request gets it. A value is *leaked* if
-//! it stays allocated in the API server although no Service has it.
+//! While a claim *holds* a value, no other request gets it. A value is *leaked* if it stays allocated in the API server although no Service
+//! has it.
 //!
 //! kube-apiserver undoes the allocations of a create that fails, so the deletion of an IPAddress ends a create's claim. An update is
 //! different. The server commits the update's allocations first, and then stores the Service only if the Service still has the version

@@ -1,8 +1,7 @@
 //! The values that replicas have handed out, and that the API server may not have stored yet.
 //!
-//! A *value* is a cluster IP or a node port. A *claim* lists the values of one request, and *holds* them so that no other request
-//! gets them. An update is *overtaken* if another write changes the Service first. The API server may then *leak* the update's values: they
-//! stay allocated although no Service has them.
+//! A *claim* lists the values of one request, and *holds* them so that no other request gets them. An update is *overtaken* if another
+//! write changes the Service first. The API server may then *leak* the update's values: they stay allocated although no Service has them.
 //!
 //! Each replica lists its claims in its own annotation of one Lease. The response to its patch shows the other replicas' claims as of
 //! that write, so if two replicas claim the same value, the second replica finds out before it responds to the API server.

@@ -1,6 +1,6 @@
 //! Confirms with the API server that a pool is full, before a Service is rejected.
 //!
-//! A *value* is a cluster IP or a node port. Its *holder* is the Service or IPAddress that has it.
+//! A value's *holder* is the Service or IPAddress that has it.
 //!
 //! The confirmation reads the Services and IPAddresses that hold the pool's values, one by one. So its cost grows with the size of the
 //! pool, not with the size of the cluster. Such reads go to etcd even when the API server's own cache lags.

@@ -1,6 +1,4 @@
 //! The log lines of a decision.
-//!
-//! A *value* is a cluster IP or a node port.
 
 use service_allocators::pools::object_name;
 use service_api::log_messages::SERVICE_REJECTED;
@@ -20,7 +18,7 @@ pub(super) fn decision(stage: Stage, change: &Change, decision: &Decision) {
     }
 }
 
-/// Logs one line for each value, in the same words as the allocation controller and the lab (our embedded API server).
+/// Logs one line for each value, in the same words as the allocation controller and the lab.
 fn chosen_values(stage: Stage, change: &Change, decision: &Decision) {
     for ChosenValue { description, pool } in &decision.descriptions {
         tracing::info!(

@@ -8,9 +8,9 @@
 //!                  +- confirm that a pool is full, before rejecting
 //! ```
 //!
-//! The webhook fills in *values* (cluster IPs and node ports) before the API server would choose them, and rejects values that a rule
-//! forbids. The API server still makes every allocation. Until the Service is stored, a *claim* sets its values aside. The
-//! replicas share their claims through a Lease. The module `claim` describes when the API server's IPAddresses cannot be relied on.
+//! The webhook fills in values before the API server would choose them, and rejects values that a rule forbids. The API server still makes
+//! every allocation. Until the Service is stored, a *claim* sets its values aside. The replicas share their claims through a Lease. The
+//! module `claim` describes when the API server's IPAddresses cannot be relied on.
 
 mod annotation;
 mod attempt;

@@ -1,4 +1,4 @@
-//! The JSON patch of a response, and how a reinvoked webhook recognises the values (cluster IPs and node ports) that it chose earlier.
+//! The JSON patch of a response, and how a reinvoked webhook recognises the values that it chose earlier.
 //!
 //! A reinvocation has a new UID and may reach another replica, so the object itself has to record which values we chose. A status
 //! condition serves as that record: it passes through the other mutating webhooks, and the API server discards the status of a create or

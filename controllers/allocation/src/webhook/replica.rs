@@ -1,8 +1,7 @@
 //! A webhook that cooperates with other replicas, and checks its cache against the API server where that matters.
 //!
-//! A *value* is a cluster IP or a node port. A *claim* sets the values of a request aside until the Service is stored. A
-//! request is *superseded* if another write changes the Service first. The API server may then *leak* its values: they stay allocated
-//! although no Service has them.
+//! A *claim* sets the values of a request aside until the Service is stored. A request is *superseded* if another write changes the Service
+//! first. The API server may then *leak* its values: they stay allocated although no Service has them.
 
 use std::sync::Arc;
 use std::time::Duration;

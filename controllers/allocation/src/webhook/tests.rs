@@ -1,7 +1,7 @@
 //! Admission requests as an API server sends them, and the responses.
 //!
-//! A *value* is a cluster IP or a node port. A *claim* sets the values of a request aside until the Service is stored. A
-//! value is *leaked* if it stays allocated in the API server although no Service has it.
+//! A *claim* sets the values of a request aside until the Service is stored. A value is *leaked* if it stays allocated in the API server
+//! although no Service has it.
 
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ use crate::explain::finding::Finding;
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::{API_VERSION, Severity, Unknown};
 use crate::explain::unseen::Unseen;
-use crate::explain::{Kind, Lookup, Question, Snapshot, diagnose, health, overlaps, service_pools};
+use crate::explain::{Kind, Lookup, Settings, Snapshot, diagnose, health, overlaps, service_pools};
 use crate::words::{counted, listed};
 
 /// Which Services to check. The default is all of them.
@@ -101,9 +101,9 @@ pub struct Diagnostic {
 
 /// Checks the Services in `scope`, the related manifests, and the objects that refer to Services.
 #[must_use]
-pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckReport {
+pub fn check(snapshot: &Snapshot, scope: &Scope, settings: &Settings) -> CheckReport {
     let related = &snapshot.related;
-    let lookup = Lookup::new(snapshot, question.now, scope.advice);
+    let lookup = Lookup::new(snapshot, settings.now, scope.advice);
     let in_namespace = |key: &Key| scope.namespace.as_ref().is_none_or(|namespace| *namespace == key.0);
     let affected = if scope.only_changed { lookup.affected() } else { foldhash::HashSet::default() };
     let mut report = CheckReport::default();
@@ -119,7 +119,7 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
         if !is_in_scope || scope.selector.as_ref().is_some_and(|selector| !selector.matches(&labels())) {
             continue;
         }
-        let Some(mut explanation) = diagnose(&lookup, key, question, false) else { continue };
+        let Some(mut explanation) = diagnose(&lookup, key, settings, false) else { continue };
         let Some(service) = snapshot.index.service(&key.0, &key.1) else { continue };
         let is_read = scope.namespaces_read.as_ref().is_none_or(|read| read.contains(&key.0));
         if !is_read {

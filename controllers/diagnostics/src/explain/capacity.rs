@@ -1,8 +1,8 @@
 //! Counts the free addresses and node ports in each range and ServicePool, and checks whether they are enough for a Service that is waiting
 //! for an allocation.
 //!
-//! In this module, a "value" is a cluster IP or a node port. If the input lacks some objects, the counts of allocated values can be too
-//! low, but never too high. A range that is reported as full is therefore really full, but a range that seems to have room may be full too.
+//! If the input lacks some objects, the counts of allocated values can be too low, but never too high. A range that is reported as full is
+//! therefore really full, but a range that seems to have room may be full too.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -68,8 +68,9 @@ pub struct Question {
     /// The current time, in seconds since 1970.
     pub now: i64,
 }
+pub use Question as Settings;
 
-impl Default for Question {
+impl Default for Settings {
     fn default() -> Self {
         Self { max_endpoints_per_slice: 100, now: 0 }
     }

@@ -1,7 +1,7 @@
 //! Where an address or a node port comes from: its range, band and pool, and the object that records its allocation.
 //!
-//! In this module, a "value" is a cluster IP or a node port. A range has two bands: the upper band is used for automatic allocation, and
-//! the lower band is kept for explicit requests until the upper band is full.
+//! A range has two bands: the upper band is used for automatic allocation, and the lower band is kept for explicit requests until the upper
+//! band is full.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -14,7 +14,7 @@ use super::report::others::{NearService, PodFacts, PodInService, SliceEndpoint};
 use super::report::{API_VERSION, PodState, SliceFacts, SliceState};
 use super::service::{changes, describe_slice, events, plan, unknown};
 use super::snapshot::Snapshot;
-use super::{Question, details, legacy, pods};
+use super::{Settings, details, legacy, pods};
 use crate::cache::{Endpoint, Pod, Service, Slice, SliceManager};
 use crate::index::Namespace;
 use crate::target_ports;
@@ -27,7 +27,7 @@ pub fn of_pod(
     snapshot: &Snapshot,
     namespace: &str,
     name: &str,
-    question: &Question,
+    settings: &Settings,
 ) -> Option<PodExplanation> {
     let in_namespace = snapshot.index.namespace(namespace)?;
     let (pod, labels) = in_namespace.pods.get(name)?;
@@ -36,7 +36,7 @@ pub fn of_pod(
     let selecting = services.iter().filter(|service| in_namespace.pods.pod_of(&service.name, name).is_some());
     let in_services: Vec<PodInService> = selecting
         .filter_map(|service| {
-            let (planned, desired) = (plan(snapshot, service, question), legacy::desired(snapshot, service));
+            let (planned, desired) = (plan(snapshot, service, settings), legacy::desired(snapshot, service));
             let verdict =
                 pods::verdicts(snapshot, &planned.placements(), service, &[&**pod], desired.as_ref())
                     .pop()?;
@@ -129,7 +129,7 @@ pub fn of_slice(
     snapshot: &Snapshot,
     namespace: &str,
     name: &str,
-    question: &Question,
+    settings: &Settings,
 ) -> Option<SliceExplanation> {
     let in_namespace = snapshot.index.namespace(namespace);
     let managed = snapshot.index.home_of(namespace, name).and_then(|(manager, service)| {
@@ -138,7 +138,7 @@ pub fn of_slice(
     });
     let (summary, service, endpoints, mut findings) = match (managed, in_namespace) {
         (Some((manager, slice)), Some(in_namespace)) => {
-            explain_managed_slice(snapshot, in_namespace, manager, slice, question)
+            explain_managed_slice(snapshot, in_namespace, manager, slice, settings)
         }
         _ => explain_foreign_slice(snapshot, namespace, name)?,
     };
@@ -166,7 +166,7 @@ fn explain_managed_slice(
     in_namespace: &Namespace,
     manager: SliceManager,
     slice: &Arc<Slice>,
-    question: &Question,
+    settings: &Settings,
 ) -> SliceExplanationParts {
     let name = slice.service().map(ToString::to_string).unwrap_or_default();
     let mut summary = SliceFacts { state: SliceState::Right, ..describe_slice(slice) };
@@ -181,9 +181,9 @@ fn explain_managed_slice(
         }
         return (summary, name, slice.endpoints.iter().map(|e| endpoint(e, None)).collect(), findings);
     };
-    let planned = plan(snapshot, service, question);
+    let planned = plan(snapshot, service, settings);
     if manager == SliceManager::Slices {
-        summary.capacity = Some(question.max_endpoints_per_slice);
+        summary.capacity = Some(settings.max_endpoints_per_slice);
         let is_this_slice =
             |pair: &&super::planned::Pair| pair.old.as_ref().is_some_and(|old| old.name == slice.name);
         if let Some(pair) = planned.pairs.iter().find(is_this_slice) {

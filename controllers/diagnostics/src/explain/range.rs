@@ -1,9 +1,9 @@
-//! Explains a NodePortRange or a ServicePool: how many of its values (cluster IPs or node ports) are free.
+//! Explains a NodePortRange or a ServicePool: how many of its values are free.
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::Question;
+use super::Settings;
 use super::capacity::Usage;
 use super::finding::Finding;
 use super::findings::{Lookup, overlaps, service_pools};
@@ -60,10 +60,10 @@ pub fn of_range(
     snapshot: &Snapshot,
     kind: Kind,
     name: &str,
-    question: &Question,
+    settings: &Settings,
 ) -> Option<RangeExplanation> {
     let name = names(snapshot, kind).into_iter().find(|candidate| candidate == name)?;
-    let lookup = Lookup::new(snapshot, question.now, false);
+    let lookup = Lookup::new(snapshot, settings.now, false);
     let mut usage = lookup.capacity().usage.clone();
     usage.retain(|usage| usage.kind == kind.name() && usage.name == name && snapshot.knows(Kind::Service));
 

@@ -14,7 +14,7 @@ use super::report::{
 use super::snapshot::Snapshot;
 use super::unseen::Unseen;
 use super::wire::HistoryWire;
-use super::{Question, findings, hinted, legacy, near, pods, policies};
+use super::{Settings, findings, hinted, legacy, near, pods, policies};
 use crate::cache::{Hinting, Service, Slice, SliceManager};
 use crate::keys;
 use crate::verdict::EndpointRules;
@@ -30,23 +30,23 @@ pub fn of_service(
     snapshot: &Snapshot,
     namespace: &str,
     name: &str,
-    question: &Question,
+    settings: &Settings,
 ) -> Option<ServiceExplanation> {
     let key = (namespace.to_owned(), name.to_owned());
-    let mut explanation = explain_service(&Lookup::new(snapshot, question.now, false), &key, question)?;
+    let mut explanation = explain_service(&Lookup::new(snapshot, settings.now, false), &key, settings)?;
     explanation.near_misses = near::near_misses(&snapshot.index, namespace, name);
     Some(explanation)
 }
 
 /// Explains every Service in the snapshot whose labels match `selector`.
 #[must_use]
-pub fn of_services(snapshot: &Snapshot, selector: &Selector, question: &Question) -> Vec<ServiceExplanation> {
-    let lookup = Lookup::new(snapshot, question.now, false);
+pub fn of_services(snapshot: &Snapshot, selector: &Selector, settings: &Settings) -> Vec<ServiceExplanation> {
+    let lookup = Lookup::new(snapshot, settings.now, false);
     let matching = snapshot
         .services
         .iter()
         .filter(|(_, object)| selector.matches(&object.metadata.labels.clone().unwrap_or_default()));
-    let mut all: Vec<_> = matching.filter_map(|(key, _)| explain_service(&lookup, key, question)).collect();
+    let mut all: Vec<_> = matching.filter_map(|(key, _)| explain_service(&lookup, key, settings)).collect();
     let can_search_all = all.len() <= MAX_SEARCHES;
     for explanation in all
         .iter_mut()
@@ -61,10 +61,10 @@ pub fn of_services(snapshot: &Snapshot, selector: &Selector, question: &Question
     all
 }
 
-fn explain_service(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Option<ServiceExplanation> {
+fn explain_service(lookup: &Lookup<'_>, key: &Key, settings: &Settings) -> Option<ServiceExplanation> {
     let (snapshot, (namespace, name)) = (lookup.snapshot, key);
     let service = snapshot.index.service(namespace, name)?;
-    let mut explanation = diagnose(lookup, key, question, true)?;
+    let mut explanation = diagnose(lookup, key, settings, true)?;
     explanation.findings.extend(findings::of_backend_manifests(snapshot, service));
     explanation.findings.extend(lookup.findings_meant_for(key));
     explanation.findings.sort_by_cached_key(super::finding::Finding::rank);
@@ -107,13 +107,13 @@ fn explain_service(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Optio
 pub(crate) fn diagnose(
     lookup: &Lookup<'_>,
     key: &Key,
-    question: &Question,
+    settings: &Settings,
     with_placements: bool,
 ) -> Option<ServiceExplanation> {
     let (snapshot, origins) = (lookup.snapshot, &lookup.origins);
     let service = snapshot.index.service(&key.0, &key.1)?;
     let object = snapshot.services.get(key)?;
-    let planned = plan(snapshot, service, question);
+    let planned = plan(snapshot, service, settings);
     let slices_known = snapshot.knows(Kind::EndpointSlice);
     let desired = legacy::desired(snapshot, service);
     let selected = legacy::pods_by_name(snapshot, service);
@@ -132,7 +132,7 @@ pub(crate) fn diagnose(
         ports: origins.ports(object),
         counts: pods::count(&pods),
         near_misses: Vec::new(),
-        slices: slices(snapshot, service, &planned, question.max_endpoints_per_slice),
+        slices: slices(snapshot, service, &planned, settings.max_endpoints_per_slice),
         hints: if with_placements || service.hinting() != Hinting::Off {
             hinted::describe(service, &planned, &snapshot.index.topology)
         } else {
@@ -159,8 +159,8 @@ pub(crate) fn diagnose(
 }
 
 /// The slices that a Service has, paired with the slices that it should have.
-pub(super) fn plan(snapshot: &Snapshot, service: &Service, question: &Question) -> Planned {
-    Planned::of_pods(&snapshot.index, service, question.max_endpoints_per_slice, snapshot.can_plan(service))
+pub(super) fn plan(snapshot: &Snapshot, service: &Service, settings: &Settings) -> Planned {
+    Planned::of_pods(&snapshot.index, service, settings.max_endpoints_per_slice, snapshot.can_plan(service))
         .accepting_old_slices()
 }
 

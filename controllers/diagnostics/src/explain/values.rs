@@ -12,7 +12,7 @@ use service_allocators::ranges::{self, Objects, ReportOptions};
 use service_api::crds::Role;
 use service_api::service::{ports, spec_of};
 
-use super::Question;
+use super::Settings;
 use super::capacity::{Capacity, Usage};
 use super::claims;
 use super::findings::balancers::Balancers;
@@ -383,7 +383,7 @@ fn describe_port_uses(name: &str, service: &Service, port: u16) -> Vec<String> {
 
 /// Explains a ServiceCIDR, if it exists.
 #[must_use]
-pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<CidrExplanation> {
+pub fn cidr(snapshot: &Snapshot, name: &str, settings: &Settings) -> Option<CidrExplanation> {
     let object = snapshot.cidrs.iter().find(|cidr| cidr.metadata.name.as_deref() == Some(name))?;
     let ranges: Vec<Range> = snapshot.cidrs.iter().map(range).collect();
     let this_range = ranges.iter().find(|range| range.name == name)?;
@@ -407,20 +407,20 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
     let ready = plan::usable(&this_range.prefixes);
     #[allow(clippy::cast_precision_loss)] // seconds since 1970
     let deletion_blocker =
-        plan::hold(this_range, &ranges, &snapshot.index.addresses, GRACE, question.now as f64);
+        plan::hold(this_range, &ranges, &snapshot.index.addresses, GRACE, settings.now as f64);
     let (message, how_to_free) = match (this_range.deleted, &deletion_blocker) {
         _ if !usage_known => {
             ("Usage is unknown: the input has no Services or IPAddresses.".to_owned(), String::new())
         }
         (None, _) if !ready.usable => (ready.message.clone(), "It can be deleted.".to_owned()),
         (None, _) if name == "kubernetes" => (
-            availability(snapshot, name, question),
+            availability(snapshot, name, settings),
             format!(
                 "The API server maintains this default ServiceCIDR. It is needed for {}",
                 counted(blockers.count, "address")
             ),
         ),
-        (None, _) => (availability(snapshot, name, question), deletion_advice(&blockers)),
+        (None, _) => (availability(snapshot, name, settings), deletion_advice(&blockers)),
         (Some(_), Hold::Addresses { count, .. }) => {
             (format!("Terminating. Addresses still in use: {count}."), deletion_advice(&blockers))
         }
@@ -464,8 +464,8 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
 }
 
 /// Describes which CIDRs of a ready ServiceCIDR are full, and how to fix that.
-fn availability(snapshot: &Snapshot, name: &str, question: &Question) -> String {
-    let usage = Capacity::of(snapshot, question.now).usage;
+fn availability(snapshot: &Snapshot, name: &str, settings: &Settings) -> String {
+    let usage = Capacity::of(snapshot, settings.now).usage;
     let range_usage =
         usage.iter().filter(|usage| usage.kind == Kind::ServiceCidr.name() && usage.name == name);
     let full: Vec<_> = range_usage.filter_map(Usage::finding).collect();

@@ -12,7 +12,7 @@ use crate::explain::code::Code;
 use crate::explain::finding::Finding;
 use crate::explain::related::{ObjectId, Policy, selects};
 use crate::explain::report::Unknown;
-use crate::explain::{self, Question, Snapshot};
+use crate::explain::{self, Settings, Snapshot};
 use crate::text::Labels;
 
 /// `explain` infers these findings from the objects alone. They are disproved if the connections to every endpoint succeed.
@@ -32,9 +32,9 @@ pub struct ProbeReport {
 
 /// Explains the results of a plan. `snapshot` must have the objects that `explain` would read for the Service.
 #[must_use]
-pub fn report(snapshot: &Snapshot, question: &Question, plan: &Plan, results: Results) -> ProbeReport {
+pub fn report(snapshot: &Snapshot, settings: &Settings, plan: &Plan, results: Results) -> ProbeReport {
     let mut context = policy_context(snapshot, plan);
-    let explanation = explain::of_service(snapshot, plan.namespace(), plan.name(), question);
+    let explanation = explain::of_service(snapshot, plan.namespace(), plan.name(), settings);
     context.findings = explanation.map(|explanation| explanation.findings).unwrap_or_default();
     let mut findings = verdict::findings(plan, &results, &context);
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::ClientKind::{Backend, Node, Outside, Pod};
 use super::TargetKind::{ClusterIP, Endpoint, LoadBalancer, Name, NodePort, ServicePort};
 use super::*;
-use crate::explain::{Question, Snapshot, Subject};
+use crate::explain::{Settings, Snapshot, Subject};
 use crate::input::{Input, Object};
 
 const SERVICE: &str = "{apiVersion: v1, kind: Service, metadata: {name: web, namespace: default, uid: s}, spec: {type: NodePort, \
@@ -123,7 +123,7 @@ impl Cluster {
                 .unwrap();
         }
         input.snapshot().know(crate::explain::Kind::Pod);
-        report(&input.finish(0), &Question::default(), &plan, results)
+        report(&input.finish(0), &Settings::default(), &plan, results)
     }
 }
 

@@ -29,7 +29,7 @@ use crate::explain::code::Code;
 use crate::explain::kind::Kind;
 use crate::explain::related::ObjectId;
 use crate::explain::report::{API_VERSION, Unknown};
-use crate::explain::{Question, Snapshot, Subject};
+use crate::explain::{Settings, Snapshot, Subject};
 use crate::input::{Input, Object};
 use crate::objects::{MetaWire, partial};
 
@@ -151,8 +151,8 @@ impl Simulator {
             selector: filter.selector.clone(),
             ..Scope::default()
         };
-        let question = Question { max_endpoints_per_slice: world.max_per_slice, now };
-        let mut report = check(&world.snapshot, &scope, &question);
+        let settings = Settings { max_endpoints_per_slice: world.max_per_slice, now };
+        let mut report = check(&world.snapshot, &scope, &settings);
         if let Some(namespace) = &filter.namespace {
             report.findings.retain(|finding| finding.namespace.is_empty() || finding.namespace == *namespace);
         }

@@ -8,7 +8,7 @@ use crate::explain::Snapshot;
 use crate::explain::code::Code;
 use crate::explain::fix::Fix;
 use crate::explain::related::ObjectId;
-use crate::index::PodFact;
+use crate::index::PodUpdate;
 use crate::input::apply::{ready_pods, schedulable_nodes};
 use crate::input::workload::pod_address;
 use crate::text::{Labels, Text};
@@ -139,7 +139,7 @@ fn matching_pods(snapshot: &Snapshot, matches: impl Fn(&PodKey, &Pod) -> bool) -
 fn store_pod(snapshot: &mut Snapshot, namespace: &Text, pod: Pod, labels: &Labels) {
     let name = Arc::clone(&pod.name);
     let change = snapshot.index.namespaces.entry(Arc::clone(namespace)).or_default().pods.apply(pod, labels);
-    snapshot.mark_changed(&PodFact { namespace: Arc::clone(namespace), name, change });
+    snapshot.mark_changed(&PodUpdate { namespace: Arc::clone(namespace), name, change });
 }
 
 /// Reports the Services whose ready pods are all evicted. In the simulation a replacement is ready immediately, but in a real cluster there

@@ -17,7 +17,7 @@ use crate::index::effect::Effect;
 use crate::index::endpoints::EndpointsChange;
 use crate::index::events::{EndpointsEvent, SliceEvent};
 use crate::index::slices::SliceChange;
-use crate::index::{Home, Index, NodeChange, PodFact, ServiceChange};
+use crate::index::{Home, Index, NodeChange, PodUpdate, ServiceChange};
 use crate::objects::{IpAddressWire, MetaWire, NodeWire, ObjectKind, PodWire, ServiceWire};
 use crate::text::{Text, Uid};
 
@@ -257,7 +257,7 @@ fn service_changed(index: &Index, states: &States, change: &ServiceChange, out: 
     tell!(states, [endpoints, mirrors], |state| state.service_changed(index, change, out));
 }
 
-fn pod_changed(index: &Index, states: &States, fact: &PodFact, out: &mut Outbox) {
+fn pod_changed(index: &Index, states: &States, fact: &PodUpdate, out: &mut Outbox) {
     let effect = Effect::of(&fact.change);
     if effect == Effect::None {
         return;

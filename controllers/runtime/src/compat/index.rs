@@ -7,7 +7,7 @@ use foldhash::HashSet;
 use crate::cache::{self, Slice, version};
 use crate::index::endpoints::{EndpointsChange, EndpointsObject};
 use crate::index::slice_set::SliceSet;
-use crate::index::slices::{SliceChange, SliceKept, home};
+use crate::index::slices::{ManagedSlice, SliceChange, home};
 use crate::index::{Home, Index};
 use crate::objects::{EndpointsWire, MetaWire, ObjectKind, SliceWire};
 use crate::subsets::{Subset, digest};
@@ -85,7 +85,7 @@ impl Index {
         }
         let Some((left, now)) = self.slice_moves(meta) else { return SliceChange::default() };
         let name = self.shared.texts.text(&meta.name);
-        SliceChange { left, kept: now.map(|home| SliceKept { home, name, old: None, new: None }) }
+        SliceChange { left, kept: now.map(|home| ManagedSlice { home, name, old: None, new: None }) }
     }
 
     /// Whether the end of this slice is that of one that we deleted, which is known.

@@ -87,8 +87,8 @@ impl Pending {
         self.entries.entry(key.clone()).or_default().called.get_or_insert(now);
         let batched = !self.batch.is_zero();
         match urgency {
-            Urgency::Settle if self.batch < QUIET => self.settle(key, now),
-            Urgency::Out | Urgency::In | Urgency::Settle if batched => {
+            Urgency::DEBOUNCED if self.batch < QUIET => self.settle(key, now),
+            Urgency::REMOVAL | Urgency::UPDATE | Urgency::DEBOUNCED if batched => {
                 let at = self.pacing.rested(key, now + self.batch);
                 self.at(key, at, false)
             }
@@ -238,7 +238,7 @@ mod tests {
     fn only_what_is_due_and_not_looked_at_is_in_the_queue() {
         let (mut pending, now) = (Pending::new(ms(500)), Instant::now());
         let _ = pending.ask(&key("now"), Urgency::Now, now);
-        let _ = pending.ask(&key("gathers"), Urgency::In, now);
+        let _ = pending.ask(&key("gathers"), Urgency::UPDATE, now);
         assert_eq!(pending.depth(now), (1, 2));
         assert_eq!(pending.depth(now + ms(500)), (2, 2));
         assert_eq!(pending.start(&key("now"), now), Start::Now);
@@ -251,8 +251,8 @@ mod tests {
     #[test]
     fn how_long_a_key_waited_is_told_apart() {
         let (mut pending, now) = (Pending::new(ms(500)), Instant::now());
-        let _ = pending.ask(&key("a"), Urgency::In, now);
-        let _ = pending.ask(&key("a"), Urgency::In, now + ms(100));
+        let _ = pending.ask(&key("a"), Urgency::UPDATE, now);
+        let _ = pending.ask(&key("a"), Urgency::UPDATE, now + ms(100));
         assert_eq!(pending.start(&key("a"), now + ms(503)), Start::Now);
         assert_eq!(pending.waited(&key("a")), Waited { gathering: ms(500), queued: ms(3) });
         let _ = pending.done(&key("a"), Next::After(ms(10)), now + ms(600));
@@ -267,7 +267,7 @@ mod tests {
         assert_eq!(pending.start(&key("a"), now), Start::Now);
         assert_eq!(pending.done(&key("a"), Next::After(ms(900)), now), Some(now + ms(900)));
         assert_eq!(pending.start(&key("a"), now + ms(899)), Start::NotBefore(now + ms(900)));
-        assert_eq!(pending.ask(&key("a"), Urgency::In, now + ms(10)), Some(now + ms(10)));
+        assert_eq!(pending.ask(&key("a"), Urgency::UPDATE, now + ms(10)), Some(now + ms(10)));
         assert_eq!(pending.start(&key("a"), now + ms(10)), Start::Now);
     }
 
@@ -289,21 +289,21 @@ mod tests {
     fn gathering_waits_for_quiet_but_not_for_ever() {
         let (mut pending, now) = (Pending::default(), Instant::now());
         for i in 0..60 {
-            let _ = pending.ask(&key("a"), Urgency::Settle, now + ms(40 * i));
+            let _ = pending.ask(&key("a"), Urgency::DEBOUNCED, now + ms(40 * i));
         }
         assert_eq!(pending.start(&key("a"), now + ms(999)), Start::NotBefore(now + ms(1000)));
-        assert_eq!(pending.ask(&key("b"), Urgency::Settle, now), Some(now + ms(100)));
-        assert_eq!(pending.ask(&key("b"), Urgency::Settle, now + ms(50)), None);
+        assert_eq!(pending.ask(&key("b"), Urgency::DEBOUNCED, now), Some(now + ms(100)));
+        assert_eq!(pending.ask(&key("b"), Urgency::DEBOUNCED, now + ms(50)), None);
         assert_eq!(pending.start(&key("b"), now + ms(100)), Start::NotBefore(now + ms(150)));
         assert_eq!(pending.ask(&key("b"), Urgency::Now, now + ms(110)), Some(now + ms(110)));
-        let _ = pending.ask(&key("b"), Urgency::Settle, now + ms(111));
+        let _ = pending.ask(&key("b"), Urgency::DEBOUNCED, now + ms(111));
         assert_eq!(pending.start(&key("b"), now + ms(111)), Start::Now);
     }
 
     #[test]
     fn a_batch_period_holds_back_changes_of_pods_alone() {
         let (mut pending, now) = (Pending::new(ms(500)), Instant::now());
-        for urgency in [Urgency::Out, Urgency::In, Urgency::Settle] {
+        for urgency in [Urgency::REMOVAL, Urgency::UPDATE, Urgency::DEBOUNCED] {
             let name = format!("{urgency:?}");
             assert_eq!(pending.ask(&key(&name), urgency, now), Some(now + ms(500)));
         }
@@ -313,9 +313,9 @@ mod tests {
     #[test]
     fn what_rests_is_not_looked_at() {
         let (mut pending, now) = (Pending::default(), Instant::now());
-        let _ = pending.ask(&key("a"), Urgency::In, now);
+        let _ = pending.ask(&key("a"), Urgency::UPDATE, now);
         assert_eq!(pending.start(&key("a"), now), Start::Now);
-        let _ = pending.ask(&key("a"), Urgency::Out, now);
+        let _ = pending.ask(&key("a"), Urgency::REMOVAL, now);
         pending.rest(&key("a"), ms(300), now);
         assert_eq!(pending.done(&key("a"), Next::Idle, now), Some(now + ms(300)));
         assert_eq!(pending.start(&key("a"), now + ms(299)), Start::NotBefore(now + ms(300)));

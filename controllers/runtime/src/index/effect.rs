@@ -6,8 +6,6 @@ use super::pods::PodChange;
 use crate::cache::Pod;
 
 /// How a change of a pod affects a Service that selects it.
-///
-/// `Out` means that an endpoint goes out of service, and `In` covers every other change of an endpoint. `Look` means "only reconcile".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// The Service is not affected.
@@ -23,6 +21,15 @@ pub enum Effect {
 }
 
 impl Effect {
+    /// The preferred name of [`Self::Times`].
+    pub const TIMESTAMP_ONLY: Self = Self::Times;
+    /// The preferred name of [`Self::Look`].
+    pub const RECONCILE_ONLY: Self = Self::Look;
+    /// The preferred name of [`Self::In`].
+    pub const UPDATE: Self = Self::In;
+    /// The preferred name of [`Self::Out`].
+    pub const REMOVAL: Self = Self::Out;
+
     /// The effect on a Service that selects the pod both before and after the change.
     #[must_use]
     pub fn of(change: &PodChange) -> Self {
@@ -51,25 +58,25 @@ impl Effect {
     }
 
     fn of_joining(pod: &Arc<Pod>) -> Self {
-        if pod.can_be_endpoint() { Self::In } else { Self::Look }
+        if pod.can_be_endpoint() { Self::UPDATE } else { Self::RECONCILE_ONLY }
     }
 
     fn of_leaving(pod: &Arc<Pod>) -> Self {
         match (pod.can_be_endpoint(), pod.ready) {
-            (false, _) => Self::Look,
-            (true, true) => Self::Out,
-            // The pod gets no traffic, so its removal is not urgent and does not count as `Out`.
-            (true, false) => Self::In,
+            (false, _) => Self::RECONCILE_ONLY,
+            (true, true) => Self::REMOVAL,
+            // The pod gets no traffic, so its removal is not urgent.
+            (true, false) => Self::UPDATE,
         }
     }
 
     fn between(old: &Pod, new: &Pod) -> Self {
         let deletion_or_ips_changed = old.terminating != new.terminating || old.ips != new.ips;
         // A terminating pod triggers a reconcile even if only the transition time changed.
-        let effect_of_time_change = if new.terminating { Self::Look } else { Self::Times };
+        let effect_of_time_change = if new.terminating { Self::RECONCILE_ONLY } else { Self::TIMESTAMP_ONLY };
         if !old.can_be_endpoint() && !new.can_be_endpoint() {
             return if deletion_or_ips_changed || old.ready != new.ready {
-                Self::Look
+                Self::RECONCILE_ONLY
             } else {
                 effect_of_time_change
             };
@@ -81,7 +88,7 @@ impl Effect {
         let was_serving = old.can_be_endpoint() && old.ready;
         let stays_ready = new.can_be_endpoint() && new.ready && new.ips == old.ips;
         let stops_serving = !stays_ready || (new.terminating && !old.terminating);
-        if was_serving && stops_serving { Self::Out } else { Self::In }
+        if was_serving && stops_serving { Self::REMOVAL } else { Self::UPDATE }
     }
 }
 
@@ -125,19 +132,19 @@ mod tests {
         let with_new_ip =
             Pod { ips: [crate::text::Address::from("10.0.0.2")].into_iter().collect(), ..ready.clone() };
         for (old, new, expected) in [
-            (None, Some(&ready), Effect::In),
-            (None, Some(&unready), Effect::In),
-            (None, Some(&without_address), Effect::Look),
-            (Some(&without_address), Some(&unready), Effect::In),
-            (Some(&unready), Some(&ready), Effect::In),
-            (Some(&ready), Some(&unready), Effect::Out),
-            (Some(&ready), Some(&terminating), Effect::Out),
-            (Some(&terminating), Some(&unready_terminating), Effect::Out),
-            (Some(&unready), Some(&unready_terminating), Effect::In),
-            (Some(&ready), Some(&finished), Effect::Out),
-            (Some(&ready), Some(&with_new_ip), Effect::Out),
-            (Some(&terminating), None, Effect::Out),
-            (Some(&unready_terminating), None, Effect::In),
+            (None, Some(&ready), Effect::UPDATE),
+            (None, Some(&unready), Effect::UPDATE),
+            (None, Some(&without_address), Effect::RECONCILE_ONLY),
+            (Some(&without_address), Some(&unready), Effect::UPDATE),
+            (Some(&unready), Some(&ready), Effect::UPDATE),
+            (Some(&ready), Some(&unready), Effect::REMOVAL),
+            (Some(&ready), Some(&terminating), Effect::REMOVAL),
+            (Some(&terminating), Some(&unready_terminating), Effect::REMOVAL),
+            (Some(&unready), Some(&unready_terminating), Effect::UPDATE),
+            (Some(&ready), Some(&finished), Effect::REMOVAL),
+            (Some(&ready), Some(&with_new_ip), Effect::REMOVAL),
+            (Some(&terminating), None, Effect::REMOVAL),
+            (Some(&unready_terminating), None, Effect::UPDATE),
             (Some(&ready), Some(&ready), Effect::None),
         ] {
             assert_eq!(effect(old.cloned(), new.cloned()), expected, "{old:?} to {new:?}");

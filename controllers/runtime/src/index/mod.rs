@@ -117,6 +117,7 @@ pub struct PodFact {
     /// The pod before and after the change, and the affected Services.
     pub change: PodChange,
 }
+pub use PodFact as PodUpdate;
 
 /// The caches and their indexes.
 #[derive(Debug, Default)]
@@ -294,7 +295,7 @@ impl Index {
     }
 
     /// Stores a pod. Returns `None` if the update changes no field that an endpoint depends on.
-    pub fn apply_pod(&mut self, wire: &PodWire) -> Option<PodFact> {
+    pub fn apply_pod(&mut self, wire: &PodWire) -> Option<PodUpdate> {
         let cached_namespace = self.namespaces.get_key_value(wire.metadata.namespace.as_str());
         let cached_with_same_labels = cached_namespace.and_then(|(namespace, ns_cache)| {
             let (pod, labels) = ns_cache.pods.get(&wire.metadata.name)?;
@@ -326,20 +327,20 @@ impl Index {
         }
     }
 
-    fn put_pod(&mut self, namespace: Text, pod: Pod, labels: &Labels) -> Option<PodFact> {
+    fn put_pod(&mut self, namespace: Text, pod: Pod, labels: &Labels) -> Option<PodUpdate> {
         let ns_cache = self.namespaces.get_mut(&namespace)?;
         let name = Arc::clone(&pod.name);
         let change = ns_cache.pods.apply(pod, labels);
         self.listings.pods.see(&namespace, &name);
-        Some(PodFact { namespace, name, change })
+        Some(PodUpdate { namespace, name, change })
     }
 
     /// Removes a pod.
-    pub fn delete_pod(&mut self, namespace: &str, name: &str) -> PodFact {
+    pub fn delete_pod(&mut self, namespace: &str, name: &str) -> PodUpdate {
         let name = self.shared.texts.text(name);
         let (namespace, ns_cache) = self.open_namespace(namespace);
         ns_cache.pod_details.remove(&name);
         let change = ns_cache.pods.remove(&name);
-        PodFact { namespace, name, change }
+        PodUpdate { namespace, name, change }
     }
 }

@@ -19,7 +19,7 @@ pub struct SliceLeft {
     pub still_kept: bool,
 }
 
-/// A new or updated slice that one of our controllers manages ("keeps") for a Service.
+/// A new or updated slice that one of our controllers manages for a Service.
 #[derive(Debug)]
 pub struct SliceKept {
     /// Its controller and Service.
@@ -31,6 +31,7 @@ pub struct SliceKept {
     /// The current slice, or `None` if only its metadata was received and the rest has to be read.
     pub new: Option<Arc<Slice>>,
 }
+pub use SliceKept as ManagedSlice;
 
 /// A change of a slice.
 #[derive(Debug, Default)]
@@ -38,7 +39,7 @@ pub struct SliceChange {
     /// The controller and Service that the slice has left, if any.
     pub left: Option<SliceLeft>,
     /// The controller and Service to which the slice belongs now, if any.
-    pub kept: Option<SliceKept>,
+    pub kept: Option<ManagedSlice>,
 }
 
 /// The controller and the Service that a slice's labels name.
@@ -84,7 +85,7 @@ impl Index {
         Some((left, new_home))
     }
 
-    fn put_slice(&mut self, home: Home, wire: SliceWire) -> SliceKept {
+    fn put_slice(&mut self, home: Home, wire: SliceWire) -> ManagedSlice {
         let namespace = self.shared.texts.text(&wire.metadata.namespace);
         let slice = Arc::new(Slice::read(wire, &mut self.shared));
         let ns_cache = self.namespaces.entry(namespace).or_default();
@@ -92,7 +93,7 @@ impl Index {
         let set = ns_cache.set(home.0, &home.1);
         let old = set.put(Arc::clone(&slice)).filter(|old| old.uid == slice.uid);
         set.settle();
-        SliceKept { home, name: Arc::clone(&slice.name), old, new: Some(slice) }
+        ManagedSlice { home, name: Arc::clone(&slice.name), old, new: Some(slice) }
     }
 
     pub(crate) fn forget_slice(&mut self, namespace: &str, name: &str, home: &Home) -> Option<Arc<Slice>> {

@@ -2,9 +2,9 @@
 //!
 //! Every write of a slice reaches every node, so the cost of a rollout is its number of writes. For each key:
 //!
-//! * The removal of an endpoint ([`Urgency::Out`]) is written as soon as [`BURST`] has passed since the last write.
-//! * An addition ([`Urgency::In`]) is written immediately if the key was idle. Otherwise, each write of the last second delays it by one
-//!   [`STEP`], up to [`STEPS`] steps.
+//! * The removal of an endpoint is written as soon as [`BURST`] has passed since the last write.
+//! * An addition is written immediately if the key was idle. Otherwise, each write of the last second delays it by one [`STEP`], up to
+//!   [`STEPS`] steps.
 //! * Each write includes all pending changes.
 
 use std::collections::VecDeque;
@@ -26,7 +26,7 @@ pub const STEPS: usize = 4;
 /// How long a write counts towards the delay of later writes.
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// How urgent a key is. `Out` and `In` refer to an endpoint that goes out of service (a removal) or into service (an addition).
+/// How urgent a key is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
     /// Immediately: the Service or one of its Nodes changed.
@@ -37,6 +37,15 @@ pub enum Urgency {
     In,
     /// After a delay that lets the changes settle: another client is editing the objects, or their owner may have been deleted.
     Settle,
+}
+
+impl Urgency {
+    /// The preferred name of [`Self::Out`].
+    pub const REMOVAL: Self = Self::Out;
+    /// The preferred name of [`Self::In`].
+    pub const UPDATE: Self = Self::In;
+    /// The preferred name of [`Self::Settle`].
+    pub const DEBOUNCED: Self = Self::Settle;
 }
 
 /// The recent writes of one key.
@@ -70,9 +79,9 @@ impl WriteHistory {
         let Some(recent) = self.recent.get(key) else { return now };
         let Some(last) = recent.writes[0] else { return self.defer_past_pause(key, now) };
         let due = match urgency {
-            Urgency::Now | Urgency::Settle => now,
-            Urgency::Out => last + BURST,
-            Urgency::In => {
+            Urgency::Now | Urgency::DEBOUNCED => now,
+            Urgency::REMOVAL => last + BURST,
+            Urgency::UPDATE => {
                 let recent_writes =
                     recent.writes.iter().flatten().filter(|at| now.duration_since(**at) < WINDOW);
                 last + STEP * u32::try_from(recent_writes.count()).unwrap_or_default()
@@ -152,13 +161,13 @@ mod tests {
 
     #[test]
     fn the_first_change_never_waits() {
-        assert_eq!(simulate_writes(&[(0, Urgency::In)]), (1, Duration::ZERO));
-        assert_eq!(simulate_writes(&[(0, Urgency::Out), (1500, Urgency::In)]), (2, Duration::ZERO));
+        assert_eq!(simulate_writes(&[(0, Urgency::UPDATE)]), (1, Duration::ZERO));
+        assert_eq!(simulate_writes(&[(0, Urgency::REMOVAL), (1500, Urgency::UPDATE)]), (2, Duration::ZERO));
     }
 
     #[test]
     fn removals_are_batched_for_no_longer_than_20_ms() {
-        let burst: Vec<_> = (0..100).map(|at| (at, Urgency::Out)).collect();
+        let burst: Vec<_> = (0..100).map(|at| (at, Urgency::REMOVAL)).collect();
         let (writes, longest) = simulate_writes(&burst);
         assert!(writes <= 6, "{writes} writes in 100 ms");
         assert!(longest <= BURST, "{longest:?}");
@@ -167,7 +176,7 @@ mod tests {
     #[test]
     fn a_rollout_is_paced_to_four_writes_per_second() {
         // In 8 s, 350 pods each get an address and become ready a little later.
-        let rollout: Vec<_> = (0..700).map(|n| (n * 8000 / 700, Urgency::In)).collect();
+        let rollout: Vec<_> = (0..700).map(|n| (n * 8000 / 700, Urgency::UPDATE)).collect();
         let (writes, longest) = simulate_writes(&rollout);
         assert!((32..=40).contains(&writes), "{writes} writes");
         assert!(longest <= STEP * 4, "{longest:?}");
@@ -187,9 +196,9 @@ mod tests {
     fn a_pause_applies_to_every_urgency() {
         let (mut pacing, now) = (WriteHistory::default(), Instant::now());
         pacing.pause(&key(), ms(300), now);
-        for urgency in [Urgency::Now, Urgency::Out, Urgency::In] {
+        for urgency in [Urgency::Now, Urgency::REMOVAL, Urgency::UPDATE] {
             assert_eq!(pacing.due(&key(), urgency, now), now + ms(300));
         }
-        assert_eq!(pacing.due(&key(), Urgency::In, now + ms(400)), now + ms(400));
+        assert_eq!(pacing.due(&key(), Urgency::UPDATE, now + ms(400)), now + ms(400));
     }
 }

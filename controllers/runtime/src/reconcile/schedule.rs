@@ -26,9 +26,9 @@ use crate::report::delay::Delay;
 use crate::report::look::Times;
 use crate::report::trigger::{Event, Trigger};
 
-/// A key with the debounced urgency, [`Urgency::Settle`], waits until there has been no event for this long.
+/// A key with [`Urgency::DEBOUNCED`] waits until there has been no event for this long.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// The longest time that a key with [`Urgency::Settle`] waits, even if events keep arriving.
+/// The longest time that a key with [`Urgency::DEBOUNCED`] waits, even if events keep arriving.
 const LONGEST_DEBOUNCE: Duration = Duration::from_secs(1);
 /// The longest backoff of a postponed reconcile. An event usually ends the wait sooner.
 const LONGEST_POSTPONEMENT: Duration = Duration::from_secs(5);
@@ -195,8 +195,7 @@ impl Schedule {
         let events = entry.events.get_or_insert(Events { urgency, first: now, last: now });
         events.urgency = events.urgency.min(urgency);
         events.last = now;
-        // `Urgency::Out` is the removal of an endpoint. `Urgency::In` is any other change of an endpoint.
-        if urgency == Urgency::Out || event == Event::NodeDeleted {
+        if urgency == Urgency::REMOVAL || event == Event::NodeDeleted {
             entry.priority = Priority::Removal;
         } else if is_first_endpoint {
             entry.priority = entry.priority.min(Priority::FirstEndpoint);
@@ -224,10 +223,10 @@ impl Schedule {
     /// When a key is due. If it has both new events and a pending retry, the earlier of their due times applies.
     fn due(&self, key: &ObjectName, entry: &Entry) -> Option<Instant> {
         let for_events = entry.events.map(|Events { urgency, first, last }| match urgency {
-            Urgency::Settle if self.batch_period < DEBOUNCE => {
+            Urgency::DEBOUNCED if self.batch_period < DEBOUNCE => {
                 (last + DEBOUNCE).min(first + LONGEST_DEBOUNCE)
             }
-            Urgency::Out | Urgency::In | Urgency::Settle if !self.batch_period.is_zero() => {
+            Urgency::REMOVAL | Urgency::UPDATE | Urgency::DEBOUNCED if !self.batch_period.is_zero() => {
                 first + self.batch_period
             }
             _ => self.pacing.due(key, urgency, first),

@@ -1,6 +1,4 @@
 //! Tests when a reconciler is called. The tests run kube's `Controller` with tokio's clock paused.
-//!
-//! `Urgency::Out` is the removal of an endpoint, `Urgency::In` is an addition, and `Urgency::Settle` is a change that is debounced.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,13 +120,13 @@ async fn events_during_a_reconcile_cause_one_more_reconcile() {
 #[tokio::test(start_paused = true)]
 async fn a_removal_overtakes_a_backlog_even_if_its_key_already_waits() {
     let harness = Harness::start(2, Duration::ZERO, with_latency(100)).await;
-    (0..600).for_each(|number| harness.enqueue(&number.to_string(), Urgency::In));
+    (0..600).for_each(|number| harness.enqueue(&number.to_string(), Urgency::UPDATE));
     sleep(ms(10)).await;
-    harness.enqueue("waiting", Urgency::In);
+    harness.enqueue("waiting", Urgency::UPDATE);
     sleep(ms(10)).await;
     assert_eq!(harness.queue.depth().0, 600);
-    harness.enqueue("waiting", Urgency::Out);
-    harness.enqueue("new", Urgency::Out);
+    harness.enqueue("waiting", Urgency::REMOVAL);
+    harness.enqueue("new", Urgency::REMOVAL);
     sleep(ms(70_000)).await;
     assert_eq!([harness.position("waiting"), harness.position("new")], [Some(1), Some(2)]);
     assert_eq!(harness.reconciler.log.lock().len(), 602);
@@ -138,7 +136,7 @@ async fn a_removal_overtakes_a_backlog_even_if_its_key_already_waits() {
 async fn a_retry_runs_even_if_new_events_keep_the_queue_busy() {
     let failures = vec![("retried", RequestError::Unknown(String::new()))].into();
     let harness = Harness::start(1, Duration::ZERO, FakeReconciler { failures, ..with_latency(100) }).await;
-    harness.enqueue("retried", Urgency::In);
+    harness.enqueue("retried", Urgency::UPDATE);
     for _ in 0..100 {
         sleep(ms(50)).await;
         (0..4).for_each(|number| harness.enqueue(&number.to_string(), Urgency::Now));
@@ -178,7 +176,7 @@ async fn retries_are_rate_limited_during_an_outage_but_not_after_it(
     let harness =
         Harness::start(8, Duration::ZERO, FakeReconciler { outage: Some(error).into(), ..with_latency(1) })
             .await;
-    (0..300).for_each(|number| harness.enqueue(&number.to_string(), Urgency::Out));
+    (0..300).for_each(|number| harness.enqueue(&number.to_string(), Urgency::REMOVAL));
     sleep(ms(20_000)).await;
     let failed = harness.reconciler.log.lock().len();
     assert!((100..=200).contains(&(failed - first_attempts)), "{failed} attempts in 20 s");
@@ -200,15 +198,15 @@ async fn an_event_does_not_wait_behind_retries(#[case] has_just_failed: bool) {
     let mut names: Vec<_> = (0..300).map(|number| number.to_string()).collect();
     names.sort_by_cached_key(|name| harness.position(name));
     let name = &names[if has_just_failed { 299 } else { 0 }];
-    harness.enqueue(name, Urgency::Out);
+    harness.enqueue(name, Urgency::REMOVAL);
     sleep(ms(5)).await;
     assert_eq!(harness.reconcile_times(name).last(), Some(&1000), "{name}");
 }
 
 #[rstest::rstest]
-#[case::a_rollout(Urgency::In, 10, 800, 32..=40)]
-#[case::removals(Urgency::Out, 3, 150, 20..=24)]
-#[case::edits_by_hand(Urgency::Settle, 40, 60, 3..=3)]
+#[case::a_rollout(Urgency::UPDATE, 10, 800, 32..=40)]
+#[case::removals(Urgency::REMOVAL, 3, 150, 20..=24)]
+#[case::edits_by_hand(Urgency::DEBOUNCED, 40, 60, 3..=3)]
 #[tokio::test(start_paused = true)]
 async fn a_stream_of_events_is_batched(
     #[case] urgency: Urgency,
@@ -228,7 +226,7 @@ async fn a_stream_of_events_is_batched(
 #[tokio::test(start_paused = true)]
 async fn a_batch_period_delays_only_changes_of_pods() {
     let harness = Harness::start(4, ms(500), with_latency(0)).await;
-    let urgencies = [Urgency::Now, Urgency::Out, Urgency::In, Urgency::Settle];
+    let urgencies = [Urgency::Now, Urgency::REMOVAL, Urgency::UPDATE, Urgency::DEBOUNCED];
     for urgency in urgencies {
         harness.enqueue(&format!("{urgency:?}"), urgency);
     }

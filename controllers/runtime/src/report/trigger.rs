@@ -77,6 +77,9 @@ pub enum Event {
 }
 
 impl Event {
+    /// The preferred name of [`Self::Fill`].
+    pub const USAGE_CHANGED: Self = Self::Fill;
+
     /// The event for a change of a Service.
     #[must_use]
     pub const fn of_service(change: &ServiceChange) -> Self {
@@ -157,7 +160,7 @@ impl Event {
             Self::NodePortDeleted => ("nodeport", "deleted"),
             Self::CameFree => ("", "an address or port was released"),
             Self::RangesOrPools => ("", "a range or pool changed"),
-            Self::Fill => ("", "allocations changed"),
+            Self::USAGE_CHANGED => ("", "allocations changed"),
             Self::Time => ("", "scheduled recheck"),
         }
     }

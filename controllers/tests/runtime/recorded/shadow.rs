@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use service_controllers::controller::Controller;
-use service_controllers::differences::{Around, Difference, Named, name};
+use service_controllers::differences::{Difference, Named, RelatedObjects, name};
 use service_controllers::shadow::Withheld;
 
 use super::replay::{Bindings, Replay, substitute_text};
@@ -177,7 +177,7 @@ fn documented_difference(replay: &Replay, write: &Withheld) -> Named {
     let method = write.method.as_str();
     let live = replay.store.get(&plural, &namespace, &object_name).cloned();
     // The function `name` classifies the write. It returns `Named::Read` if it cannot decide without reading another object.
-    let mut related_objects = Around::new();
+    let mut related_objects = RelatedObjects::new();
     loop {
         let difference = Difference { method, path: &write.path, body: &write.body, live: live.as_ref() };
         let Named::Read(path) = name(&difference, &related_objects) else {

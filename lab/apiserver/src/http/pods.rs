@@ -23,18 +23,19 @@ pub enum PodVerb {
 
 /// The kind of object whose subresource is requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Whose {
+pub enum ParentKind {
     /// A pod.
     Pod,
     /// A Service, which supports only `proxy`.
     Service,
 }
+pub use ParentKind as Whose;
 
 /// A request for a subresource of a pod or a Service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PodRequest<'a> {
     /// The kind of the object.
-    pub whose: Whose,
+    pub whose: ParentKind,
     /// The namespace of the object.
     pub namespace: &'a str,
     /// The name of the object.
@@ -55,17 +56,17 @@ impl<'a> PodRequest<'a> {
         let mut parts = path.strip_prefix("/api/v1/namespaces/")?.splitn(4, '/');
         let (namespace, resource, id, verb) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
         let whose = match resource {
-            "pods" => Whose::Pod,
-            "services" => Whose::Service,
+            "pods" => ParentKind::Pod,
+            "services" => ParentKind::Service,
             _ => return None,
         };
         let (word, rest) = verb.split_at(verb.find('/').unwrap_or(verb.len()));
         let verb = match (whose, word) {
             (_, "proxy") => PodVerb::Proxy,
-            (Whose::Pod, "log") => PodVerb::Log,
-            (Whose::Pod, "exec") => PodVerb::Exec,
-            (Whose::Pod, "attach") => PodVerb::Attach,
-            (Whose::Pod, "portforward") => PodVerb::PortForward,
+            (ParentKind::Pod, "log") => PodVerb::Log,
+            (ParentKind::Pod, "exec") => PodVerb::Exec,
+            (ParentKind::Pod, "attach") => PodVerb::Attach,
+            (ParentKind::Pod, "portforward") => PodVerb::PortForward,
             _ => return None,
         };
         let (scheme, name, port) = match verb {
@@ -152,6 +153,6 @@ mod tests {
             )),
             expected
         );
-        assert!(pod_request.is_none_or(|pod_request| pod_request.whose == Whose::Service));
+        assert!(pod_request.is_none_or(|pod_request| pod_request.whose == ParentKind::Service));
     }
 }

@@ -24,7 +24,7 @@ use super::heavy::{Heavy, MAX_LIGHT_BYTES};
 use super::metrics::RequestMetrics;
 use super::negotiate::Rendering;
 use super::params::Query;
-use super::pods::{PodRequest, PodServer, Whose};
+use super::pods::{ParentKind, PodRequest, PodServer};
 use super::resources::{self, RequestInfo, ServerState};
 use super::{body, errors, respond, warning, weight};
 
@@ -242,8 +242,8 @@ async fn forward_to_pod(
 ) -> Response {
     let api = &app.shared.api;
     let resource = match pod_request.whose {
-        Whose::Pod => "pods",
-        Whose::Service => "services",
+        ParentKind::Pod => "pods",
+        ParentKind::Service => "services",
     };
     let exists = api.registry.id("", resource).is_some_and(|id| {
         api.store.read(|view| view.get(id, pod_request.namespace, pod_request.name).is_some())

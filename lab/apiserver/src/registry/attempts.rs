@@ -1,7 +1,7 @@
 //! Counts successful and failed allocations of cluster IPs and node ports, with the same metric names and labels as kube-apiserver.
 //!
-//! In this module, a value is a cluster IP or a node port. The counts are derived from the values that a Service requested and from the
-//! result of the allocation. Counting has no effect on allocation. The ledger is the allocator's table of allocated values.
+//! The counts are derived from the values that a Service requested and from the result of the allocation. Counting has no effect on
+//! allocation. The ledger is the allocator's table of allocated values.
 
 use std::fmt;
 use std::net::IpAddr;

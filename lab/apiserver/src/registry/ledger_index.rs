@@ -4,7 +4,7 @@
 //! Service has it or its NodePort object exists. The ranges come from the stored ServiceCIDRs and NodePortRanges. The index is
 //! derived only from stored objects, so it cannot disagree with the store, and is complete as soon as the store is loaded.
 //!
-//! In this module, a value is a cluster IP or a node port, and the ledger is the in-memory table of the allocated values.
+//! The ledger is the in-memory table of the allocated values.
 
 use std::net::IpAddr;
 

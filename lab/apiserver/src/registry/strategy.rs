@@ -15,8 +15,7 @@
 //! ```
 //!
 //! Most writes are validated against the stored object before the transaction begins. The transaction then checks that the stored object
-//! has not changed. A kind that allocates values (the cluster IPs and node ports of a Service) is instead validated inside the
-//! transaction, by `allocate_create` and `allocate_update`.
+//! has not changed. A kind that allocates values is instead validated inside the transaction, by `allocate_create` and `allocate_update`.
 //!
 //! Some kinds have rules that work on a Rust type instead of JSON. Such a kind overrides the whole `check_*` or `allocate_*` step, so that
 //! the old and the new object are each deserialized only once.

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use kube::Client;
 use service_controllers::check::{CheckReport, Scope, check};
 use service_controllers::explain::report::Severity;
-use service_controllers::explain::{Kind, Question};
+use service_controllers::explain::{Kind, Settings};
 use service_controllers::input::Input;
 use service_controllers::words::counted;
 
@@ -137,12 +137,12 @@ impl Run<'_> {
         input.snapshot().index.options = args.endpoints.options();
         input.set_node_port_range(args.service_node_port_range);
         input.set_health_check_cidrs(args.health_check_cidrs());
-        let question = Question {
+        let settings = Settings {
             max_endpoints_per_slice: args.max_endpoints_per_slice.get(),
             now: Timestamp::now().as_second(),
         };
-        let snapshot = input.finish(question.now);
-        let report = check(&snapshot, &scope, &question);
+        let snapshot = input.finish(settings.now);
+        let report = check(&snapshot, &scope, &settings);
         self.has_services |= snapshot.index.namespaces.values().any(|contents| !contents.services.is_empty());
         self.has_pools |= snapshot.has_load_balancer_pools();
         self.has_input_without_pools |= snapshot.has_load_balancers() && !snapshot.has_load_balancer_pools();

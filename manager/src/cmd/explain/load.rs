@@ -533,7 +533,7 @@ mod tests {
     use http::{Request, Response};
     use kube::client::Body;
     use serde_json::{Value, json};
-    use service_controllers::explain::{Question, service};
+    use service_controllers::explain::{Settings, service};
     use tower::service_fn;
 
     use super::*;
@@ -586,7 +586,7 @@ mod tests {
     async fn each_kind_is_requested_once_and_forbidden_kinds_are_reported() {
         let requested = RequestLog::default();
         let snapshot = from_server(&client(&requested), subject("web")).await.unwrap().finish(0);
-        let found = service(&snapshot, "demo", "web", &Question::default()).unwrap();
+        let found = service(&snapshot, "demo", "web", &Settings::default()).unwrap();
         let pods: Vec<(&str, String)> =
             found.pods.iter().map(|pod| (pod.name.as_str(), pod.reason.to_string())).collect();
         assert_eq!(pods, [("a", "Ready".to_owned())]);

@@ -1,6 +1,6 @@
 //! `explain`: reads objects from a cluster or from files, passes them to `service_controllers::explain`, and prints the explanation.
 //!
-//! The subject is the object or set of objects that the user asks about. A `Question` holds the slice size limit and the current time.
+//! The subject is the object or set of objects that the user asks about.
 
 pub(super) mod load;
 mod range;
@@ -8,7 +8,7 @@ mod text;
 mod web;
 
 use serde::Serialize;
-use service_controllers::explain::{self, Kind, Question, Snapshot, Subject};
+use service_controllers::explain::{self, Kind, Settings, Snapshot, Subject};
 
 pub(crate) use self::web::ClusterExplainer;
 use super::CommandError;
@@ -139,7 +139,7 @@ fn with_certainty(explanation: &impl Serialize, certain: bool) -> serde_json::Va
 }
 
 fn render(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainError> {
-    let question = Question {
+    let settings = Settings {
         max_endpoints_per_slice: args.max_endpoints_per_slice.get(),
         now: jiff::Timestamp::now().as_second(),
     };
@@ -151,17 +151,17 @@ fn render(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainErro
     };
     Ok(match subject {
         Subject::Service { namespace, name } => {
-            let explanation = explain::of_service(snapshot, namespace, name, &question)
+            let explanation = explain::of_service(snapshot, namespace, name, &settings)
                 .ok_or_else(|| not_found(Kind::Service, format!("{namespace}/{name}")))?;
             format_output(format, &explanation, || text::service(&explanation, can_probe, paint, show))
         }
         Subject::Pod { namespace, name } => {
-            let explanation = explain::of_pod(snapshot, namespace, name, &question)
+            let explanation = explain::of_pod(snapshot, namespace, name, &settings)
                 .ok_or_else(|| not_found(Kind::Pod, format!("{namespace}/{name}")))?;
             format_output(format, &explanation, || text::pod(&explanation, paint, show))
         }
         Subject::Slice { namespace, name } => {
-            let explanation = explain::of_slice(snapshot, namespace, name, &question)
+            let explanation = explain::of_slice(snapshot, namespace, name, &settings)
                 .ok_or_else(|| not_found(Kind::EndpointSlice, format!("{namespace}/{name}")))?;
             format_output(format, &explanation, || text::slice(&explanation, paint, show))
         }
@@ -182,20 +182,20 @@ fn render(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainErro
             )
         }
         Subject::Cidr(name) => {
-            let explanation = explain::cidr(snapshot, name, &question)
+            let explanation = explain::cidr(snapshot, name, &settings)
                 .ok_or_else(|| not_found(Kind::ServiceCidr, name.clone()))?;
             format_output(format, &explanation, || text::cidr(&explanation, paint, show))
         }
         Subject::Selected { kind: Kind::Service, .. } | Subject::All => {
             let explanation =
-                explain::of_services(snapshot, &args.selector.clone().unwrap_or_default(), &question);
+                explain::of_services(snapshot, &args.selector.clone().unwrap_or_default(), &settings);
             let explanation = non_empty(snapshot, Kind::Service, explanation)?;
             list(format, "ServiceExplanationList", &explanation, &|explanation| {
                 text::service(explanation, can_probe, paint, show)
             })
         }
         Subject::Selected { namespace, .. } => {
-            let explain = |name: &String| explain::of_pod(snapshot, namespace, name, &question);
+            let explain = |name: &String| explain::of_pod(snapshot, namespace, name, &settings);
             let explanation =
                 non_empty(snapshot, Kind::Pod, snapshot.selected().iter().filter_map(explain).collect())?;
             list(format, "PodExplanationList", &explanation, &|explanation| {

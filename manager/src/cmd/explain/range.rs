@@ -1,7 +1,7 @@
 //! `explain nodeportrange` and `explain servicepool`. They are handled separately, because adding variants to the public [`Subject`] would
 //! break callers.
 
-use service_controllers::explain::{Kind, Question, Snapshot, Subject, range};
+use service_controllers::explain::{Kind, Settings, Snapshot, Subject, range};
 
 use super::{ExplainError, load, missing_object_error, text};
 use crate::args::{ExplainArgs, ExplainFlags, without_group};
@@ -38,9 +38,9 @@ pub(super) async fn run(
         load::from_files(Snapshot::new(Subject::All), namespace, &args.dump).map_err(ExplainError::from)?
     };
     input.set_node_port_range(flags.service_node_port_range);
-    let question = Question { now: jiff::Timestamp::now().as_second(), ..Question::default() };
-    let snapshot = input.finish(question.now);
-    let found = range::of_range(&snapshot, kind, name, &question).ok_or_else(|| {
+    let settings = Settings { now: jiff::Timestamp::now().as_second(), ..Settings::default() };
+    let snapshot = input.finish(settings.now);
+    let found = range::of_range(&snapshot, kind, name, &settings).ok_or_else(|| {
         missing_object_error(&snapshot, kind, name, range::similar_names(&snapshot, kind, name))
     })?;
     let output = format_output(args.output, &found, || {

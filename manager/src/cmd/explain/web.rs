@@ -10,7 +10,7 @@ use kube::Client;
 use serde::Serialize;
 use serde_json::Value;
 use service_controllers::check::{Scope, check};
-use service_controllers::explain::{self, Kind, Question, Snapshot, Subject};
+use service_controllers::explain::{self, Kind, Settings, Snapshot, Subject};
 use service_controllers::input::Input;
 use service_controllers::verdict::EndpointOptions;
 use service_page::{Explainer, Later, Refused};
@@ -36,7 +36,7 @@ impl ClusterExplainer {
     }
 
     async fn respond(&self, subject: Subject) -> Result<Value, Refused> {
-        let question = Question {
+        let settings = Settings {
             max_endpoints_per_slice: self.max_endpoints_per_slice,
             now: Timestamp::now().as_second(),
         };
@@ -51,10 +51,10 @@ impl ClusterExplainer {
             } else {
                 handle.block_on(load::from_server(&client, subject))?
             };
-            let mut snapshot = input.finish(question.now);
+            let mut snapshot = input.finish(settings.now);
             snapshot.index.options = options;
             snapshot.omit_pod_messages();
-            explanation(&snapshot, &question)
+            explanation(&snapshot, &settings)
         });
         match explaining.await {
             Ok(explained) => explained.map_err(|error| error_response(&error)),
@@ -100,19 +100,19 @@ fn subject(kind: &str, namespace: &str, name: &str) -> Option<Subject> {
     }
 }
 
-fn explanation(snapshot: &Snapshot, question: &Question) -> Result<Value, ExplainError> {
+fn explanation(snapshot: &Snapshot, settings: &Settings) -> Result<Value, ExplainError> {
     let subject = snapshot.subject();
     let (value, kind, what) = match subject {
         Subject::Service { namespace, name } => {
-            let found = explain::of_service(snapshot, namespace, name, question);
+            let found = explain::of_service(snapshot, namespace, name, settings);
             (json(found), Kind::Service, format!("{namespace}/{name}"))
         }
         Subject::Pod { namespace, name } => {
-            let found = explain::of_pod(snapshot, namespace, name, question);
+            let found = explain::of_pod(snapshot, namespace, name, settings);
             (json(found), Kind::Pod, format!("{namespace}/{name}"))
         }
         Subject::Slice { namespace, name } => {
-            let found = explain::of_slice(snapshot, namespace, name, question);
+            let found = explain::of_slice(snapshot, namespace, name, settings);
             (json(found), Kind::EndpointSlice, format!("{namespace}/{name}"))
         }
         Subject::Address(ip) => {
@@ -132,10 +132,10 @@ fn explanation(snapshot: &Snapshot, question: &Question) -> Result<Value, Explai
             )
         }
         Subject::Cidr(name) => {
-            (json(explain::cidr(snapshot, name, question)), Kind::ServiceCidr, name.clone())
+            (json(explain::cidr(snapshot, name, settings)), Kind::ServiceCidr, name.clone())
         }
         Subject::All => (
-            json(snapshot.knows(Kind::Service).then(|| check(snapshot, &Scope::default(), question))),
+            json(snapshot.knows(Kind::Service).then(|| check(snapshot, &Scope::default(), settings))),
             Kind::Service,
             "list".to_owned(),
         ),

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use service_client::source::printable;
-use service_controllers::explain::{self, Question, Subject};
+use service_controllers::explain::{self, Settings, Subject};
 use service_controllers::probe::{
     self, CONNECT_TIMEOUT, Connection, Options, Outcome, Plan, PlanError, Results, Task, Template,
 };
@@ -84,9 +84,9 @@ pub(crate) async fn run(args: &ProbeArgs) -> Result<bool, ProbeError> {
     }
     let client = cluster::connect_as_kubectl(&args.place, Watched::default()).await?;
     let namespace = namespace.as_deref().or(args.namespace.as_deref()).unwrap_or(client.default_namespace());
-    let question = Question { now: Timestamp::now().as_second(), ..Question::default() };
+    let settings = Settings { now: Timestamp::now().as_second(), ..Settings::default() };
     let subject = Subject::Service { namespace: namespace.to_owned(), name: name.clone() };
-    let snapshot = load::from_server(&client, subject).await?.finish(question.now);
+    let snapshot = load::from_server(&client, subject).await?.finish(settings.now);
     let Some(objects) =
         objects::load(&client, namespace, name, snapshot.selector_of(namespace, name)).await?
     else {
@@ -125,7 +125,7 @@ pub(crate) async fn run(args: &ProbeArgs) -> Result<bool, ProbeError> {
     results.endpoints_changed =
         objects::slices(&client, namespace, name).await.is_ok_and(|slices| !plan.is_current(&slices));
 
-    let report = probe::report(&snapshot, &question, &plan, results);
+    let report = probe::report(&snapshot, &settings, &plan, results);
     let subject = format!("{namespace}/{name}");
     to_stdout(&format_output(args.output, &report, || {
         text::report(&subject, &report, Paint::of(args.color))

@@ -1,7 +1,7 @@
 //! The report that `ranges` prints. It starts from the usage report of `service_allocators`, and adds the Services that violate a pool's
 //! rules and the kinds of objects that are missing from the input.
 //!
-//! A value is an IP address or a node port. After a value is released, it cools down: its pool waits before reusing it.
+//! After a value is released, it cools down: its pool waits before reusing it.
 
 use jiff::Timestamp;
 use serde::Serialize;

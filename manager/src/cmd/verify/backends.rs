@@ -99,9 +99,8 @@ impl<'a> Backends<'a> {
 
     /// Waits until pods can be created. kube-apiserver rejects pods until a controller has created the new namespace's ServiceAccount.
     ///
-    /// The lab (this project's embedded API server) does not require that account and may never create it. So instead of looking for the
-    /// account, this tries to create a pod as a dry run.
-    /// A rejection for any other reason is reported later, when the real pod is created.
+    /// The lab does not require that account and may never create it. So instead of looking for the account, this tries to create a pod as
+    /// a dry run. A rejection for any other reason is reported later, when the real pod is created.
     async fn wait_for_service_account(&self) -> Outcome<()> {
         let path = format!("{NAMESPACES}/{}/pods?dryRun=All", self.template.namespace);
         let mut pod = self.template.pod(0, &Task::default(), None);

@@ -1,7 +1,7 @@
 //! Computes which addresses and ports a step of `verify` may use in its scratch namespace. This module does no I/O.
 //!
-//! A value is a cluster IP or a node port. Each range has two bands: automatic allocation uses the upper band first, which leaves the lower
-//! band for Services that request a specific value. A ServicePool may have a cool-down, during which a released value is not reused.
+//! Each range has two bands: automatic allocation uses the upper band first, which leaves the lower band for Services that request a
+//! specific value. A ServicePool may have a cool-down, during which a released value is not reused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::{fmt, ops};

@@ -13,8 +13,8 @@ use crate::args::Controller;
 
 /// The minimum time to wait for a controller's first response in a lab, where a separate `run` process may still be starting.
 ///
-/// A lab is this project's embedded API server. There, a controller either responds within milliseconds or is disabled, so a long wait is
-/// pointless. The wait is a third of `--timeout` or this minimum, whichever is longer, but never more than `--timeout`.
+/// In a lab, a controller either responds within milliseconds or is disabled, so a long wait is pointless. The wait is a third of
+/// `--timeout` or this minimum, whichever is longer, but never more than `--timeout`.
 const SHORTEST_WAIT_IN_A_LAB: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy)]

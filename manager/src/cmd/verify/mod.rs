@@ -45,7 +45,7 @@ use crate::trace::{self, TraceError};
 
 /// kube-apiserver gives up on a write after 34 s. This timeout is longer, so a request that has timed out cannot still create an object.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
-/// The lab (this project's embedded API server) removes a namespace within this time, unless its namespace controller is disabled.
+/// The lab removes a namespace within this time, unless its namespace controller is disabled.
 const NAMESPACE_REMOVAL_IN_A_LAB: Duration = Duration::from_secs(3);
 
 /// Why the run could not start or finish.

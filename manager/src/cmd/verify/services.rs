@@ -1,6 +1,4 @@
 //! The Services of the scratch namespace. Their pods listen on no port, so these Services serve no traffic.
-//!
-//! The values of a Service are its cluster IPs and node ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 

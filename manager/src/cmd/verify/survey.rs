@@ -1,7 +1,7 @@
 //! Finds out how a cluster allocates cluster IPs and node ports. kube-apiserver does not publish its flags, but when it rejects an invalid
 //! request, the error message names the valid ranges.
 //!
-//! A value is a cluster IP or a node port. A ServicePool may have a cool-down, during which a released value is not reused.
+//! A ServicePool may have a cool-down, during which a released value is not reused.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! Measures the allocation controllers as whole processes, and prints tables. `hack/bench/allocation.sh` runs this tool.
 //!
-//! The API server is the lab, which is this project's embedded API server.
+//! The API server is the lab.
 
 mod stacks;
 

@@ -1,5 +1,5 @@
 //! Compares two *stacks*, which are sets of processes that store Services and allocate their cluster IPs and node ports. The first stack is
-//! kube-apiserver with etcd. The second is our allocation controller with the lab (our embedded API server), which only stores objects.
+//! kube-apiserver with etcd. The second is our allocation controller with the lab, which only stores objects.
 //!
 //! One client creates a NodePort Service, waits until a watch shows its cluster IP and node port, and deletes the Service. The benchmark
 //! alternates between the stacks.

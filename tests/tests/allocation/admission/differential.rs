@@ -1,9 +1,9 @@
-//! Checks that two servers apply the same allocation policy: the lab (our own API server), and kube-apiserver with our webhook.
-//! `SCM_TEST_OPERATIONS` and `SCM_TEST_SEED` vary the run.
+//! Checks that two servers apply the same allocation policy: the lab, and kube-apiserver with our webhook. `SCM_TEST_OPERATIONS` and
+//! `SCM_TEST_SEED` vary the run.
 //!
 //! Each request is a dry run on the lab and a real request on kube-apiserver. Both servers must accept the request, or both must reject it
-//! for the same cause. Each allocated value (a cluster IP or a node port) must come from the same pool and band. The lab then has to accept
-//! exactly the values that kube-apiserver stored, so that both servers stay in the same state.
+//! for the same cause. Each allocated value must come from the same pool and band. The lab then has to accept exactly the values that
+//! kube-apiserver stored, so that both servers stay in the same state.
 //!
 //! A pool has two *bands*: it allocates from its upper band first, and from its lower band last.
 //!

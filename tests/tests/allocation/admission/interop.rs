@@ -3,8 +3,8 @@
 //! The scenarios share one server, because a server is slow to start. Small pools of ports lie in the *lower band* of the server's node
 //! port range: the part that is used last. So the server does not allocate their ports to other Services by chance.
 //!
-//! A *value* is a cluster IP or a node port. The webhook *claims* the values that it chooses, so that other requests avoid them. A test
-//! webhook *holds* a request by delaying its response.
+//! The webhook *claims* the values that it chooses, so that other requests avoid them. A test webhook *holds* a request by delaying its
+//! response.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Tests webhook replicas that share pools under concurrent load. `SCM_TEST_CREATES` and `SCM_TEST_RESTARTS` lengthen the run.
 //!
-//! A *value* is a cluster IP or a node port. A replica *claims* the values that it chooses, so that other requests avoid them for a while.
+//! A replica *claims* the values that it chooses, so that other requests avoid them for a while.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -67,7 +67,7 @@ async fn reservations_apply_to_all_services_and_survive_recreation(cluster: &Clu
     }
 }
 
-/// Runs the reservation scenarios on the *lab*, which is our own API server.
+/// Runs the reservation scenarios on the lab.
 #[tokio::test]
 async fn the_lab_keeps_reservations_and_warns_of_ignored_reservations() {
     let lab = Lab::start(&binary(), &CIDRS, PORTS).await.unwrap();

@@ -4,8 +4,8 @@
 //! makes another *attempt* at the update. A port that it allocated for the earlier attempt *leaks*: the port stays allocated without a
 //! Service.
 //!
-//! A *value* is a cluster IP or a node port. Our webhook *claims* the values that it chooses, so that other requests avoid them. A test
-//! webhook *holds* a request by delaying its response.
+//! Our webhook *claims* the values that it chooses, so that other requests avoid them. A test webhook *holds* a request by delaying its
+//! response.
 
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;

@@ -1,5 +1,5 @@
-//! Tests the audit controllers on a lab (our in-process API server) that allocates nothing. Each *finding* (an inconsistency, such as a
-//! cluster IP without an IPAddress) must be reported once, and repaired if a repair is safe.
+//! Tests the audit controllers on a lab that allocates nothing. Each *finding* (an inconsistency, such as a cluster IP without an
+//! IPAddress) must be reported once, and repaired if a repair is safe.
 
 mod own_deletion;
 mod reports;

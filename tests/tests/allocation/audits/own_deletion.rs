@@ -12,7 +12,7 @@ use tokio::process::Command;
 use super::*;
 use crate::{client, lab, service};
 
-/// Serves a lab (our in-process API server), and blocks every DELETE request until `open` is cancelled.
+/// Serves a lab, and blocks every DELETE request until `open` is cancelled.
 struct Gate {
     url: String,
     /// Cancelled when the first DELETE request arrives.

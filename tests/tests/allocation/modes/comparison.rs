@@ -1,10 +1,9 @@
-//! Sends the same random requests to two *labs* (instances of our own API server). The `transaction` lab allocates when it stores a
-//! Service, and the `reconcile` lab leaves the allocation to a controller. The test compares the rejections, the final Services and their
-//! IPAddress and NodePort objects. `MODE_SEEDS` selects the seeds, as a count or a range.
+//! Sends the same random requests to two labs. The `transaction` lab allocates when it stores a Service, and the `reconcile` lab leaves the
+//! allocation to a controller. The test compares the rejections, the final Services and their IPAddress and NodePort objects. `MODE_SEEDS`
+//! selects the seeds, as a count or a range.
 //!
-//! The controller is paused for a few requests at a time. Those requests therefore run into Services that still wait for an address or a
-//! node port (a "value"), and into values that the controller has not released yet. In between, ranges come and go, and a Service of a
-//! pool with a cool-down is recreated.
+//! The controller is paused for a few requests at a time. Those requests therefore run into Services that still wait for a value, and into
+//! values that the controller has not released yet. In between, ranges come and go, and a Service of a pool with a cool-down is recreated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

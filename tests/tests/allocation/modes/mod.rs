@@ -1,5 +1,5 @@
-//! Tests that the lab (our own API server) gives the same responses in both allocation modes. In the mode `transaction`, the lab allocates
-//! in the transaction that stores the Service. In the mode `reconcile`, the allocation controller allocates afterwards.
+//! Tests that the lab gives the same responses in both allocation modes. In the mode `transaction`, the lab allocates in the transaction
+//! that stores the Service. In the mode `reconcile`, the allocation controller allocates afterwards.
 
 mod comparison;
 mod pending;

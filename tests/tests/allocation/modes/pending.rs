@@ -1,7 +1,6 @@
-//! Tests single requests to a lab (our own API server) with `--allocation=reconcile`, before and after the allocation controller has run.
+//! Tests single requests to a lab with `--allocation=reconcile`, before and after the allocation controller has run.
 //!
-//! A *value* is a cluster IP or a node port, and its *record* is an IPAddress or NodePort object. A Service is *pending* until the
-//! controller has allocated its values.
+//! A value's *record* is an IPAddress or NodePort object. A Service is *pending* until the controller has allocated its values.
 
 use rstest::rstest;
 use serde_json::{Value, json};

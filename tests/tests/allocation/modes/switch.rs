@@ -1,4 +1,4 @@
-//! Tests a lab (our own API server) that is restarted on the same data directory with a different allocation mode.
+//! Tests a lab that is restarted on the same data directory with a different allocation mode.
 //!
 //! A *record* is an IPAddress or NodePort object.
 

@@ -1,4 +1,4 @@
-//! Tests that the lab (our own API server) warns if Services wait for an allocation controller that is not running.
+//! Tests that the lab warns if Services wait for an allocation controller that is not running.
 
 use serde_json::json;
 use service_tests::eventually::eventually;

@@ -1,4 +1,4 @@
-//! Wraps the lab (our in-process API server) and records every revision that it stores, so that the simulation can restore any revision.
+//! Wraps the lab and records every revision that it stores, so that the simulation can restore any revision.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

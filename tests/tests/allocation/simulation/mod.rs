@@ -1,4 +1,4 @@
-//! A deterministic fault simulation of the controllers and the webhook, on the lab (our in-process API server) under paused time.
+//! A deterministic fault simulation of the controllers and the webhook, on the lab under paused time.
 //!
 //! ```text
 //! scenario (churn) ------------------------+

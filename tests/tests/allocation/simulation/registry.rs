@@ -1,5 +1,5 @@
-//! Models the order in which kube-apiserver allocates addresses and ports and stores a Service. The lab (our own API server) does both in
-//! one transaction, which hides the states in between.
+//! Models the order in which kube-apiserver allocates addresses and ports and stores a Service. The lab does both in one transaction, which
+//! hides the states in between.
 //!
 //! ```text
 //! create: mutate, allocate, validate, store             a failure undoes the allocation

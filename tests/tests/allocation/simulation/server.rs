@@ -1,5 +1,4 @@
-//! The layer between the code under test and the lab (our in-process API server). It injects faults, prints the trace and checks each
-//! stored revision.
+//! The layer between the code under test and the lab. It injects faults, prints the trace and checks each stored revision.
 //!
 //! The faults imitate those of kube-apiserver. A lagging server delays watches and serves outdated `resourceVersion=0` lists, but its other
 //! reads are current.

@@ -1,5 +1,4 @@
-//! Tests `verify` on labs that leave allocation to service-allocation-controller, and on labs in which controllers are missing. A lab is
-//! the product's built-in API server.
+//! Tests `verify` on labs that leave allocation to service-allocation-controller, and on labs in which controllers are missing.
 
 use serde_json::json;
 use service_tests::servers::external_controllers::OWN;

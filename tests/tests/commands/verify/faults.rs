@@ -188,8 +188,8 @@ pub(super) fn hide_slices(exchange: &mut Exchange) {
     }
 }
 
-/// Makes the lab (the product's built-in API server) look like a kube-apiserver that has the workload `name`. The workload's container has
-/// the arguments `args`, and none of its pods is ready.
+/// Makes the lab look like a kube-apiserver that has the workload `name`. The workload's container has the arguments `args`, and none of
+/// its pods is ready.
 fn fake_unready_workload(exchange: &mut Exchange, name: &str, args: &[&str]) {
     exchange.replace("/gitVersion", json!("v1.34.3"));
     if exchange.is("GET", "/nodeportranges") {

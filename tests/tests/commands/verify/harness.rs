@@ -1,4 +1,4 @@
-//! Starts a lab (the product's built-in API server), and runs `verify` against it through an HTTP proxy that can change the responses.
+//! Starts a lab, and runs `verify` against it through an HTTP proxy that can change the responses.
 
 use std::process::Stdio;
 use std::sync::Arc;

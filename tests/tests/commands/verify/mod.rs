@@ -1,4 +1,4 @@
-//! Tests `verify` on the lab (the product's built-in API server). The tests on kube-apiserver are in `allocation/admission/verify.rs`.
+//! Tests `verify` on the lab. The tests on kube-apiserver are in `allocation/admission/verify.rs`.
 
 mod controllers;
 mod faults;

@@ -16,7 +16,7 @@ const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 /// How long pods and controllers may take to react to a command.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// A running lab (the product's built-in API server) and a kubectl client for it. The output of kubectl is compared with a transcript.
+/// A running lab and a kubectl client for it. The output of kubectl is compared with a transcript.
 pub(crate) struct Session {
     pub(crate) user: LabUser,
 }

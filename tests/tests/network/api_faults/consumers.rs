@@ -27,7 +27,7 @@ pub(super) struct Setup {
     pub(super) proxy: bool,
     /// Whether HTTP/2 is disabled. Without HTTP/2 pings, only TCP keepalive can detect a dead connection.
     pub(super) http1: bool,
-    /// Whether the server is kube-apiserver, which offers protobuf. The lab (our local API server) responds only in JSON.
+    /// Whether the server is kube-apiserver, which offers protobuf. The lab responds only in JSON.
     pub(super) protobuf: bool,
 }
 

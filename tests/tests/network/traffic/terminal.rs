@@ -1,5 +1,5 @@
 //! Runs shell commands and compares their output with a transcript. A command runs on the "laptop", which is the test's host, or on a node
-//! of the lab, which is the local cluster that `lab --network` starts.
+//! of the lab.
 
 use std::{
     path::PathBuf,

@@ -1,7 +1,6 @@
 //! Decides the status of a ServicePool. This module does no I/O.
 //!
-//! A *value* is a cluster IP or a node port. A *cool-down* is the time for which a pool withholds a released value before it allocates the
-//! value again.
+//! A *cool-down* is the time for which a pool withholds a released value before it allocates the value again.
 
 use std::collections::BTreeMap;
 

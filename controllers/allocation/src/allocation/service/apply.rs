@@ -1,7 +1,7 @@
 //! Sends the writes of a plan: create and reclaim the records, patch the Service, and release the unused records.
 //!
-//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated. To *reclaim* a
-//! record is to patch it so that it stays with this Service.
+//! A *record* is the IPAddress or NodePort object that marks a value as allocated. To *reclaim* a record is to patch it so that it stays
+//! with this Service.
 //!
 //! Each response is applied to the cache, so the next plan sees it even before the watch delivers it.
 

@@ -1,7 +1,7 @@
 //! Chooses the values that a pending Service needs. This module does no I/O.
 //!
-//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated. A Service is
-//! *pending* while it lacks a value that it needs.
+//! A *record* is the IPAddress or NodePort object that marks a value as allocated. A Service is *pending* while it lacks a value that it
+//! needs.
 //!
 //! A value that already has a record for the Service is reused. Such a record exists after a crash between creating the record and
 //! patching the Service. The other values come from the planner of `service-allocators`, which applies the ServicePools and prefers the
@@ -11,7 +11,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use rand::Rng;
-use service_allocators::plan::{Source, TakenBefore};
+use service_allocators::plan::{PriorAllocations, Source};
 use service_allocators::pools::{Chooser, Hints, Seconds, Value};
 use service_allocators::{AddressError, AddressLedger, Family, PlanError, PortError, PortLedger, ServiceKey};
 use service_api::crds::nodeport::Purpose;
@@ -42,7 +42,7 @@ pub(super) fn fill_in_values(
         .filter(|record| !record.is_being_deleted())
         .filter_map(Record::value)
         .collect();
-    let mut plan_with = |reusable: &TakenBefore| {
+    let mut plan_with = |reusable: &PriorAllocations| {
         let chooser = Chooser::new(cache.pool_state(), pending, cache.labels(key.namespace()), now, rng);
         let mut source = ReasonTracker {
             source: chooser.with_hints(&hints),
@@ -89,8 +89,8 @@ pub(super) fn inherited_addresses<'a>(
 }
 
 /// Groups the values of these records by the Service field for which they were allocated.
-fn reusable_values<'a>(records: impl Iterator<Item = &'a Record>) -> TakenBefore {
-    let mut reusable = TakenBefore::default();
+fn reusable_values<'a>(records: impl Iterator<Item = &'a Record>) -> PriorAllocations {
+    let mut reusable = PriorAllocations::default();
     for record in records {
         let is_health_check = record.port.as_ref().is_some_and(|spec| spec.purpose == Purpose::HealthCheck);
         match record.value() {

@@ -1,6 +1,6 @@
 //! The reconciler of the allocation controller.
 //!
-//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated.
+//! A *record* is the IPAddress or NodePort object that marks a value as allocated.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

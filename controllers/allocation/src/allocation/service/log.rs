@@ -1,6 +1,6 @@
 //! Logs what a plan achieved: one line for each allocated value, and a summary for the reconcile's own log line.
 //!
-//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated.
+//! A *record* is the IPAddress or NodePort object that marks a value as allocated.
 //!
 //! The lines and the summary describe only the writes that were stored, so a plan that failed or lost a race is never logged as an
 //! allocation.

@@ -1,8 +1,6 @@
 //! service-allocation-controller: allocates the cluster IPs and node ports of Services, for an API server that does not allocate them
 //! itself.
 //!
-//! A *value* is a cluster IP or a node port.
-//!
 //! An allocation takes two writes:
 //!
 //! 1. **Create the record,** an IPAddress or NodePort object that is named after the value. This is the lock between replicas: the API

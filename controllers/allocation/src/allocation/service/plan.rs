@@ -1,7 +1,7 @@
 //! Plans the writes for a Service and its records. This module does no I/O: the time and the random number generator are arguments.
 //!
-//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated. A Service is
-//! *pending* while it lacks a value that it needs.
+//! A *record* is the IPAddress or NodePort object that marks a value as allocated. A Service is *pending* while it lacks a value that it
+//! needs.
 //!
 //! | The Service | The plan |
 //! | --- | --- |

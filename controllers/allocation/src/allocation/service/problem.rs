@@ -1,6 +1,6 @@
 //! Why a Service cannot get a value, or cannot keep a value that it has. Each problem becomes a warning Event.
 //!
-//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated.
+//! A *record* is the IPAddress or NodePort object that marks a value as allocated.
 
 use std::net::IpAddr;
 

@@ -1,8 +1,6 @@
 //! What the controller learns from the rejected patches of one Service: which values to avoid, and how long to pause.
 //! This module does no I/O.
 //!
-//! A *value* is a cluster IP or a node port.
-//!
 //! The API server can have rules that the controller does not know, such as an admission policy, or a cool-down (a wait before
 //! a released value is reused) that began while the controller was down. A rule may apply to only one Service, so other Services do not
 //! avoid the values.

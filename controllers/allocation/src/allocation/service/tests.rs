@@ -1,7 +1,7 @@
 //! Tests of the plan for one Service.
 //!
-//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated. The *holder*
-//! is the Service that the record names as its parent.
+//! A *record* is the IPAddress or NodePort object that marks a value as allocated. The *holder* is the Service that the record names as its
+//! parent.
 
 use rstest::rstest;
 use serde_json::{Value, json};

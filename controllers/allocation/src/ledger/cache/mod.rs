@@ -1,7 +1,5 @@
 //! The ledger's cache: the state that is built from the watch events of all resource kinds. It watches nothing and decides nothing.
 //!
-//! A *value* is a cluster IP or a node port.
-//!
 //! Most fields of [`LedgerCache`] have their own module, which defines the field's type and the methods that maintain it. The module
 //! `responses` updates the cache when the API server answers one of our requests.
 

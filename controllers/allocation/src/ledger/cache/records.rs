@@ -1,7 +1,7 @@
 //! The cached records, which are the IPAddress and NodePort objects.
 //!
-//! Each record marks one *value*, a cluster IP or node port, as allocated to its parent. A record is *managed* if kube-apiserver or our
-//! controllers created it. An *assumed* record is a placeholder for an object whose create request has had no response yet.
+//! Each record marks one value as allocated to its parent. A record is *managed* if kube-apiserver or our controllers created it. An
+//! *assumed* record is a placeholder for an object whose create request has had no response yet.
 
 use std::collections::BTreeSet;
 

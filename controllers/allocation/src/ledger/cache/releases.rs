@@ -1,5 +1,4 @@
-//! Recently released values (cluster IPs and node ports). The webhook uses them to learn that a claim has ended, and to decide which
-//! values to avoid.
+//! Recently released values. The webhook uses them to learn that a claim has ended, and to decide which values to avoid.
 //!
 //! When the webhook admits a request, a *claim* holds the request's values until the API server stores them. The claim also notes the
 //! newest resource versions that the webhook replica had seen. If a newer object then releases one of the values, the request has ended.

@@ -1,6 +1,6 @@
 //! The cached Services, and the set of pending Services. A Service is pending while it still needs a cluster IP or a node port.
 //!
-//! A *value* is a cluster IP or a node port. A *record* is the IPAddress or NodePort object that marks a value as allocated.
+//! A *record* is the IPAddress or NodePort object that marks a value as allocated.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

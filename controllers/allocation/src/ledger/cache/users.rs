@@ -1,7 +1,5 @@
 //! Counts how many values each namespace uses from each ServicePool.
 //!
-//! A *value* is a cluster IP or a node port.
-//!
 //! All Services are counted on first use and after the pools change. Otherwise the counts are adjusted whenever a Service changes.
 
 use service_allocators::ServiceKey;

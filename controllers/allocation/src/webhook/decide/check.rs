@@ -1,7 +1,6 @@
 //! Checks the values of a Service against the rules of pools, ranges and NodePorts.
 //!
-//! A *value* is a cluster IP or a node port. A full pool may let a Service take a value from elsewhere. Such a value is a
-//! *fallback*.
+//! A full pool may let a Service take a value from elsewhere. Such a value is a *fallback*.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Uses the planner of `service-allocators` to choose the cluster IPs and node ports that a Service leaves unset.
 //!
-//! A *value* is a cluster IP or a node port. A *claim* sets a value aside for one request until the Service is stored. If
-//! `hints.disposable` is set, another write has superseded the request, so the chosen values will never be stored.
+//! A *claim* sets a value aside for one request until the Service is stored. If `hints.disposable` is set, another write has superseded the
+//! request, so the chosen values will never be stored.
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use rand::Rng;

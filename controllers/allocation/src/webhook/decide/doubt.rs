@@ -1,6 +1,4 @@
 //! Finds reasons to decide a request again shortly, because the cache may be about to change.
-//!
-//! A *value* is a cluster IP or a node port.
 
 use service_allocators::pools::Value;
 

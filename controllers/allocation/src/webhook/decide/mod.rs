@@ -1,6 +1,6 @@
 //! The decision on one create or update of a Service. This module does no I/O.
 //!
-//! A *value* is a cluster IP or a node port. The API server calls the webhook in two *stages*, mutating and validating.
+//! The API server calls the webhook in two *stages*, mutating and validating.
 //!
 //! | Step | Module | Stages |
 //! | --- | --- | --- |

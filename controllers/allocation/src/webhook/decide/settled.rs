@@ -1,4 +1,4 @@
-//! Prefers values (cluster IPs and node ports) that have not been used recently.
+//! Prefers values that have not been used recently.
 //!
 //! A recently used value may still be allocated in the API server although it looks free. The webhook sets a request's values aside only
 //! briefly, and a slow request may need them for longer. Also, no watch shows when a node port is freed.

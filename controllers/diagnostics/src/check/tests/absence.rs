@@ -5,7 +5,7 @@ use rstest::rstest;
 
 use super::{DEPLOYMENT, SELECTOR, SERVICE, assert_first, ingress, input, object, policy, report};
 use crate::check::{Scope, check};
-use crate::explain::{Question, Subject};
+use crate::explain::{Settings, Subject};
 use crate::input::Object;
 
 fn extra_service(spec: &str) -> String {
@@ -39,7 +39,7 @@ fn severity_depends_on_how_complete_the_input_is(#[case] other: String, #[case] 
 
     let mut input = input(Subject::All, &objects, "");
     input.miss_path("Chart.yaml");
-    let first = check(&input.finish(0), &Scope::default(), &Question::default()).findings.remove(0);
+    let first = check(&input.finish(0), &Scope::default(), &Settings::default()).findings.remove(0);
     assert_eq!(format!("{} {}", first.severity, first.code), expected[2]);
     assert_eq!(first.message.contains("Chart.yaml"), expected[2].starts_with("Note"), "{first:?}");
 }
@@ -56,7 +56,7 @@ fn first_finding_in_folder(manifests: &[&str], unparsable: &str) -> String {
         input.add(object.at("shop/all.yaml", 1, &|_| 1)).unwrap();
     }
     input.miss_manifest(unparsable);
-    let first = check(&input.finish(0), &Scope::default(), &Question::default()).findings.remove(0);
+    let first = check(&input.finish(0), &Scope::default(), &Settings::default()).findings.remove(0);
     format!("{} {}: {}", first.severity, first.code, first.message)
 }
 

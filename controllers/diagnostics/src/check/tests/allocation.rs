@@ -9,7 +9,7 @@ use super::{
     CIDR, DEPLOYMENT, ENDPOINTS, POD, SELECTOR, SERVICE, STORED_SERVICE, assert_first, input, report,
 };
 use crate::check::Diagnostic;
-use crate::explain::{self, Kind, Question, Subject, range};
+use crate::explain::{self, Kind, Settings, Subject, range};
 
 // A string of the form `from => to` is a text replacement, which `edited` applies to the test objects.
 const NO_CLUSTER_IP: &str = "clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9],  => ";
@@ -158,11 +158,11 @@ fn a_full_range_is_reported_by_check_and_explain(#[case] ranges: String, #[case]
     let objects = [STORED_SERVICE, POD, &ranges].join("\n");
     assert_first(&objects, "", expected);
 
-    let (snapshot, question) = (input(Subject::All, &objects, "").finish(0), Question::default());
-    let mut explained = explain::cidr(&snapshot, "kubernetes", &question).unwrap().message;
+    let (snapshot, settings) = (input(Subject::All, &objects, "").finish(0), Settings::default());
+    let mut explained = explain::cidr(&snapshot, "kubernetes", &settings).unwrap().message;
     for (kind, name) in [(Kind::NodePortRange, "kubernetes"), (Kind::ServicePool, "gold")] {
         for found in
-            range::of_range(&snapshot, kind, name, &question).into_iter().flat_map(|range| range.findings)
+            range::of_range(&snapshot, kind, name, &settings).into_iter().flat_map(|range| range.findings)
         {
             write!(explained, " {}", found.message).unwrap();
         }
@@ -199,9 +199,9 @@ fn a_headless_label_on_a_slice_is_reported(
     assert_eq!(format!("{} {}", found.severity, found.code), expected);
     assert!(found.message.contains("EndpointSlice web-1") && found.fix.contains(fix), "{found:#?}");
 
-    let (snapshot, question) = (input(Subject::All, &objects, "").finish(0), Question::default());
-    let service = explain::of_service(&snapshot, "default", "web", &question).unwrap();
-    let slice = explain::of_slice(&snapshot, "default", "web-1", &question).unwrap();
+    let (snapshot, settings) = (input(Subject::All, &objects, "").finish(0), Settings::default());
+    let service = explain::of_service(&snapshot, "default", "web", &settings).unwrap();
+    let slice = explain::of_slice(&snapshot, "default", "web-1", &settings).unwrap();
     for findings in [&service.findings, &slice.findings] {
         assert!(findings.iter().any(|finding| finding.message == found.message), "{findings:#?}");
     }
@@ -237,7 +237,7 @@ fn a_pod_receives_traffic_only_if_proxies_can_use_its_slice(
     #[case] has_finding: bool,
 ) {
     let snapshot = input(Subject::All, &edited(&[STORED_SERVICE, POD, SLICE], edits), "").finish(0);
-    let pod = explain::of_pod(&snapshot, "default", "web-5d-x", &Question::default()).unwrap();
+    let pod = explain::of_pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap();
     assert_eq!(pod.services[0].verdict.message, message);
     assert_eq!(pod.findings.iter().any(|found| found.reason == "SliceLabeledHeadless"), has_finding);
 }

@@ -8,7 +8,7 @@ use super::{
     report,
 };
 use crate::check::{Scope, check};
-use crate::explain::{self, Question, Subject};
+use crate::explain::{self, Settings, Subject};
 use crate::simulate::{ServiceFilter, Simulator};
 
 fn server(container: &str) -> String {
@@ -219,7 +219,7 @@ fn unknown_slices_and_redacted_addresses_are_not_faults() {
         .replace("192.0.2.1", "'***HIDDEN***'");
     let snapshot =
         input(Subject::All, &[STORED_SERVICE.replace(SELECTOR, ""), endpoints].join("\n"), "").finish(0);
-    let found = explain::of_service(&snapshot, "default", "web", &Question::default()).unwrap();
+    let found = explain::of_service(&snapshot, "default", "web", &Settings::default()).unwrap();
     assert_eq!(
         found.endpoints.unwrap().message,
         "managed manually; its EndpointSlices are unknown; 1 redacted address"
@@ -247,7 +247,7 @@ fn advice_covers_probes_and_rollouts() {
     let snapshot =
         input(Subject::All, &manifests.replace("replicas", "strategy: {type: Recreate}, replicas"), "")
             .finish(0);
-    let report = check(&snapshot, &Scope { advice: true, ..Scope::default() }, &Question::default());
+    let report = check(&snapshot, &Scope { advice: true, ..Scope::default() }, &Settings::default());
     let codes: Vec<&str> = report.findings.iter().map(|found| found.code).collect();
     assert_eq!(codes, ["IdenticalProbes", "RecreateStrategy", "NoNetworkPolicy"]);
 }
@@ -322,7 +322,7 @@ fn messages_about_pods_can_be_omitted(#[case] backend: String) {
     let objects = [STORED_SERVICE.to_owned(), POD.replace("web", "unrelated"), backend].join("\n");
     let mut snapshot = input(Subject::All, &objects, "").finish(0);
     let reveals = |snapshot: &explain::Snapshot| {
-        format!("{:?}", check(snapshot, &Scope::default(), &Question::default())).contains("hunter2")
+        format!("{:?}", check(snapshot, &Scope::default(), &Settings::default())).contains("hunter2")
     };
     assert!(reveals(&snapshot));
     snapshot.omit_pod_messages();
@@ -354,7 +354,7 @@ fn a_named_port_on_some_pods_does_not_lead_to_advice_to_change_the_target_port(
     assert!(first.code == code && first.fix.starts_with(fix), "{first:?}");
 
     let snapshot = input(Subject::All, &objects, "").finish(0);
-    let pod = explain::of_pod(&snapshot, "default", "other-0", &Question::default()).unwrap();
+    let pod = explain::of_pod(&snapshot, "default", "other-0", &Settings::default()).unwrap();
     assert!(pod.findings[0].fix.unwrap().starts_with("Keep targetPort"), "{:?}", pod.findings);
 }
 

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::check::{Scope, check};
 use crate::explain::code::Code;
-use crate::explain::{self, Question, Subject};
+use crate::explain::{self, Settings, Subject};
 use crate::input::Object;
 
 const NODE: &str = "{apiVersion: v1, kind: Node, metadata: {name: n1}}";
@@ -35,7 +35,7 @@ fn manifests(other: &str, edits: &[&str]) -> String {
 }
 
 fn explain_web(objects: &str) -> explain::explanation::ServiceExplanation {
-    explain::of_service(&input(Subject::All, objects, "").finish(0), "default", "web", &Question::default())
+    explain::of_service(&input(Subject::All, objects, "").finish(0), "default", "web", &Settings::default())
         .unwrap()
 }
 
@@ -168,14 +168,14 @@ const NODE_PORT_OF_OTHER_SERVICE: &str =
 #[case("Note NoContainerPorts", manifests("", &["{containerPort: 80} => "]))]
 #[case("Warning ClientPortMismatch", cluster("", &["[{ports => [{args: ['http://10.96.0.9:30080'], ports"]))]
 fn check_or_explain_reports_the_expected_code(#[case] expected: &str, #[case] objects: String) {
-    let question = Question { now: 3600, ..Question::default() };
-    let snapshot = input(Subject::All, &objects, "").finish(question.now);
+    let settings = Settings { now: 3600, ..Settings::default() };
+    let snapshot = input(Subject::All, &objects, "").finish(settings.now);
     let explained = [
-        explain::of_service(&snapshot, "default", "web", &question).map(|found| found.findings),
-        explain::of_pod(&snapshot, "default", "web-5d-x", &question).map(|found| found.findings),
-        explain::of_slice(&snapshot, "default", "web-1", &question).map(|found| found.findings),
+        explain::of_service(&snapshot, "default", "web", &settings).map(|found| found.findings),
+        explain::of_pod(&snapshot, "default", "web-5d-x", &settings).map(|found| found.findings),
+        explain::of_slice(&snapshot, "default", "web-1", &settings).map(|found| found.findings),
     ];
-    let checked = check(&snapshot, &Scope { advice: true, ..Scope::default() }, &question).findings;
+    let checked = check(&snapshot, &Scope { advice: true, ..Scope::default() }, &settings).findings;
     let mut labels: Vec<_> =
         checked.iter().map(|found| format!("{} {}", found.severity, found.code)).collect();
     labels.extend(
@@ -195,7 +195,7 @@ fn a_missing_separator_is_reported() {
     let mut input = input(Subject::All, "", "");
     input.add(Object::new("", "ConfigMap", br#"{"metadata": {"name": "a"}}"#).merged_at(Some(4))).unwrap();
     assert_eq!(
-        check(&input.finish(0), &Scope::default(), &Question::default()).findings[0].code,
+        check(&input.finish(0), &Scope::default(), &Settings::default()).findings[0].code,
         "MissingSeparator"
     );
 }

@@ -7,7 +7,7 @@ use super::{
     policy, report,
 };
 use crate::check::{Scope, check};
-use crate::explain::{Question, Subject};
+use crate::explain::{Settings, Subject};
 use crate::simulate::{ServiceFilter, Simulator};
 
 fn service_with_selector(labels: &str) -> String {
@@ -208,7 +208,7 @@ fn a_change_is_checked_with_the_services_that_it_affects(
     let broken = STORED_SERVICE.replace("web", "old").replace("0.9", "0.8").replace("30080", "30081");
     let cluster = [&STORED_SERVICE.replace("uid: s", "uid: s, labels: {a: b}"), POD, &broken].join("\n");
     let scope = Scope { only_changed: true, ..Scope::default() };
-    let report = check(&input(Subject::All, &cluster, &change).finish(0), &scope, &Question::default());
+    let report = check(&input(Subject::All, &cluster, &change).finish(0), &scope, &Settings::default());
     let found: Vec<&str> = report.findings.iter().map(|found| found.code).collect();
     assert_eq!((report.services, &found[..]), (services, codes));
 }
@@ -260,7 +260,7 @@ fn an_ignore_rule_silences_only_matching_findings(#[case] rule: &str, #[case] si
         input(Subject::All, &[&service_with_selector("{app: wbe}"), DEPLOYMENT].join("\n"), "").finish(0);
     let found = rule.parse().ok().map(|rule| {
         let report =
-            check(&snapshot, &Scope { ignore: vec![rule], ..Scope::default() }, &Question::default());
+            check(&snapshot, &Scope { ignore: vec![rule], ..Scope::default() }, &Settings::default());
         assert_eq!(report.findings.len() + report.silenced, 1);
         report.silenced
     });

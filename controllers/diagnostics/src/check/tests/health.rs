@@ -5,7 +5,7 @@ use rstest::rstest;
 use super::codes::edited;
 use super::{DEPLOYMENT, SELECTOR, SERVICE, STORED_SERVICE, assert_first, input, report};
 use crate::check::{Scope, check};
-use crate::explain::{self, Question, Subject};
+use crate::explain::{self, Settings, Subject};
 
 const SLICE: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {name: db, \
     namespace: default, uid: e, labels: {kubernetes.io/service-name: web}, \
@@ -92,7 +92,7 @@ fn a_warning_event_expires_when_it_is_no_longer_repeated(#[case] now: i64, #[cas
     let mut snapshot = input(Subject::All, &cluster(&["AllEndpointsUnhealthy"], &[]), "").finish(now);
     snapshot.is_from_server = true;
     let first =
-        explain::of_slice(&snapshot, "default", "db", &Question::default()).unwrap().findings.remove(0);
+        explain::of_slice(&snapshot, "default", "db", &Settings::default()).unwrap().findings.remove(0);
     assert_eq!(first.reason == "AllEndpointsUnhealthy", is_reported, "{first:?}");
 }
 
@@ -101,7 +101,7 @@ fn a_manifest_is_checked_against_the_given_cidrs_even_without_its_service() {
     assert!(report("", SLICE).findings.is_empty());
     let mut input = input(Subject::All, "", SLICE);
     input.set_health_check_cidrs(Some(vec!["192.0.2.1/32".parse().unwrap()]));
-    let found = check(&input.finish(0), &Scope::default(), &Question::default()).findings;
+    let found = check(&input.finish(0), &Scope::default(), &Settings::default()).findings;
     assert_eq!((found.len(), &*found[0].kind, found[0].line), (1, "EndpointSlice", Some(1)));
     assert!(found[0].message.ends_with("probed: 192.0.2.2 is outside --health-check-cidrs."), "{found:?}");
 }

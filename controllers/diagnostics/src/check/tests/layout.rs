@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::{DEPLOYMENT, SERVICE, ingress, object, policy, project_resource};
 use crate::check::{CheckReport, Scope, check};
 use crate::explain::report::Severity;
-use crate::explain::{Question, Snapshot, Subject};
+use crate::explain::{Settings, Snapshot, Subject};
 use crate::input::{Input, Layout, Object};
 
 /// The path and the content of each file. The content has one object per line.
@@ -46,7 +46,7 @@ pub(super) fn check_files(files: Files<'_>) -> CheckReport {
         for name in names {
             read(files, &name, &mut |object| input.add(object).unwrap());
         }
-        check(&input.finish(0), &Scope::default(), &Question::default())
+        check(&input.finish(0), &Scope::default(), &Settings::default())
     });
     let mut report = CheckReport::default();
     report.merge_sets(reports.collect(), &is_rendered);

@@ -78,7 +78,7 @@ fn input(subject: Subject, objects: &str, changes: &str) -> Input {
 }
 
 fn report(objects: &str, changes: &str) -> CheckReport {
-    check(&input(Subject::All, objects, changes).finish(0), &Scope::default(), &Question::default())
+    check(&input(Subject::All, objects, changes).finish(0), &Scope::default(), &Settings::default())
 }
 
 fn messages_about_web(report: &CheckReport) -> Vec<&String> {
@@ -105,7 +105,7 @@ fn assert_first(objects: &str, changes: &str, expected: &str) {
     let snapshot =
         input(Subject::Service { namespace: "default".into(), name: "web".into() }, objects, changes)
             .finish(0);
-    let explained = explain::of_service(&snapshot, "default", "web", &Question::default()).unwrap().findings;
+    let explained = explain::of_service(&snapshot, "default", "web", &Settings::default()).unwrap().findings;
     if let Some(first) = first.filter(|first| first.name == "web") {
         assert_eq!(explained[0].reason, first.code);
     }
@@ -358,7 +358,7 @@ fn an_annotation_silences_only_its_codes() {
 #[test]
 fn advice_is_given_on_request() {
     let snapshot = input(Subject::All, &[STORED_SERVICE, POD].join("\n"), "").finish(0);
-    let report = check(&snapshot, &Scope { advice: true, ..Scope::default() }, &Question::default());
+    let report = check(&snapshot, &Scope { advice: true, ..Scope::default() }, &Settings::default());
     let codes: Vec<&str> = report.findings.iter().map(|found| found.code).collect();
     assert_eq!(
         codes,

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::check::{Scope, check};
 use crate::explain::code::Code;
-use crate::explain::{self, Question, Subject};
+use crate::explain::{self, Settings, Subject};
 
 const NODE: &str = "{apiVersion: v1, kind: Node, metadata: {name: n1}, spec: {podCIDR: 10.1.0.0/24}, status: {\
     addresses: [{type: InternalIP, address: 192.0.2.5}], conditions: [{type: Ready, reason: KubeletReady, status: \"True\"}]}}";
@@ -41,7 +41,7 @@ fn a_failed_node_is_named_as_the_cause(#[case] edits: &[&str], #[case] expected:
 
     let snapshot = input(Subject::All, &objects, "").finish(0);
     let finding =
-        explain::of_pod(&snapshot, "default", "web-5d-x", &Question::default()).unwrap().findings.remove(0);
+        explain::of_pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap().findings.remove(0);
     assert_eq!(finding.message.matches("its node n1 is not ready").count(), 1, "{finding:?}");
     assert_eq!(finding.fix, Some(Code::NodeNotReady.fix()));
 }
@@ -67,7 +67,7 @@ fn a_published_endpoint_on_a_failed_node_is_reported(#[case] edits: &[&str]) {
     let objects = edited(&[STORED_SERVICE, SLICE, NODE], edits);
     assert_first(&objects, "", "Warning NodeNotReady: (10.1.0.1)");
     let snapshot = input(Subject::All, &objects, "").finish(0);
-    let slice = explain::of_slice(&snapshot, "default", "web-1", &Question::default()).unwrap();
+    let slice = explain::of_slice(&snapshot, "default", "web-1", &Settings::default()).unwrap();
     assert_eq!(slice.findings[0].reason, "NodeNotReady");
 }
 
@@ -79,12 +79,12 @@ fn a_published_endpoint_on_a_failed_node_is_reported(#[case] edits: &[&str]) {
 fn a_service_with_kept_endpoints_is_never_healthy(#[case] edits: &[&str], #[case] expected: &str) {
     let mut snapshot = input(Subject::All, &edited(&[STORED_SERVICE, POD, NODE, SLICE], edits), "").finish(0);
     snapshot.index.options.keep_during_node_disruption = true;
-    let question = Question::default();
-    let first = check(&snapshot, &Scope::default(), &question).findings.remove(0);
+    let settings = Settings::default();
+    let first = check(&snapshot, &Scope::default(), &settings).findings.remove(0);
     assert_eq!(format!("{} {}", first.severity, first.code), expected);
 
-    let of_pod = explain::of_pod(&snapshot, "default", "web-5d-x", &question).unwrap().findings;
-    let of_slice = explain::of_slice(&snapshot, "default", "web-1", &question).unwrap().findings;
+    let of_pod = explain::of_pod(&snapshot, "default", "web-5d-x", &settings).unwrap().findings;
+    let of_slice = explain::of_slice(&snapshot, "default", "web-1", &settings).unwrap().findings;
     for findings in [of_pod, of_slice] {
         assert_eq!(findings[0].reason == "EndpointsKept", first.code == "EndpointsKept");
     }
@@ -96,7 +96,7 @@ fn an_evicted_pod_is_described_as_kept_only_in_its_own_family() {
     let objects = edited(&[STORED_SERVICE, POD, NODE], &[MARKED_NOT_READY, EVICTED, dual_stack]);
     let mut snapshot = input(Subject::All, &objects, "").finish(0);
     snapshot.index.options.keep_during_node_disruption = true;
-    let findings = explain::of_pod(&snapshot, "default", "web-5d-x", &Question::default()).unwrap().findings;
+    let findings = explain::of_pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap().findings;
     for expected in ["is known to be ready in IPv4.", "terminating; receives traffic"] {
         assert!(findings.iter().any(|finding| finding.message.contains(expected)), "{findings:?}");
     }
@@ -114,7 +114,7 @@ fn an_overlapping_service_cidr_is_reported(#[case] edits: &[&str], #[case] expec
     let objects = edited(&[STORED_SERVICE, POD, NODE, CIDR], edits);
     assert_first(&objects, "", expected);
     let snapshot = input(Subject::All, &objects, "").finish(0);
-    let parts = explain::cidr(&snapshot, "kubernetes", &Question::default()).unwrap().parts;
+    let parts = explain::cidr(&snapshot, "kubernetes", &Settings::default()).unwrap().parts;
     assert_eq!(parts.iter().flat_map(|part| &part.clashes).count(), usize::from(!expected.is_empty()));
 }
 
@@ -123,7 +123,7 @@ fn a_namespaced_check_reports_an_overlap_only_if_the_service_cidr_is_a_manifest(
     let cluster = edited(&[STORED_SERVICE, POD, NODE], &[POD_CIDR_IN_SERVICE_CIDR]);
     let scope = Scope { namespace: Some("default".to_owned()), ..Scope::default() };
     let findings = |objects: &str, changes: &str| {
-        check(&input(Subject::All, objects, changes).finish(0), &scope, &Question::default()).findings
+        check(&input(Subject::All, objects, changes).finish(0), &scope, &Settings::default()).findings
     };
     assert!(findings(&format!("{cluster}\n{CIDR}"), "").is_empty());
     assert_eq!(findings(&cluster, CIDR)[0].file.as_deref(), Some("change.yaml"));

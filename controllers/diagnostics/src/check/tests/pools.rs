@@ -10,7 +10,7 @@ use super::{
 };
 use crate::check::{Scope, check};
 use crate::explain::report::others::Holding;
-use crate::explain::{self, Question, Subject};
+use crate::explain::{self, Settings, Subject};
 
 const METALLB_POOL: &str = "{apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {name: lan}, spec: {addresses: [192.0.2.10-192.0.2.11]}}";
 const ADVERTISEMENT: &str = "{apiVersion: metallb.io/v1beta1, kind: L2Advertisement, metadata: {name: l2}}";
@@ -94,7 +94,7 @@ fn explain_names_a_missing_advertisement_or_the_exclusion_of_every_node(
 ) {
     let snapshot = input(Subject::All, &objects, "").finish(0);
     let first =
-        explain::of_service(&snapshot, "default", "web", &Question::default()).unwrap().findings.remove(0);
+        explain::of_service(&snapshot, "default", "web", &Settings::default()).unwrap().findings.remove(0);
     assert_eq!(first.reason, "AddressNotAnnounced");
     assert!(first.message.contains(cause), "{first:?}");
     let address = explain::address(&snapshot, "192.0.2.10".parse().unwrap());
@@ -139,7 +139,7 @@ fn changes_are_planned_around_the_addresses_in_use() {
 
     let snapshot = input(Subject::All, &cluster, &METALLB_POOL.replace("-192.0.2.11", "")).finish(0);
     let found =
-        check(&snapshot, &Scope { only_changed: true, ..Scope::default() }, &Question::default()).findings;
+        check(&snapshot, &Scope { only_changed: true, ..Scope::default() }, &Settings::default()).findings;
     assert_eq!((found[0].code, &*found[0].name), ("AddressDisputed", "web"));
 }
 
@@ -148,7 +148,7 @@ fn an_incomplete_list_of_pools_produces_no_findings() {
     let mut input =
         input(Subject::All, &manifests(&[METALLB_POOL, &second_load_balancer()], &["-192.0.2.11 => "]), "");
     input.miss_pools();
-    let report = check(&input.finish(0), &Scope::default(), &Question::default());
+    let report = check(&input.finish(0), &Scope::default(), &Settings::default());
     assert!(report.findings.is_empty(), "{report:?}");
 }
 
@@ -157,7 +157,7 @@ fn an_address_is_explained_with_its_pool_and_node() {
     let objects =
         cluster("192.0.2.10", &[ASSIGNED, "Announced True Announced"]).replace("[192.0.2.10-", "[192.0.2.1-");
     let snapshot = input(Subject::All, &format!("{objects}\n{NODE}"), "").finish(0);
-    let web = explain::of_service(&snapshot, "default", "web", &Question::default()).unwrap();
+    let web = explain::of_service(&snapshot, "default", "web", &Settings::default()).unwrap();
     assert_eq!(web.addresses[1].origin.message, "from IPAddressPool lan; about Announced");
     for (address, availability, fragment) in [
         ("192.0.2.10", Holding::Held, "Service default/web; from IPAddressPool lan; about Announced"),
@@ -219,7 +219,7 @@ fn a_new_service_pool_affects_the_services_that_would_violate_it() {
         input(Subject::All, &[STORED_SERVICE, POD, CIDR].join("\n"), &service_pool("fallback: Forbidden"))
             .finish(0);
     let scope = Scope { only_changed: true, namespaces_read: Some([].into()), ..Scope::default() };
-    let report = check(&snapshot, &scope, &Question::default());
+    let report = check(&snapshot, &scope, &Settings::default());
     assert_eq!((report.findings[0].code, report.unchecked_selectors), ("OutsidePool", 0));
 }
 
@@ -281,7 +281,7 @@ fn the_origin_of_an_address_in_a_pool_includes_its_band_and_reservation(
 ) {
     let pool = project_resource("ServicePool", &format!("{{addresses: [{addresses}], {fields}}}"));
     let snapshot = input(Subject::All, &[STORED_SERVICE, CIDR, &pool].join("\n"), "").finish(0);
-    let service = explain::of_service(&snapshot, "default", "web", &Question::default()).unwrap();
+    let service = explain::of_service(&snapshot, "default", "web", &Settings::default()).unwrap();
     let origin = &service.addresses[0].origin;
     assert_eq!((origin.band, origin.message.as_str()), (Some(band), message));
     assert_eq!(*origin, explain::address(&snapshot, "10.96.0.9".parse().unwrap()).origin);
@@ -311,7 +311,7 @@ fn the_announced_condition_is_not_trusted_if_no_announcer_runs(
     let objects = [cluster("192.0.2.10", &[ASSIGNED, "Announced True Announced"]), node].join("\n");
     let mut input = input(Subject::All, &objects, "");
     input.miss_announcers();
-    let report = check(&input.finish(0), &Scope::default(), &Question::default());
+    let report = check(&input.finish(0), &Scope::default(), &Settings::default());
     assert_eq!(report.findings.first().map(|found| found.code), code);
 }
 
@@ -337,7 +337,7 @@ fn advice_depends_on_the_nodes_of_the_cluster(
     let mut snapshot = input(Subject::All, &objects, "").finish(0);
     snapshot.is_from_server = true;
     snapshot.know(explain::Kind::Node);
-    let findings = check(&snapshot, &Scope::default(), &Question::default()).findings;
+    let findings = check(&snapshot, &Scope::default(), &Settings::default()).findings;
     assert!(findings.iter().any(|finding| finding.message.contains(cause)), "{findings:?}");
     assert_eq!(snapshot.may_run_pods(), can_probe);
 }

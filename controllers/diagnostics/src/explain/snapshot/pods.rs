@@ -13,7 +13,7 @@ use crate::explain::details::PodDetail;
 use crate::explain::kind::Kind;
 use crate::explain::profile::Profile;
 use crate::explain::wire::PodDetailWire;
-use crate::index::PodFact;
+use crate::index::PodUpdate;
 use crate::index::slice_set::SliceSet;
 use crate::keys;
 use crate::objects::{
@@ -76,7 +76,7 @@ impl Snapshot {
     }
 
     /// Records that the manifests change every Service that selects the pod.
-    pub(crate) fn mark_changed(&mut self, pod_event: &PodFact) {
+    pub(crate) fn mark_changed(&mut self, pod_event: &PodUpdate) {
         let services = pod_event.change.services.iter();
         self.related
             .changed

@@ -134,8 +134,8 @@ impl Scenario {
         })
     }
 
-    fn question(&self) -> Question {
-        Question { max_endpoints_per_slice: self.max_per_slice, ..Question::default() }
+    fn settings(&self) -> Settings {
+        Settings { max_endpoints_per_slice: self.max_per_slice, ..Settings::default() }
     }
 
     /// Like `snapshot`, but with the slices that the plan creates. Also returns those slices as JSON.
@@ -163,7 +163,7 @@ fn add(snapshot: &mut Snapshot, kind: Kind, object: &Value) {
 }
 
 fn explain_scenario(snapshot: &Snapshot, scenario: &Scenario) -> ServiceExplanation {
-    of_service(snapshot, "n", "s", &scenario.question()).unwrap()
+    of_service(snapshot, "n", "s", &scenario.settings()).unwrap()
 }
 
 /// Maps an IP family and a pod name to the slice name, conditions and hints of the pod's endpoint.
@@ -300,7 +300,7 @@ fn a_readiness_gate_is_distinguished_from_a_failing_condition() {
         pod["status"]["conditions"] = json!([{"type": "Ready", "status": "False"},
             {"type": "ContainersReady", "status": condition, "reason": "Down", "message": "a is down"}]);
         add(&mut snapshot, Kind::Pod, &pod);
-        let explanation = service(&snapshot, "n", "s", &Question::default()).unwrap();
+        let explanation = service(&snapshot, "n", "s", &Settings::default()).unwrap();
         assert_eq!((explanation.pods[0].reason, explanation.pods[0].message.as_str()), (reason, message));
     }
 }
@@ -317,7 +317,7 @@ fn pods_that_almost_match_are_found() {
     for pod in [&one_label_off, &elsewhere, &unrelated] {
         add(&mut snapshot, Kind::Pod, pod);
     }
-    let explanation = service(&snapshot, "n", "s", &Question::default()).unwrap();
+    let explanation = service(&snapshot, "n", "s", &Settings::default()).unwrap();
     let found: Vec<(Reason, &str, usize)> = explanation
         .near_misses
         .iter()
@@ -341,7 +341,7 @@ fn unreadable_nodes_are_reported_as_unknown() {
     add(&mut snapshot, Kind::Pod, &scenario.pods[0].json(0));
     snapshot.miss(Kind::Node, "nodes is forbidden");
     snapshot.settle();
-    let explanation = service(&snapshot, "n", "s", &Question::default()).unwrap();
+    let explanation = service(&snapshot, "n", "s", &Settings::default()).unwrap();
     assert_eq!(explanation.pods[0].reason, Reason::Ready);
     assert!(explanation.slices.is_empty());
     let unknown: Vec<(&str, &str)> = explanation.unknown.iter().map(|u| (u.kind, u.why.as_str())).collect();
@@ -439,7 +439,7 @@ fn addresses_and_node_ports_are_explained_with_their_holder() {
     let found = cidr(
         &snapshot_with_allocations(Subject::Cidr("kubernetes".into())),
         "kubernetes",
-        &Question::default(),
+        &Settings::default(),
     )
     .unwrap();
     assert_eq!((found.usable, found.blockers.count), (true, 2));
@@ -456,7 +456,7 @@ fn a_pod_explanation_lists_selecting_and_nearly_selecting_services() {
     near["spec"]["selector"] = json!({"app": "s", "tier": "y"});
     add(&mut snapshot, Kind::Service, &near);
     add(&mut snapshot, Kind::Pod, &scenario.pods[0].json(0));
-    let found = pod(&snapshot, "n", "p00", &Question::default()).unwrap();
+    let found = pod(&snapshot, "n", "p00", &Settings::default()).unwrap();
     let services: Vec<(&str, Reason)> =
         found.services.iter().map(|entry| (entry.service.as_str(), entry.verdict.reason)).collect();
     assert_eq!(services, [("s", Reason::ConditionNotTrue)]);

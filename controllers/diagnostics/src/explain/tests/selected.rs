@@ -50,7 +50,7 @@ fn selecting_by_labels_gives_the_same_explanation_as_by_name() {
         let selector = service_api::labels::Selector::parse(selector).unwrap();
         snapshot(Subject::Selected { kind, namespace: "n".into(), selector }, reversed)
     };
-    let question = Question::default();
+    let settings = Settings::default();
     let text = |explanation: Option<Value>| serde_json::to_string_pretty(&explanation.unwrap()).unwrap();
     for reversed in [false, true] {
         let by_labels = selected(Kind::Service, "team=a", reversed);
@@ -58,14 +58,14 @@ fn selecting_by_labels_gives_the_same_explanation_as_by_name() {
         for name in ["s", "t"] {
             let by_name = snapshot(Subject::Service { namespace: "n".into(), name: name.into() }, false);
             let explanation_from =
-                |from: &Snapshot| text(service(from, "n", name, &question).map(|e| json!(e)));
+                |from: &Snapshot| text(service(from, "n", name, &settings).map(|e| json!(e)));
             assert_eq!(explanation_from(&by_labels), explanation_from(&by_name));
         }
         let by_labels = selected(Kind::Pod, "app=s,tier in (x, y)", reversed);
         assert_eq!(by_labels.selected(), ["p00", "p01"]);
         for name in ["p00", "p01"] {
             let by_name = snapshot(Subject::Pod { namespace: "n".into(), name: name.into() }, false);
-            let explanation_from = |from: &Snapshot| text(pod(from, "n", name, &question).map(|e| json!(e)));
+            let explanation_from = |from: &Snapshot| text(pod(from, "n", name, &settings).map(|e| json!(e)));
             assert_eq!(explanation_from(&by_labels), explanation_from(&by_name));
         }
         assert!(selected(Kind::Service, "team=c", reversed).selected().is_empty());

@@ -15,7 +15,7 @@ use crate::controller::{Controller, Key};
 use crate::index::effect::Effect;
 use crate::index::endpoints::{EndpointsChange, EndpointsObject};
 use crate::index::events::EndpointsEvent;
-use crate::index::{Index, NodeChange, PodFact, ServiceChange};
+use crate::index::{Index, NodeChange, PodUpdate, ServiceChange};
 use crate::objects::ObjectKind;
 use crate::report::note::Note;
 use crate::report::trigger::{Event, Trigger};
@@ -101,10 +101,10 @@ impl State {
     }
 
     /// A pod of some Services came, changed or went.
-    pub fn pod_changed(&mut self, fact: &PodFact, effects: &[(Text, Effect)], out: &mut Outbox) {
+    pub fn pod_changed(&mut self, fact: &PodUpdate, effects: &[(Text, Effect)], out: &mut Outbox) {
         for (service, effect) in effects {
             if self.of(&fact.namespace, service).dirty.pod_changed(&fact.name, *effect, &fact.change) {
-                let urgency = if *effect == Effect::Out { Urgency::Out } else { Urgency::In };
+                let urgency = if *effect == Effect::REMOVAL { Urgency::REMOVAL } else { Urgency::UPDATE };
                 out.ask(WHO, &fact.namespace, service, urgency);
             }
         }
@@ -128,7 +128,7 @@ impl State {
         // Edits by hand often come one after the other. And if the server deleted the object with its Service, the event of
         // the Service may still be on its way.
         self.of(namespace, name).dirty.all(true, Event::of_endpoints(change), None);
-        out.ask(WHO, namespace, name, Urgency::Settle);
+        out.ask(WHO, namespace, name, Urgency::DEBOUNCED);
     }
 
     /// The server was put back to an earlier state: what is awaited may be otherwise.

@@ -27,7 +27,7 @@ use crate::index::events::SliceEvent;
 use crate::index::pods::PodIndex;
 use crate::index::slice_set::SliceSet;
 use crate::index::topology::Topology;
-use crate::index::{Index, NodeChange, PodFact, ServiceChange};
+use crate::index::{Index, NodeChange, PodUpdate, ServiceChange};
 use crate::report::metrics::Planned;
 use crate::report::note::Note;
 use crate::report::trigger::{Event, Trigger};
@@ -89,7 +89,7 @@ impl State {
         for (key, state) in &mut self.services {
             if state.warnings.take().is_some() {
                 state.dirty.all(true, Event::Time, None);
-                out.ask(WHO, &key.namespace, &key.name, Urgency::Settle);
+                out.ask(WHO, &key.namespace, &key.name, Urgency::DEBOUNCED);
             }
         }
     }
@@ -110,10 +110,10 @@ impl State {
     }
 
     /// A pod of some Services came, changed or went.
-    pub fn pod_changed(&mut self, fact: &PodFact, effects: &[(Text, Effect)], out: &mut Outbox) {
+    pub fn pod_changed(&mut self, fact: &PodUpdate, effects: &[(Text, Effect)], out: &mut Outbox) {
         for (service, effect) in effects {
             if self.of(&fact.namespace, service).dirty.pod_changed(&fact.name, *effect, &fact.change) {
-                let urgency = if *effect == Effect::Out { Urgency::Out } else { Urgency::In };
+                let urgency = if *effect == Effect::REMOVAL { Urgency::REMOVAL } else { Urgency::UPDATE };
                 out.ask(WHO, &fact.namespace, service, urgency);
             }
         }
@@ -236,7 +236,7 @@ impl SliceState for State {
         }
         if matches!(notice, Notice::Now | Notice::Unread) {
             // Edits by hand often come one after the other.
-            out.ask(WHO, namespace, service, Urgency::Settle);
+            out.ask(WHO, namespace, service, Urgency::DEBOUNCED);
         }
     }
 

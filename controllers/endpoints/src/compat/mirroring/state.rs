@@ -92,7 +92,7 @@ impl State {
     pub(crate) fn repeat_warnings(&mut self, out: &mut Outbox) {
         for (key, state) in &mut self.objects {
             if std::mem::take(&mut state.told) != (0, 0) {
-                out.ask(WHO, &key.namespace, &key.name, Urgency::Settle);
+                out.ask(WHO, &key.namespace, &key.name, Urgency::DEBOUNCED);
             }
         }
     }
@@ -205,7 +205,7 @@ impl SliceState for State {
         out: &mut Outbox,
     ) {
         if matches!(notice, Notice::Now | Notice::Unread) {
-            self.ask(namespace, service, Urgency::Settle, event, out);
+            self.ask(namespace, service, Urgency::DEBOUNCED, event, out);
         }
     }
 

@@ -50,12 +50,12 @@ impl Dirty {
     pub(crate) fn pod_changed(&mut self, name: &Text, effect: Effect, change: &PodChange) -> bool {
         match effect {
             Effect::None => return false,
-            Effect::Times => self.pod(name, false),
-            Effect::In | Effect::Out => {
+            Effect::TIMESTAMP_ONLY => self.pod(name, false),
+            Effect::UPDATE | Effect::REMOVAL => {
                 self.trigger.note(Event::of_pod(change), Some(name));
                 self.pod(name, true);
             }
-            Effect::Look => {
+            Effect::RECONCILE_ONLY => {
                 let timed = |pod: &Option<Arc<Pod>>| pod.as_ref().is_some_and(|p| p.ready_since.is_some());
                 let due = timed(&change.new) || self.is_pending();
                 if timed(&change.new) || timed(&change.old) {
@@ -69,7 +69,7 @@ impl Dirty {
                 return due;
             }
         }
-        effect != Effect::Times
+        effect != Effect::TIMESTAMP_ONLY
     }
 
     /// The Service was written; gives whether there is anything to do.

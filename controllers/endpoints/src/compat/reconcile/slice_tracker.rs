@@ -12,7 +12,7 @@ use super::step::SliceRead;
 use crate::api::{Answer, Reply, RequestError};
 use crate::cache::Slice;
 use crate::index::events::SliceEvent;
-use crate::index::slices::{SliceKept, SliceLeft};
+use crate::index::slices::{ManagedSlice, SliceLeft};
 use crate::index::{Home, Index};
 use crate::objects::SliceWire;
 use crate::requests::slices::SliceWrite;
@@ -95,7 +95,7 @@ impl SliceTracker {
     }
 
     /// A slice of this Service is not what it was.
-    pub fn kept(&mut self, change: &SliceKept) -> Notice {
+    pub fn kept(&mut self, change: &ManagedSlice) -> Notice {
         let Some(new) = &change.new else {
             self.unread.insert(Arc::clone(&change.name));
             return Notice::Unread;

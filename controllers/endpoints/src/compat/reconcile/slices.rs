@@ -18,7 +18,7 @@ use crate::cache::{Service, Slice, SliceKeeper};
 use crate::controller::{Controller, Key};
 use crate::index::Index;
 use crate::index::events::SliceEvent;
-use crate::index::slices::{SliceKept, SliceLeft};
+use crate::index::slices::{ManagedSlice, SliceLeft};
 use crate::objects::SliceWire;
 use crate::report::look::{Look, WRITES};
 use crate::report::note::Note;
@@ -81,7 +81,7 @@ pub trait SliceState: Send {
     }
 
     /// A slice of a Service is not what it was.
-    fn slice_kept(&mut self, namespace: &Text, change: &SliceKept, out: &mut Outbox) {
+    fn slice_kept(&mut self, namespace: &Text, change: &ManagedSlice, out: &mut Outbox) {
         let notice = self.tracker(namespace, &change.home.1).kept(change);
         let event = (Event::SliceChanged, Some(&change.name));
         self.slices_changed(namespace, &change.home.1, notice, event, out);

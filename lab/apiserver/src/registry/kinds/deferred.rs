@@ -1,5 +1,5 @@
-//! Validates Services when the server runs with `--allocation=reconcile`. In that mode, a controller allocates a Service's cluster IPs and
-//! node ports (its values) after the Service is stored.
+//! Validates Services when the server runs with `--allocation=reconcile`. In that mode, a controller allocates a Service's values after the
+//! Service is stored.
 //!
 //! The usual validation expects a Service to have all of its cluster IPs and node ports. A Service is pending while it still lacks
 //! some of them. These functions adapt the validation to pending Services, so that a request gets the same response whether or not

@@ -1,5 +1,5 @@
-//! Creates, updates and deletes Services. `service_api` defaults and validates them. `service_allocators` plans which values a
-//! Service gets and releases. In this module, a value is a cluster IP or a node port.
+//! Creates, updates and deletes Services. `service_api` defaults and validates them. `service_allocators` plans which values a Service gets
+//! and releases.
 //!
 //! The plan is made while the transaction holds the write lock. The planned IPAddress and NodePort objects are staged, which means added
 //! to the Service's transaction, so either all objects are stored or none is. With `--allocation=reconcile`, a controller allocates the

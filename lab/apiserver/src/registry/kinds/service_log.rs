@@ -1,5 +1,4 @@
-//! Logs each allocation, release and rejection of a Service's values, which are its cluster IPs and node ports. The log fields are the
-//! same as in the admission webhook's log.
+//! Logs each allocation, release and rejection of a Service's values. The log fields are the same as in the admission webhook's log.
 
 use std::collections::{BTreeMap, BTreeSet};
 

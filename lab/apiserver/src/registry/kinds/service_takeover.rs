@@ -7,7 +7,7 @@
 //! - IPAddress and NodePort objects that no Service uses.
 
 use serde_json::json;
-use service_allocators::plan::TakenBefore;
+use service_allocators::plan::PriorAllocations;
 use service_allocators::pools::{Chooser, Value, values_of};
 use service_allocators::{Plan, PlanError, PortSharing, ServiceKey};
 use service_api::crds;
@@ -61,7 +61,7 @@ pub(crate) fn allocate_missing(stored: &Stored, tx: &mut Tx<'_>, ctx: &Context<'
     let (mut new, labels) = (old.clone(), namespace_labels(&old, tx, ctx));
     let (tracker, mut rng) = (&tx.index().services.live, rand::rng());
     let mut chooser = Chooser::new(&tracker.pools, &old, &labels, now(), &mut rng);
-    let planned = tracker.ledger.plan_missing(&mut new, &TakenBefore::default(), &mut chooser);
+    let planned = tracker.ledger.plan_missing(&mut new, &PriorAllocations::default(), &mut chooser);
     if let Err(PlanError::Internal(error)) = planned {
         tracing::warn!(
             namespace = &*stored.namespace,

@@ -441,7 +441,7 @@ fn slice_row(slice: &SliceFacts) -> Row {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use service_controllers::explain::{self, Kind, Question, Snapshot, Subject};
+    use service_controllers::explain::{self, Kind, Settings, Snapshot, Subject};
 
     use super::*;
 
@@ -487,7 +487,7 @@ mod tests {
             snapshot.add(kind, &serde_json::to_vec(&object).unwrap()).unwrap();
         }
         snapshot.know(Kind::Node);
-        let found = explain::of_service(&snapshot, "demo", "web", &Question::default()).unwrap();
+        let found = explain::of_service(&snapshot, "demo", "web", &Settings::default()).unwrap();
         let expected = "\
 Service demo/web: ClusterIP, IPv4, selector app=web,tier=x
   Verdict: broken (NoPods)

@@ -1,7 +1,7 @@
 //! The steps that allocate and release cluster IPs and node ports.
 //!
-//! A value is a cluster IP or a node port. A value's record is the IPAddress or NodePort object that shows which Service holds
-//! the value. Each range is split into a lower and an upper band, and automatic allocation uses the upper band first.
+//! A value's record is the IPAddress or NodePort object that shows which Service holds the value. Each range is split into a lower and an
+//! upper band, and automatic allocation uses the upper band first.
 
 use std::collections::BTreeSet;
 

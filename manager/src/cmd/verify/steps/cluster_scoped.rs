@@ -1,6 +1,4 @@
 //! The steps that create an object outside the scratch namespace: a ServicePool or a ServiceCIDR.
-//!
-//! A value is a cluster IP or a node port.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;

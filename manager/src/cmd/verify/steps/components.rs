@@ -104,8 +104,8 @@ fn ensure_marked_port_removed(operation: &str, response: Response) -> Outcome<()
     )
 }
 
-/// Skips a step because its component was not found. In the lab (this project's embedded API server), another message replaces `reason`.
-/// The lab's controllers do not run as pods, so they cannot be detected.
+/// Skips a step because its component was not found. In the lab, another message replaces `reason`. The lab's controllers do not run as
+/// pods, so they cannot be detected.
 fn skip_absent(run: &Context<'_>, reason: &str) -> Stop {
     Stop::skip(if run.installed.is_lab { "the lab does not report its optional controllers" } else { reason })
 }

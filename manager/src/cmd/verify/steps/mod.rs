@@ -107,7 +107,7 @@ pub(super) struct Step {
     pub(super) run: Run,
     /// The command that is suggested to the user after a failure. It cannot use the scratch namespace, which is gone by then.
     next_command: &'static str,
-    /// The command that is suggested if the cluster is a lab (this project's embedded API server). A lab's components do not run as pods.
+    /// The command that is suggested if the cluster is a lab. A lab's components do not run as pods.
     next_command_in_lab: &'static str,
     /// The permissions that the step needs in addition to the permissions that every run needs.
     pub(super) permissions: &'static [Permission],

@@ -1,6 +1,6 @@
 //! The steps that check the API server's ranges, and compare the components' settings with them.
 //!
-//! A value is a cluster IP or a node port. The ledger is the component that audits their allocation.
+//! The ledger is the component that audits the allocation of values.
 
 use service_allocators::pools::Kind;
 use service_allocators::port::DEFAULT_RANGE;

@@ -1,8 +1,8 @@
 //! Sends the requests that a random seed generates, and records what each request did.
 //!
-//! The requests run twice: on a kube-apiserver with our webhook and ledger, and then on a *bare* server without them. A *value* is a
-//! cluster IP or a node port. An *attempt* is one pass of a request through admission. The *witness* is a test webhook that records the
-//! attempts. The *ledger* is our set of controllers that audit allocations.
+//! The requests run twice: on a kube-apiserver with our webhook and ledger, and then on a *bare* server without them. An *attempt* is one
+//! pass of a request through admission. The *witness* is a test webhook that records the attempts. The *ledger* is our set of controllers
+//! that audit allocations.
 
 use std::fmt;
 use std::ops::Range;

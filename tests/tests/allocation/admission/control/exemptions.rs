@@ -1,7 +1,7 @@
 //! Counts the *exemptions*: accepted differences between a kube-apiserver with our webhook and a *bare* kube-apiserver without it. The
 //! number of exemptions is limited, so that a regression cannot hide among them.
 //!
-//! A *value* is a cluster IP or a node port. A value has *leaked* if it is allocated but no Service has it.
+//! A value has *leaked* if it is allocated but no Service has it.
 
 /// A reason to accept one of two outcomes:
 ///

@@ -12,7 +12,7 @@
 //! `CONTROL_SEEDS` selects the random seeds, as a count or a range. A seed fixes the requests and their conflicts, but not the timing
 //! between Services.
 //!
-//! A *value* is a cluster IP or a node port. The test fails in these cases:
+//! The test fails in these cases:
 //!
 //! - Two Services have the same value.
 //! - A value stays allocated without a Service, and kube-apiserver did not cause this leak.

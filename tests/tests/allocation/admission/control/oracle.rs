@@ -2,7 +2,7 @@
 //! never on the reasons that our own components give.
 //!
 //! - The *bare* server is a kube-apiserver without our components that gets the same requests.
-//! - A *value* is a cluster IP or a node port. A value has *leaked* if it is allocated but no Service has it.
+//! - A value has *leaked* if it is allocated but no Service has it.
 //! - A *member* is a Service that the pool selects. The *ledger* is our set of controllers that audit allocations.
 //! - Our webhook *claims* the values that it chooses for a request, so that other requests avoid them.
 //! - A *lost attempt* is a pass through admission after which kube-apiserver kept the allocations but did not store the Service.

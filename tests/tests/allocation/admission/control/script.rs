@@ -1,7 +1,6 @@
 //! Generates a test script from a random seed. A script has one ServicePool and a sequence of requests for each Service.
 //!
-//! A *value* is a cluster IP or a node port. A *member* is a Service that the pool selects. The *second webhook* is the test's own
-//! validating webhook in the module `witness`.
+//! A *member* is a Service that the pool selects. The *second webhook* is the test's own validating webhook in the module `witness`.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The *witness*: a test webhook that runs in addition to ours. It records the *values* (cluster IPs and node ports) of every *attempt*
-//! (one pass of a request through admission). It can also delay the attempt, reject it or cause a conflict.
+//! The *witness*: a test webhook that runs in addition to ours. It records the values of every *attempt* (one pass of a request through
+//! admission). It can also delay the attempt, reject it or cause a conflict.
 //!
 //! It is a validating webhook, so it runs after kube-apiserver has allocated the values and before the Service is stored.
 

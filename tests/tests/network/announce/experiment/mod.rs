@@ -3,10 +3,10 @@
 //! A script is a sequence of events. Each script runs twice, and each run is a trial. In one trial, the node that takes over an address
 //! forwards the packets of established connections to the previous node. In the other trial, forwarding is off.
 //!
-//! A seed chooses three events, such as a rollout, a crash or a power loss. It also chooses our proxy or kube-proxy in mode
-//! `nftables` or `iptables`, with `--nodeport-addresses=primary`. The three nodes are network namespaces, and the API server is the
-//! lab (this project's local API server). Each node runs an announcer, which answers ARP and NDP requests for load balancer addresses. The
-//! upgrade event restarts the announcers with the same binary.
+//! A seed chooses three events, such as a rollout, a crash or a power loss. It also chooses our proxy or kube-proxy in mode `nftables` or
+//! `iptables`, with `--nodeport-addresses=primary`. The three nodes are network namespaces, and the API server is the lab. Each node runs
+//! an announcer, which answers ARP and NDP requests for load balancer addresses. The upgrade event restarts the announcers with the same
+//! binary.
 //!
 //! Connections are opened before each event, for both traffic policies and both IP families. The test fails if a connection hangs for 30 s,
 //! or if a connection is reset without an accepted cause. Accepted causes include the exit of its pod and a lost conntrack entry.
