@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use service_client::error::in_a_line;
 use service_client::keys::USER_AGENT;
 use service_client::objects::{ObjectKind, list};
@@ -17,8 +18,10 @@ use tokio::time::timeout;
 
 use crate::context::Context;
 
-/// The timeout of the request that looks up the other writer's name. The repair goes ahead without the name after this time.
-const WRITER_LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
+/// The timeout of a request that looks up the other writer's name or an object's owner. The repair goes ahead after this time.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a repair waits for the watch to deliver the deletion of the object's owner. Upstream delays every repair of a slice this long.
+const OWNER_DELETION_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]
 struct ObjectWithManagedFields {
@@ -40,7 +43,8 @@ struct ManagedFieldsEntry {
 }
 
 impl Context {
-    /// Call this before a write. If the write repairs an object that another client keeps changing, returns how long to delay the write.
+    /// Call this before a write. If the write repairs an object that another client keeps changing, or that was deleted together with its
+    /// owner, returns how long to delay the write.
     pub(crate) async fn delay_of_repair(
         &self,
         attempt: &Attempt,
@@ -52,6 +56,11 @@ impl Context {
             Event::EndpointsChanged | Event::EndpointsDeleted => key.controller == Controller::Endpoints,
             _ => false,
         };
+        let is_deletion =
+            matches!(attempt.first_event(), Some(Event::SliceDeleted | Event::EndpointsDeleted));
+        if is_repair && is_deletion && !self.api.is_shadow() && self.owner_is_gone(attempt).await {
+            return Some(OWNER_DELETION_DELAY);
+        }
         let is_repeated = {
             let mut state = self.state.lock();
             let repairs = &mut state.key_state(key).repairs;
@@ -71,6 +80,16 @@ impl Context {
         None
     }
 
+    /// Asks the API server, because the watch of the owner can lag behind the watch of the object that was deleted with it.
+    async fn owner_is_gone(&self, attempt: &Attempt) -> bool {
+        let kind = match attempt.key().controller {
+            Controller::Mirrors => ObjectKind::Endpoints,
+            _ => ObjectKind::Services,
+        };
+        let found = timeout(LOOKUP_TIMEOUT, self.list::<IgnoredAny>(attempt, kind)).await;
+        matches!(found, Ok(Ok(owners)) if owners.is_empty())
+    }
+
     async fn report_other_writer(&self, attempt: &Attempt) {
         let key = attempt.key();
         let Some(service) = self.state.lock().index.service(&key.namespace, &key.name).cloned() else {
@@ -85,7 +104,7 @@ impl Context {
             Controller::Endpoints => (ObjectKind::Endpoints, "Endpoints object"),
             _ => (ObjectKind::Slices, "EndpointSlices"),
         };
-        let found = timeout(WRITER_LOOKUP_TIMEOUT, self.list::<ObjectWithManagedFields>(attempt, kind)).await;
+        let found = timeout(LOOKUP_TIMEOUT, self.list::<ObjectWithManagedFields>(attempt, kind)).await;
         let found = found.ok().and_then(Result::ok).unwrap_or_default();
         // A client that only deletes objects or removes fields leaves no entry in `managedFields`.
         let writer = last_other_manager(found).map_or_else(

@@ -4,6 +4,7 @@
 
 mod cidrs;
 mod compat;
+mod deleted_owner;
 mod ending;
 mod follow;
 mod ledger_watches;

@@ -33,13 +33,13 @@ pub(super) fn candidate() -> Candidate {
     }
 }
 
-fn service() -> Value {
+pub(super) fn service() -> Value {
     json!({"metadata": {"name": "web", "namespace": "n", "uid": "u", "resourceVersion": "2"},
         "spec": {"type": "ClusterIP", "clusterIP": "10.96.0.9", "ipFamilies": ["IPv4"], "selector": {"app": "web"},
             "ports": [{"port": 80, "targetPort": 80, "protocol": "TCP"}]}})
 }
 
-fn pod(ready: bool) -> Value {
+pub(super) fn pod(ready: bool) -> Value {
     let (version, status) = if ready { ("3", "True") } else { ("6", "False") };
     json!({"metadata": {"name": "web", "namespace": "n", "uid": "p", "resourceVersion": version, "labels": {"app": "web"}},
         "spec": {"nodeName": "node"},
@@ -48,7 +48,7 @@ fn pod(ready: bool) -> Value {
 }
 
 /// The slice that has the endpoint of [`pod`].
-fn slice(ready: bool) -> Value {
+pub(super) fn slice(ready: bool) -> Value {
     json!({"metadata": {"name": "web-1", "namespace": "n", "uid": "s", "resourceVersion": if ready { "4" } else { "7" },
             "labels": {"endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io",
                 "kubernetes.io/service-name": "web"},
