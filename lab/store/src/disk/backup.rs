@@ -97,6 +97,14 @@ fn back_up(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Skips whole blocks first, because an unoptimised build takes a second to read a journal byte by byte.
+pub(super) fn length_without_trailing_zeros(mut bytes: &[u8]) -> usize {
+    while let Some(rest) = bytes.strip_suffix(&[0; 4096]) {
+        bytes = rest;
+    }
+    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
+}
+
 /// Copies a file, leaving a hole in place of its trailing zeros. A new journal consists of 64 MiB of zeros.
 fn copy_without_trailing_zeros(from: &Path, to: &Path) -> io::Result<()> {
     let mut source = File::open(from)?;
@@ -109,7 +117,7 @@ fn copy_without_trailing_zeros(from: &Path, to: &Path) -> io::Result<()> {
             return target.set_len(length);
         }
         length += count as u64;
-        let used = buffer[..count].iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        let used = length_without_trailing_zeros(&buffer[..count]);
         if used == 0 {
             pending_zeros += count as u64;
             continue;

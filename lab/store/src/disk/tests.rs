@@ -15,6 +15,7 @@ use rstest::rstest;
 use serde_json::json;
 use tempfile::TempDir;
 
+use super::backup::length_without_trailing_zeros;
 use super::head::{FORMAT, Head, HeadFile, Phase, boot_id};
 use crate::{Index, ObjectChange, ObjectError, ResourceId, Store, StoreError, StoreOptions};
 
@@ -71,7 +72,7 @@ fn copy(from: &Path, to: &Path) {
         // Omit the zeros with which a journal is preallocated, because they are never read.
         let mut bytes = fs::read(&path).unwrap();
         if path.extension().is_some_and(|extension| extension == "jnl") {
-            bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
+            bytes.truncate(length_without_trailing_zeros(&bytes));
         }
         fs::write(target, bytes).unwrap();
     }
