@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use serde_json::{Value, json};
-use tokio::{task::JoinSet, time::sleep};
+use tokio::{sync::mpsc, task::JoinSet, time::sleep};
 
 use crate::{
     case::{ServerOptions, field},
@@ -85,8 +85,14 @@ pub async fn run(
             break;
         }
         let mut writing = JoinSet::new();
+        let (on_response, mut responses) = mpsc::unbounded_channel();
         for writer in writers.drain(..) {
-            writing.spawn(writer.write(Client::new(server.target.clone())));
+            writing.spawn(writer.write(Client::new(server.target.clone()), on_response.clone()));
+        }
+        drop(on_response);
+        // On a busy machine, the delay alone could end before the server has handled any write.
+        for _ in 0..WRITERS {
+            responses.recv().await;
         }
         sleep(Duration::from_millis(rng.random_range(20..300))).await;
         server.process.kill().await.map_err(LaunchError::from)?;
@@ -141,7 +147,7 @@ impl Writer {
     }
 
     /// Writes until a request gets no response, which means that the server was killed.
-    async fn write(mut self, client: Client) -> Self {
+    async fn write(mut self, client: Client, on_response: mpsc::UnboundedSender<()>) -> Self {
         let namespace =
             json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace()}});
         if !self.has_namespace {
@@ -169,6 +175,8 @@ impl Writer {
                 Err(_) => return self,
             }
             self.in_flight = None;
+            // The receiver outlives the writers.
+            let _ = on_response.send(());
         }
     }
 

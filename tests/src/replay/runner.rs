@@ -92,13 +92,13 @@ pub async fn run(case: &Case, options: &Options) -> Report {
             Ok(server) => run_on_fresh_server(case, server, options).await,
             Err(error) => vec![setup_failure("starting the server", &error)],
         },
-        Servers::Running(target) => run_on_target(case, target.clone(), options).await,
+        Servers::Running(target) => run_on_target(case, target.clone(), None, options).await,
     };
     Report { name: case.name.clone(), failures, elapsed: started.elapsed() }
 }
 
 async fn run_on_fresh_server(case: &Case, server: Server, options: &Options) -> Vec<Failure> {
-    let mut failures = run_on_target(case, server.target.clone(), options).await;
+    let mut failures = run_on_target(case, server.target.clone(), server.process.id(), options).await;
     if let Err(error) = server.stop().await {
         failures.push(setup_failure("stopping the server", &error));
     }
@@ -110,8 +110,13 @@ fn setup_failure(what: &str, error: &dyn std::error::Error) -> Failure {
     Failure { step: 0, what: what.to_owned(), difference: format!("    {error}\n") }
 }
 
-async fn run_on_target(case: &Case, target: Target, options: &Options) -> Vec<Failure> {
-    match Replay::prepare(case, target, options).await {
+async fn run_on_target(
+    case: &Case,
+    target: Target,
+    server_id: Option<u32>,
+    options: &Options,
+) -> Vec<Failure> {
+    match Replay::prepare(case, target, server_id, options).await {
         Ok((mut replay, _dir)) => {
             let mut failures = replay.run_steps(case, options.keep_going).await;
             if let Some(controllers) = &mut replay.controllers
@@ -128,6 +133,8 @@ async fn run_on_target(case: &Case, target: Target, options: &Options) -> Vec<Fa
 /// A case in progress.
 struct Replay {
     client: Client,
+    /// The process ID of the server, if it was started for this case.
+    server_id: Option<u32>,
     bindings: Bindings,
     ports: PortRange,
     proxy: Option<Proxy>,
@@ -138,12 +145,13 @@ impl Replay {
     async fn prepare(
         case: &Case,
         target: Target,
+        server_id: Option<u32>,
         options: &Options,
     ) -> Result<(Self, Option<tempfile::TempDir>), LaunchError> {
         let ports = PortRange::parse(&case.server.node_port_range).unwrap_or(PortRange { first: 0, last: 0 });
         let client = Client::new(target.clone());
         let mut replay =
-            Self { client, bindings: Bindings::default(), ports, proxy: None, controllers: None };
+            Self { client, server_id, bindings: Bindings::default(), ports, proxy: None, controllers: None };
         if !case.has_controllers() {
             return Ok((replay, None));
         }
@@ -199,7 +207,10 @@ impl Replay {
         if let Some(Err(error)) = self.controllers.as_mut().map(Controllers::check) {
             return vec![mismatch_with_note(&error)];
         }
-        let settled = settle(step, &self.client, self.proxy.as_ref(), &mut self.bindings, self.ports);
+        let controllers_id = self.controllers.as_ref().and_then(Controllers::id);
+        let processes: Vec<u32> = self.server_id.into_iter().chain(controllers_id).collect();
+        let settled =
+            settle(step, &self.client, self.proxy.as_ref(), &processes, &mut self.bindings, self.ports);
         settled.await.err().unwrap_or_default()
     }
 

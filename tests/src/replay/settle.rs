@@ -15,24 +15,27 @@ use crate::{
         normalise,
         placeholder::PortRange,
     },
-    servers::{http::Client, proxy::Proxy},
+    servers::{http::Client, process::is_busy, proxy::Proxy},
 };
 
-/// The step fails if the controllers are still writing after this long.
+/// The step fails if the controllers are still writing or busy after this long.
 const MAX_SETTLE_TIME: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often the processes must be found idle during a quiet period.
+const IDLE_CHECKS: u32 = 5;
 
 /// Runs a settle step. Placeholders in the expected objects can give names to the values that they match, and those names are added to
-/// `bindings`.
+/// `bindings`. `processes` has the IDs of the server and the controllers.
 pub async fn settle(
     step: &SettleStep,
     client: &Client,
     proxy: Option<&Proxy>,
+    processes: &[u32],
     bindings: &mut Bindings,
     ports: PortRange,
 ) -> Result<(), Vec<Mismatch>> {
     let started = Instant::now();
-    let mut mismatches = wait_until_quiet(step, proxy, started).await;
+    let mut mismatches = wait_until_quiet(step, proxy, processes).await;
     let deadline = started + Duration::from_secs_f64(step.within.unwrap_or_default());
     let mut has_waited = false;
     loop {
@@ -47,7 +50,7 @@ pub async fn settle(
     }
     // The proxy counts a write only when it sees the response, but a list can show the write earlier. Wait again, so that none is missed.
     if has_waited {
-        mismatches.extend(wait_until_quiet(step, proxy, Instant::now()).await);
+        mismatches.extend(wait_until_quiet(step, proxy, processes).await);
     }
     if let Some(proxy) = proxy {
         mismatches.extend(excess_writes(step.writes.as_ref(), &proxy.take()));
@@ -56,19 +59,30 @@ pub async fn settle(
 }
 
 /// Waits until the controllers have written nothing for the step's `quiet` period.
-async fn wait_until_quiet(step: &SettleStep, proxy: Option<&Proxy>, started: Instant) -> Vec<Mismatch> {
-    let quiet = Duration::from_secs_f64(step.quiet);
-    loop {
-        let since = proxy.map_or(started, |proxy| proxy.last_write().max(started));
-        let Some(remaining) = quiet.checked_sub(since.elapsed()).filter(|remaining| !remaining.is_zero())
-        else {
-            return Vec::new();
-        };
+///
+/// A process that waits for a CPU writes nothing either, although it has work left. The period is therefore split into parts, and a part
+/// ends only when the processes are idle.
+async fn wait_until_quiet(step: &SettleStep, proxy: Option<&Proxy>, processes: &[u32]) -> Vec<Mismatch> {
+    let part = Duration::from_secs_f64(step.quiet) / IDLE_CHECKS;
+    let started = Instant::now();
+    let mut part_started = started;
+    let mut idle_parts = 0;
+    while idle_parts < IDLE_CHECKS {
         if started.elapsed() > MAX_SETTLE_TIME {
-            return vec![mismatch("writes", None, None, "the controllers never stop writing")];
+            return vec![mismatch("writes", None, None, "the controllers never stop writing or working")];
         }
-        sleep(remaining).await;
+        sleep(part.saturating_sub(part_started.elapsed())).await;
+        if let Some(write) = proxy.map(Proxy::last_write).filter(|write| *write > part_started) {
+            part_started = write;
+            idle_parts = 0;
+        } else if processes.iter().copied().any(is_busy) {
+            sleep(POLL_INTERVAL).await;
+        } else {
+            part_started = Instant::now();
+            idle_parts += 1;
+        }
     }
+    Vec::new()
 }
 
 async fn compare(

@@ -321,6 +321,11 @@ impl Controllers {
         Ok(())
     }
 
+    /// Returns the process ID while the controllers run.
+    pub(crate) fn id(&self) -> Option<u32> {
+        self.process.as_ref()?.id()
+    }
+
     /// Fails if the controllers were started and have exited.
     pub fn check(&mut self) -> Result<(), LaunchError> {
         self.process.as_mut().map_or(Ok(()), |process| Ok(process.check_running()?))

@@ -70,6 +70,16 @@ pub fn clear_settings(command: &mut Command) -> &mut Command {
     command
 }
 
+/// Whether a thread of the process is running, is paused, or waits for a CPU or a disk. This is always false without Linux's `/proc`.
+pub(crate) fn is_busy(process_id: u32) -> bool {
+    let Ok(threads) = std::fs::read_dir(format!("/proc/{process_id}/task")) else { return false };
+    threads.flatten().any(|thread| {
+        let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+        // The state follows the thread's name, which is in parentheses.
+        stat.rsplit_once(')').is_some_and(|(_, rest)| rest.trim_start().starts_with(['R', 'T', 'D']))
+    })
+}
+
 /// A running process; killed when dropped.
 #[derive(Debug)]
 pub struct Process {

@@ -122,7 +122,7 @@ async fn api() {
 /// These cases spend most of their time waiting for the controllers to settle, so many run concurrently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn controllers() {
-    assert_pass(selected("controllers"), 24, None, ContentType::default()).await;
+    assert_pass(selected("controllers"), 40, None, ContentType::default()).await;
 }
 
 #[rstest]
