@@ -25,7 +25,8 @@ finish() {
 }
 
 # Every step selects the same packages and features, so the tests are compiled once. Many tests wait, so more run than there are cores.
+# FULL_TESTS adds the seeds and sizes that a plain `cargo test` omits.
 cargo_test() {
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 2))} \
+    FULL_TESTS=1 RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 2))} \
         cargo test --workspace --features service-tests/promql --locked --no-fail-fast "$@"
 }

@@ -117,3 +117,13 @@ pub use port::{NodePortRange, PortError, PortLedger, PortRanges, PortSharing, Pr
 pub use prefix::{Family, ServicePrefix};
 pub use service_key::ServiceKey;
 pub use spec::non_canonical_addresses;
+
+/// Makes a slow property test run an eighth of its cases, unless `FULL_TESTS` is set, as in CI.
+#[cfg(test)]
+fn slow_property() -> proptest::test_runner::Config {
+    let mut config = proptest::test_runner::Config::default();
+    if std::env::var_os("FULL_TESTS").is_none() {
+        config.cases /= 8;
+    }
+    config
+}

@@ -30,3 +30,9 @@ pub use error::Error;
 pub use metrics::AnnouncerMetrics;
 pub use plan::timers::{Timers, TimersError};
 pub use run::{Settings, run};
+
+/// Chooses a test's number of seeds or its size: `full` if `FULL_TESTS` is set, as in CI, and `quick` otherwise.
+#[cfg(test)]
+fn quick_or_full<T>(quick: T, full: T) -> T {
+    if std::env::var_os("FULL_TESTS").is_some() { full } else { quick }
+}

@@ -466,6 +466,8 @@ impl Model {
 }
 
 proptest! {
+    #![proptest_config(crate::slow_property())]
+
     #[test]
     fn random_operations_match_the_model(steps in prop::collection::vec(step(), 1..80), seed in any::<u64>()) {
         let mut ledger = AddressLedger::new();

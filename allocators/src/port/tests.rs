@@ -213,6 +213,8 @@ fn protocols_display_their_names(#[case] name: &str, #[case] shown: &str) {
 }
 
 proptest! {
+    #![proptest_config(crate::slow_property())]
+
     #[test]
     fn random_operations_match_the_model(
         steps in prop::collection::vec((0_u16..60, 0_usize..3, any::<bool>(), 1_u8..8), 1..120),

@@ -283,7 +283,7 @@ impl Scenario {
 
 #[test]
 fn every_part_agrees_with_the_rules_on_which_endpoints_get_traffic() {
-    for scenario in (0..60).map(Scenario::generate) {
+    for scenario in (0..crate::quick_or_full(10, 60)).map(Scenario::generate) {
         for (cluster_ip, balancer_ip) in CLUSTER_IPS.into_iter().zip(BALANCER_IPS) {
             for mode in [Mode::Nftables, Mode::Iptables, Mode::Ipvs] {
                 for (client, address) in [(POD, cluster_ip), (POD, balancer_ip), (OUTSIDE, balancer_ip)] {

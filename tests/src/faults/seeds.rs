@@ -1,5 +1,10 @@
 //! Selects the random seeds with which a randomised test runs.
 
+/// Chooses a test's number of seeds or its size: `full` if `FULL_TESTS` is set, as in CI, and `quick` otherwise.
+pub fn quick_or_full<T>(quick: T, full: T) -> T {
+    if std::env::var_os("FULL_TESTS").is_some() { full } else { quick }
+}
+
 /// Returns the seeds that an environment variable specifies, as a count (`100`) or a range (`8..12`). If the variable is unset, returns
 /// `0..default`.
 ///

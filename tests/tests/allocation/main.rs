@@ -43,6 +43,7 @@ use service_controllers::report::metrics::Metrics;
 use service_controllers::report::reconcile::Listeners;
 use service_lab_apiserver::registry::Allocation;
 use service_lab_apiserver::server::{LabConfig, Portless};
+use service_tests::faults::seeds::quick_or_full;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -334,7 +335,7 @@ async fn assert_events_name_their_cause(client: &Client) {
     }
 }
 
-/// Runs a hundred takeovers under load. Returns how long the last leader took to reach a consistent state, on tokio's clock.
+/// Runs many takeovers under load. Returns how long the last leader took to reach a consistent state, on tokio's clock.
 async fn run_takeovers() -> Duration {
     let lab = lab(&["10.96.0.0/28"], "30000-30019");
     let client = client(&lab);
@@ -354,7 +355,7 @@ async fn run_takeovers() -> Duration {
     // Each leader starts before the previous one has stopped, as can happen when a Lease changes hands.
     let mut previous_leader: Option<JoinHandle<()>> = None;
     let mut seen_addresses = BTreeSet::new();
-    for _ in 0..100 {
+    for _ in 0..quick_or_full(20, 100) {
         let kill_switch = KillSwitch::new(rng.random_range(0..12), rng.random());
         let leader = start_leader(kill_switch.client(&lab));
         kill_switch.triggered.notified().await;
@@ -383,13 +384,13 @@ async fn run_takeovers() -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hundred_takeovers_leave_no_duplicate_or_leak() {
+async fn many_takeovers_leave_no_duplicate_or_leak() {
     run_takeovers().await;
 }
 
 /// The paused clock does not advance while there is work to do, so it measures only the controllers' own backoffs and delays.
 #[tokio::test(start_paused = true)]
-async fn after_a_hundred_takeovers_no_service_waits_two_seconds_for_its_values() {
+async fn after_many_takeovers_no_service_waits_two_seconds_for_its_values() {
     let took = run_takeovers().await;
     assert!(took <= Duration::from_secs(2), "{took:?}");
 }

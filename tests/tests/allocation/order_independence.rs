@@ -14,6 +14,7 @@ use service_controllers::ledger::SERVICE_UID;
 use service_controllers::runtime;
 use service_lab_apiserver::registry::Allocation;
 use service_lab_apiserver::server::LabConfig;
+use service_tests::faults::seeds::{quick_or_full, seeds_in};
 use service_tests::servers::external_controllers::OWN;
 use service_tests::servers::lab::{IP_ADDRESSES, SERVICE_CIDRS, SERVICES, service};
 use tokio::time::sleep;
@@ -161,7 +162,7 @@ async fn create(client: &Client, path: &str, object: &Value) {
 }
 
 pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
-    service_tests::faults::seeds::seeds_in("ORDER_SEEDS", default)
+    seeds_in("ORDER_SEEDS", default)
 }
 
 /// Replaces each object twice in a random order, with pauses, relists and restarts in between.
@@ -216,7 +217,7 @@ async fn replace_in_random_order(
 
 #[tokio::test(start_paused = true)]
 async fn any_order_converges_to_the_state_of_a_fresh_controller() {
-    for seed in seeds(8) {
+    for seed in seeds(quick_or_full(2, 8)) {
         let lab = replace_in_random_order(seed, spawn_ledger, &backup(), 1.0).await;
         assert_eq!(Stored::read(&lab.client()).await.violations(), [""; 0], "seed {seed}");
     }
@@ -225,7 +226,7 @@ async fn any_order_converges_to_the_state_of_a_fresh_controller() {
 #[tokio::test(start_paused = true)]
 async fn any_order_of_service_cidrs_converges_to_the_state_of_a_fresh_controller() {
     let mut blocked = 0;
-    for seed in seeds(32) {
+    for seed in seeds(quick_or_full(8, 32)) {
         let lab = replace_in_random_order(seed, spawn_cidrs, &cidr_backup(), 0.8).await;
         let list: Value =
             lab.client().request(Request::get(SERVICE_CIDRS).body(Vec::new()).unwrap()).await.unwrap();

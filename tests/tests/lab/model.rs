@@ -3,14 +3,17 @@
 
 use std::path::PathBuf;
 
-use service_tests::{faults::model, servers::launch::Launcher};
+use service_tests::{
+    faults::{model, seeds::quick_or_full},
+    servers::launch::Launcher,
+};
 
 const OPERATIONS: usize = 300;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_server_matches_a_simple_model() {
     let launcher = Launcher::Binary(PathBuf::from(env!("CARGO_BIN_EXE_control-plane-under-test")));
-    for seed in 1..=2 {
+    for seed in 1..=quick_or_full(1, 2) {
         let dir = tempfile::tempdir().unwrap();
         let seen = model::run(&launcher, dir.path(), OPERATIONS, seed)
             .await

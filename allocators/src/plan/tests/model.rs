@@ -172,6 +172,8 @@ fn rebuilt_usage(cluster: &Cluster) -> (Vec<crate::RangeUsage>, u64) {
 }
 
 proptest! {
+    #![proptest_config(crate::slow_property())]
+
     #[test]
     fn random_operations_neither_duplicate_nor_leak_a_value(
         steps in prop::collection::vec(step(), 1..60),

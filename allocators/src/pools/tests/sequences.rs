@@ -38,6 +38,8 @@ fn pool_objects(cool_down: u8, exclusive: bool) -> Vec<ServicePool> {
 }
 
 proptest! {
+    #![proptest_config(crate::slow_property())]
+
     #[test]
     fn random_steps_neither_duplicate_nor_leak_a_value(
         steps in prop::collection::vec(step(), 1..150), cool_down in 0_u8..40, exclusive in any::<bool>()

@@ -26,7 +26,9 @@ const MEMORY_PER_BYTE: usize = 256;
 /// The additional memory allowed for each object or list. A `{}` takes three bytes in a list, but becomes a whole defaulted object.
 const MEMORY_PER_CONTAINER: usize = 2048;
 /// The number of cases that each target runs in an ordinary test run.
-const CASES: u64 = 60;
+const QUICK_CASES: u64 = 8;
+/// The number of cases if `FULL_TESTS` is set, as in CI.
+const FULL_CASES: u64 = 60;
 /// In long runs, an input that takes more CPU time than this is a failure.
 const MAX_CPU_TIME: Duration = Duration::from_secs(2);
 
@@ -72,8 +74,9 @@ fn long_run_duration() -> Option<Duration> {
 fn run_all(target: &Target, failures: &mut Vec<String>) {
     let started = Instant::now();
     let first_seed = long_run_duration().map_or(0, |_| rand::random::<u64>() >> 1);
+    let case_count = if std::env::var_os("FULL_TESTS").is_some() { FULL_CASES } else { QUICK_CASES };
     let mut cases = 0;
-    while long_run_duration().map_or(cases < CASES, |time| started.elapsed() < time) {
+    while long_run_duration().map_or(cases < case_count, |time| started.elapsed() < time) {
         let seed = first_seed + cases;
         cases += 1;
         // If the process aborts, this line is the only record of the input.

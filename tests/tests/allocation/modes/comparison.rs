@@ -22,7 +22,7 @@ use service_allocators::PortSharing;
 use service_allocators::pools::{self, values_of};
 use service_controllers::allocation::{self, Settings};
 use service_lab_apiserver::registry::Allocation;
-use service_tests::faults::seeds::seeds_in;
+use service_tests::faults::seeds::{quick_or_full, seeds_in};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -310,7 +310,7 @@ impl Labs {
 #[tokio::test(start_paused = true)]
 async fn random_requests_have_the_same_result_in_both_modes() {
     let mut tally = Tally::default();
-    for seed in seeds_in("MODE_SEEDS", 3) {
+    for seed in seeds_in("MODE_SEEDS", quick_or_full(1, 3)) {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut labs = Labs::start(seed).await;
         let spec = json!({"type": "NodePort", "ipFamilyPolicy": "PreferDualStack", "ports": [{"port": 80}]});

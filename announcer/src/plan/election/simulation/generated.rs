@@ -14,13 +14,14 @@ use crate::plan::candidates::EndpointState;
 use crate::plan::election::REANNOUNCE_INTERVAL;
 use crate::plan::model::{ElectionResult, NodeId};
 use crate::plan::timers::Millis;
+use crate::quick_or_full;
 
 /// The longest outage that one fault may cause.
 const MAX_OUTAGE: Millis = 15_000;
 const FAULTS: usize = 8;
 
 fn seeds() -> Range<u64> {
-    let text = std::env::var("ELECTION_SEEDS").unwrap_or_else(|_| "200".to_owned());
+    let text = std::env::var("ELECTION_SEEDS").unwrap_or_else(|_| quick_or_full("8", "200").to_owned());
     let (first, end) = text.split_once("..").unwrap_or(("0", &text));
     first.parse().unwrap()..end.parse().unwrap()
 }

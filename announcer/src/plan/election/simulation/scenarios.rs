@@ -14,6 +14,7 @@ use crate::plan::model::{
     Caveat, Claim, ClaimPage, ElectionResult, Families, ForwardingRule, Heartbeat, Host, Intent, Mac, NodeId,
     ProcessId, Stage,
 };
+use crate::quick_or_full;
 
 fn first_address() -> IpAddr {
     ipv4(LAN, 0)
@@ -32,7 +33,7 @@ fn set_rival(world: &mut World, has_rival: bool) {
 
 #[test]
 fn after_any_faults_each_address_has_one_holder_and_announcements_stop() {
-    for seed in 0..60 {
+    for seed in 0..quick_or_full(12, 60) {
         let nodes = 2 + seed % 4;
         let mut world = World::new(seed, nodes, 4);
         world.has_gateway = seed % 3 != 0;
@@ -73,7 +74,8 @@ fn after_any_faults_each_address_has_one_holder_and_announcements_stop() {
 
 #[test]
 fn a_failed_holder_is_replaced_in_time_and_no_address_moves_when_it_returns() {
-    for (seed, nodes, addresses) in (0..24).map(|seed| (seed, 2 + seed % 3, 6)).chain([(0, 2, 1000)]) {
+    let large = (0, 2, quick_or_full(100, 1000));
+    for (seed, nodes, addresses) in (0..24).map(|seed| (seed, 2 + seed % 3, 6)).chain([large]) {
         let mut world = World::settled(seed, nodes, addresses);
         let failed = world.client_cache[&first_address()];
         let held = world.client_cache.values().filter(|node| **node == failed).count();
@@ -290,7 +292,7 @@ fn a_failover_forwards_only_to_a_kernel_that_answers() {
 
 #[test]
 fn a_restart_of_the_switch_moves_nothing_and_keeps_the_forwarding_rules() {
-    for seed in 0..48 {
+    for seed in 0..quick_or_full(8, 48) {
         let mut world = World::settled(seed, 3, 6);
         let first = world.client_cache[&first_address()];
         for is_cordoned in [true, false] {

@@ -127,8 +127,13 @@ fn findings_of(manifests: &[Manifest]) -> FindingSet {
         .collect()
 }
 
+/// Each case is slow, so few of them run unless `FULL_TESTS` is set, as in CI.
+fn case_count() -> u32 {
+    if std::env::var_os("FULL_TESTS").is_some() { 32 } else { 8 }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases / 8, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(case_count()))]
 
     #[test]
     fn reordering_folders_does_not_change_the_findings((mut manifests, expected) in repository(), prefixes in any::<[u8; 26]>()) {
