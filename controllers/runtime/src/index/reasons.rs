@@ -95,6 +95,8 @@ impl Index {
         let (pod_reason, container_reason) = (details.reason.as_deref(), details.unready_reason.as_deref());
         let node = pod.node.as_ref();
         let is_node_unready = node.is_some_and(|node| self.unready_nodes.contains(node));
+        // A kept pod can leave after its Node has recovered, because another pod is reported as ready first.
+        let awaits_kubelet = self.options.keep_during_node_disruption && details.is_unconfirmed;
         let states = [
             // A deleted pod also gets a final phase, which only shows how its containers handled the termination signal.
             (pod.finished && pod.terminating, "terminated", None),
@@ -104,6 +106,7 @@ impl Index {
             (pod.terminating, TERMINATING, None),
             (!pod.ready && is_node_unready, NODE_NOT_READY, None),
             (pod.ips.is_empty(), "no address", container_reason),
+            (awaits_kubelet, NOT_READY, Some("no new report from its kubelet")),
             (!pod.ready, NOT_READY, container_reason),
         ];
         let (_, state, reason) = states.into_iter().find(|(applies, ..)| *applies)?;
@@ -253,6 +256,19 @@ mod tests {
             assert_eq!(reason_after_update(&mut index, false, &status).as_deref(), Some(expected));
             assert_eq!(is_probe_reason(expected), !expected.contains("OOMKilled"));
         }
+    }
+
+    #[test]
+    fn a_kept_pod_on_a_recovered_node_is_not_mistaken_for_one_that_fails_its_probe() {
+        let mut index = Index::default();
+        index.options.keep_during_node_disruption = true;
+        set_node(&mut index, &condition("Ready", "True"));
+        let conditions =
+            json!([{"type": "Ready", "status": "False"}, {"type": "ContainersReady", "status": "True"}]);
+        let status = json!({"phase": "Running", "conditions": conditions});
+        let reason = reason_after_update(&mut index, false, &status).unwrap();
+        assert_eq!(reason, "not ready: no new report from its kubelet");
+        assert!(!is_probe_reason(&reason));
     }
 
     #[test]
