@@ -18,9 +18,12 @@ use tokio::time::timeout;
 
 use crate::context::Context;
 
-/// The timeout of a request that looks up the other writer's name or an object's owner. The repair goes ahead after this time.
-const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a repair waits for the watch to deliver the deletion of the object's owner. Upstream delays every repair of a slice this long.
+/// The timeout of the request that looks up the other writer's name. The repair goes ahead without the name after this time.
+const WRITER_LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long after a slice's deletion its repair may wait for the lookup of the Service. This includes the time in the queue, so that the
+/// lookups do not add up when many slices are deleted.
+const OWNER_LOOKUP_WINDOW: Duration = Duration::from_millis(600);
+/// How long a repair waits for the watch to deliver the deletion of the Service.
 const OWNER_DELETION_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]
@@ -43,8 +46,8 @@ struct ManagedFieldsEntry {
 }
 
 impl Context {
-    /// Call this before a write. If the write repairs an object that another client keeps changing, or that was deleted together with its
-    /// owner, returns how long to delay the write.
+    /// Call this before a write. If the write repairs an object that another client keeps changing, or a slice that was deleted with its
+    /// Service, returns how long to delay the write.
     pub(crate) async fn delay_of_repair(
         &self,
         attempt: &Attempt,
@@ -56,9 +59,10 @@ impl Context {
             Event::EndpointsChanged | Event::EndpointsDeleted => key.controller == Controller::Endpoints,
             _ => false,
         };
-        let is_deletion =
-            matches!(attempt.first_event(), Some(Event::SliceDeleted | Event::EndpointsDeleted));
-        if is_repair && is_deletion && !self.api.is_shadow() && self.owner_is_gone(attempt).await {
+        // Upstream's EndpointSlice controller delays a repair by a second, which leaves time for a lookup. Its other controllers do not.
+        let is_deleted_slice = key.controller == Controller::Slices
+            && matches!(attempt.first_event(), Some(Event::SliceDeleted));
+        if is_deleted_slice && !self.api.is_shadow() && self.owner_is_gone(attempt).await {
             return Some(OWNER_DELETION_DELAY);
         }
         let is_repeated = {
@@ -80,13 +84,13 @@ impl Context {
         None
     }
 
-    /// Asks the API server, because the watch of the owner can lag behind the watch of the object that was deleted with it.
+    /// Asks the API server, because the watch of Services can lag behind the watch of slices.
     async fn owner_is_gone(&self, attempt: &Attempt) -> bool {
-        let kind = match attempt.key().controller {
-            Controller::Mirrors => ObjectKind::Endpoints,
-            _ => ObjectKind::Services,
-        };
-        let found = timeout(LOOKUP_TIMEOUT, self.list::<IgnoredAny>(attempt, kind)).await;
+        let remaining = OWNER_LOOKUP_WINDOW.saturating_sub(attempt.since_first_event());
+        if remaining.is_zero() {
+            return false;
+        }
+        let found = timeout(remaining, self.list::<IgnoredAny>(attempt, ObjectKind::Services)).await;
         matches!(found, Ok(Ok(owners)) if owners.is_empty())
     }
 
@@ -104,7 +108,7 @@ impl Context {
             Controller::Endpoints => (ObjectKind::Endpoints, "Endpoints object"),
             _ => (ObjectKind::Slices, "EndpointSlices"),
         };
-        let found = timeout(LOOKUP_TIMEOUT, self.list::<ObjectWithManagedFields>(attempt, kind)).await;
+        let found = timeout(WRITER_LOOKUP_TIMEOUT, self.list::<ObjectWithManagedFields>(attempt, kind)).await;
         let found = found.ok().and_then(Result::ok).unwrap_or_default();
         // A client that only deletes objects or removes fields leaves no entry in `managedFields`.
         let writer = last_other_manager(found).map_or_else(
