@@ -67,7 +67,7 @@ impl Demo<'_> {
         let Some(outage) = timeline.outages.last() else { return Ok(()) };
         let paint = Paint::of(ColorMode::Auto);
         writeln!(out, "`logs --timeline` draws this from the log, which the demo prints with --v 1:\n")?;
-        out.write_all(drawing::chart(&timeline, paint).as_bytes())?;
+        out.write_all(drawing::chart(&timeline, false, paint).as_bytes())?;
         let sentence = format!("hello had {}.", outage.description);
         out.write_all(drawing::paragraph(&sentence, Style::Red, paint).as_bytes())
     }

@@ -49,7 +49,7 @@ const EMPTY: Cell = Cell { rank: u64::MAX, symbol: ' ', style: Style::Plain };
 /// The blank cell for a time when an endpoint or a Service did not exist. If it shares a column with a ready cell, the blank is drawn.
 const ABSENT: Cell = Cell { rank: 1, ..EMPTY };
 
-/// Draws the chart with its heading and its lists. Rows are grouped and lists are shortened, unless `is_wide` is set (`-o wide`).
+/// Draws the chart with its heading and its lists. Rows are grouped and names and lists are shortened, unless `is_wide` is set (`-o wide`).
 pub(super) fn draw(service: &str, timeline: Timeline, is_wide: bool, paint: Paint) -> String {
     let (timeline, limit) =
         if is_wide { (timeline, usize::MAX) } else { (timeline.grouped(MAX_ROWS), MAX_ENTRIES) };
@@ -63,7 +63,7 @@ pub(super) fn draw(service: &str, timeline: Timeline, is_wide: bool, paint: Pain
         )]
     } else {
         let heading = format!("{service}: {length} from {start} UTC");
-        vec![paragraph(&heading, Style::Bold, paint), chart(&timeline, paint)]
+        vec![paragraph(&heading, Style::Bold, paint), chart(&timeline, is_wide, paint)]
     };
     sections.extend(lists(&timeline, limit, paint));
     let end = describe_end(&timeline, Timestamp::now().as_millisecond());
@@ -100,7 +100,7 @@ fn describe_end(timeline: &Timeline, now: Millis) -> Option<String> {
 }
 
 /// Draws the time axis, the number of ready endpoints, a row that marks changes, the endpoints and the legend.
-pub(in crate::cmd) fn chart(timeline: &Timeline, paint: Paint) -> String {
+pub(in crate::cmd) fn chart(timeline: &Timeline, is_wide: bool, paint: Paint) -> String {
     let mut out = format!("{:LABEL_WIDTH$} {}\n", "", paint.text(Style::Faint, &axis(timeline)));
     let mut legend = "█ ready  ░ not ready  ▒ terminating  ? unknown".to_owned();
     if !timeline.kept.is_empty() {
@@ -131,7 +131,12 @@ pub(in crate::cmd) fn chart(timeline: &Timeline, paint: Paint) -> String {
         let cells = cells(timeline, &endpoint.spans, |span| {
             state_cell(span.value).neutral_if(Some(span.end) <= endpoint.starting_until)
         });
-        out += &row(&endpoint.name, &cells, paint);
+        let mut label = endpoint.name.as_str();
+        if is_wide && label.chars().count() > LABEL_WIDTH {
+            let _ = writeln!(out, "{}", printable(label));
+            label = "";
+        }
+        out += &row(label, &cells, paint);
     }
     for line in legend.lines() {
         let _ = writeln!(out, "{:LABEL_WIDTH$} {}", "", paint.text(Style::Faint, line));

@@ -120,6 +120,13 @@ fn long_names_and_control_characters_stay_within_their_row() {
 }
 
 #[test]
+fn wide_output_shows_a_long_name_whole_above_its_row() {
+    let name = "payments-gateway-7f679994c5-947rv";
+    let text = draw_lines(&[slice_write(0, "joined", name, 1, 1)], 10, true);
+    assert!(text.contains(&format!("\n{name}\n{:LABEL_WIDTH$} █", "")), "{text}");
+}
+
+#[test]
 fn healthy_pods_are_grouped_and_a_failed_pod_keeps_its_own_row() {
     let mut lines: Vec<Line> =
         (1..=300).map(|pod| slice_write(0, "joined", &format!("web-{pod}"), pod, pod)).collect();
