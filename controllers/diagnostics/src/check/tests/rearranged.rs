@@ -129,7 +129,8 @@ fn findings_of(manifests: &[Manifest]) -> FindingSet {
 
 /// Each case is slow, so few of them run unless `FULL_TESTS` is set, as in CI.
 fn case_count() -> u32 {
-    if std::env::var_os("FULL_TESTS").is_some() { 32 } else { 8 }
+    let divisor = if std::env::var_os("FULL_TESTS").is_some() { 8 } else { 32 };
+    ProptestConfig::default().cases / divisor
 }
 
 proptest! {
