@@ -64,7 +64,7 @@ pub(crate) struct KeyState {
     /// no Service. This flag is then false, and the object is kept.
     pub(crate) is_orphaned: bool,
     /// Whether `is_orphaned` still has to be confirmed with the API server. The Service may exist, and be missing from the cache only
-    /// because Services have not been relisted yet.
+    /// because the watch or the relist of Services lags.
     pub(crate) needs_orphan_check: bool,
     /// The highest resource version of our own writes. An object with this version was planned from our caches, so it cannot have newer
     /// data than they do.
@@ -285,7 +285,7 @@ impl KeyState {
     pub(crate) fn service_deleted(&mut self) {
         (self.trigger_times, self.slice_events, self.logged) = Default::default();
         self.kept = Kept::default();
-        self.is_orphaned = true;
+        (self.is_orphaned, self.needs_orphan_check) = (true, true);
     }
 
     /// Begins a plan. Returns the pods that the plan has to cover, or `None` if it has to cover all pods. Also updates the trigger time

@@ -97,13 +97,14 @@ impl EndpointsController {
 
     /// Checks with the API server that the Service of an apparently orphaned Endpoints object is really gone.
     ///
-    /// A relist of Endpoints can be ahead of the cache of Services. If the Service exists but is not cached yet, the reconcile is
+    /// The cache of Endpoints can be ahead of the cache of Services. If the Service exists but is not cached yet, the reconcile is
     /// postponed.
     async fn confirm_orphan(&self, attempt: &Attempt) -> Result<(), Error> {
         let (Self(context), key) = (self, attempt.key());
         if context.state.lock().key_state(key).needs_orphan_check {
             let is_missing = context.state.lock().index.service(&key.namespace, &key.name).is_none();
-            if is_missing && !context.list::<IgnoredAny>(attempt, ObjectKind::Services).await?.is_empty() {
+            let would_delete = is_missing && context.state.lock().endpoints(key).is_some();
+            if would_delete && !context.list::<IgnoredAny>(attempt, ObjectKind::Services).await?.is_empty() {
                 return Err(Error::Postponed);
             }
             context.state.lock().key_state(key).needs_orphan_check = false;

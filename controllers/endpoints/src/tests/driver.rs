@@ -38,6 +38,7 @@ pub(super) struct Outbox {
 #[derive(Debug)]
 enum Request {
     Write(Write, Sender<Answer<MetaWire>>),
+    Service(Sender<Answer<Bytes>>),
     Slices(Sender<Answer<Vec<SliceWire>>>),
     Endpoints(Sender<Answer<EndpointsWire>>),
 }
@@ -66,7 +67,8 @@ impl Server for Outbox {
     }
 
     fn get(&self, path: String) -> BoxFuture<'_, Answer<Bytes>> {
-        panic!("unexpected read of {path}: only a relist or a conflicting writer causes such a read")
+        assert!(path.contains("/services?"), "unexpected read of {path}");
+        self.send(Request::Service)
     }
 }
 
@@ -175,6 +177,11 @@ impl Sim {
                     let listed: BTreeSet<_> = self.published_endpoints(service).into_iter().collect();
                     assert_eq!(listed.into_iter().collect::<Vec<_>>(), self.expected_endpoints(service));
                 }
+            }
+            Request::Service(response) => {
+                let exists = self.services.contains_key(&*key.name);
+                let list = if exists { r#"{"items": [{}]}"# } else { r#"{"items": []}"# };
+                response.send(Ok(list.into())).unwrap();
             }
             Request::Slices(response) => {
                 let found: Vec<SliceWire> = self.slices_of(&key.name).cloned().collect();

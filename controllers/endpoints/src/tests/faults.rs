@@ -297,6 +297,25 @@ fn adding_a_selector_keeps_the_mirror_until_the_slices_are_stored() {
     assert_eq!(manager(&sim), keys::SLICE_MANAGER);
 }
 
+#[test]
+fn a_late_deletion_event_does_not_remove_the_endpoints_object_of_a_recreated_service() {
+    let mut sim = sim_with_two_pods();
+    sim.change_service("web", |service| service.spec.selector = None);
+    sim.settle();
+    let (service, endpoints) = (sim.services["web"].clone(), sim.endpoints["web"].clone());
+    sim.delete_endpoints_as_other_client("web");
+    sim.put_endpoints_as_other_client(endpoints);
+    sim.service_deleted("web");
+    // The server has the new Service, but the watch has delivered only the deletion of the old one.
+    sim.services.insert("web".into(), service.clone());
+    for (key, _) in sim.take_work() {
+        sim.reconcile(&key);
+    }
+    sim.service(service);
+    sim.settle();
+    assert!(sim.endpoints.contains_key("web"));
+}
+
 #[rstest::rstest]
 fn the_state_of_a_deleted_service_is_dropped(#[values(false, true)] slow_watch: bool) {
     let mut sim = sim_with_two_pods();

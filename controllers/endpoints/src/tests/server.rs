@@ -215,7 +215,8 @@ impl Sim {
         self.deliver_delete_event(ObjectKind::Pods, name, "");
     }
 
-    pub(crate) fn service_deleted(&self, name: &str) {
+    pub(crate) fn service_deleted(&mut self, name: &str) {
+        self.services.remove(name);
         self.deliver_delete_event(ObjectKind::Services, name, "");
     }
 
