@@ -20,7 +20,7 @@ use super::model::{Change, Count, Ending, Millis, Period, Present, ReadyCount, R
 use super::older;
 use super::outages::{Family, MAX_ROUTINE_START, Outages, Shortage};
 use super::record::{Effect, Record};
-use super::report::{SliceReport, SliceSource, Transition, family_of, is_routine};
+use super::report::{SliceReport, SliceSource, Transition, family_of, is_final, is_routine};
 use super::spans::{self, Track};
 use super::terms::Term;
 
@@ -34,7 +34,7 @@ struct Pod<'a> {
     reason: Track<&'a str>,
     /// Whether the pod's first endpoint was added while it was not ready.
     was_added_unready: bool,
-    /// Whether the pod was removed although it still exists, so that a missing write may have added it again.
+    /// Whether the pod was removed but may still run, so that a missing write may have added it again.
     may_return: bool,
     endpoints: BTreeMap<(SliceSource, Option<&'a str>), Track<State>>,
 }
@@ -356,7 +356,6 @@ impl<'a> Replay<'a> {
         if matches!(to, None | Some(State::Ready)) || matches!(from, None | Some(State::Ready)) {
             pod.reason.set(at, None);
         }
-        pod.may_return = to.is_none() && (report.edit.is_some() || report.service_change().is_some());
         let track = pod.endpoints.entry((report.source, entry.address.as_deref())).or_default();
         if track.current().is_none() && from.is_some() {
             track.set(self.history_start, Some(State::Unknown));
@@ -373,6 +372,7 @@ impl<'a> Replay<'a> {
             track.set(self.history_start, Some(State::Unknown));
         }
         track.set(at, to);
+        pod.may_return = pod.endpoints.values().all(|track| track.current().is_none());
         self.known_pods.insert(entry.name.as_str());
     }
 
@@ -401,13 +401,14 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Records the Nodes of pods, and the reason why a pod failed.
+    /// Records the Node of each named pod, why it failed, and whether it has left for good.
     fn note_reasons(&mut self, at: Millis, report: &'a SliceReport) {
         let failed =
             report.left.iter().map(|entry| (entry, entry.why.as_deref().is_some_and(is_probe_reason)));
         let others = [&report.joined, &report.unready, &report.waiting].into_iter().flatten();
         for (entry, failed_probe) in failed.chain(others.map(|entry| (entry, false))) {
             let Some(pod) = self.pods.get_mut(entry.name.as_str()) else { continue };
+            pod.may_return &= !entry.why.as_deref().is_some_and(is_final);
             pod.node = entry.node.as_deref().or(pod.node);
             if let Some(reason) = entry.why.as_deref().filter(|reason| failed_probe || !is_routine(reason)) {
                 pod.reason.set(at, Some(reason));

@@ -213,6 +213,12 @@ pub(super) fn is_node_failure(reason: &str) -> bool {
     reason.starts_with(reason::NODE_GONE) || reason.starts_with(reason::NODE_NOT_READY)
 }
 
+/// Whether a pod that left for this reason can never be an endpoint again.
+pub(super) fn is_final(reason: &str) -> bool {
+    let state = reason.split_once(": ").map_or(reason, |(state, _)| state);
+    matches!(state, reason::DELETED | reason::TERMINATED | reason::FAILED | reason::COMPLETED)
+}
+
 /// Whether this reason is normal for pods during a rollout, and so indicates no failure.
 pub(super) fn is_routine(reason: &str) -> bool {
     let (state, cause) = reason.split_once(": ").unwrap_or((reason, ""));

@@ -437,6 +437,27 @@ fn a_deleted_slice_may_have_been_replaced_after_the_controllers_stopped() {
     assert_eq!(draw(&timeline), ["110??", "## ??"]);
 }
 
+#[rstest]
+#[case::slice_deleted_during_a_write("the slices changed during a failed write | left=a", "##????")]
+#[case::relabelled("wrote slices | left=a (not selected)", "##????")]
+#[case::node_deleted("wrote slices | left=a (its Node is gone)", "##????")]
+#[case::address_lost("wrote slices | left=a (no address: Unknown)", "##????")]
+#[case::deleted("wrote slices | left=a (deleted)", "##    ")]
+#[case::terminated("wrote slices | left=a (terminated)", "##    ")]
+#[case::evicted("wrote slices | left=a (failed: Evicted)", "##    ")]
+fn a_removed_pod_may_have_returned_during_a_gap_unless_it_has_ended(
+    #[case] line: &str,
+    #[case] expected: &str,
+) {
+    let timeline = timeline_of(&format!(
+        "{SERVICE_CREATED}
+        102 {line} | endpoints=0 of 0 ready | newest=10->11 | transitions=a (ready -> absent) at 10.0.0.1
+        104 started to publish pods | newest=30
+        104 wrote slices | endpoints=2 of 2 ready | newest=30->31 | transitions=b (absent -> ready)\n106 stopping"
+    ));
+    assert_eq!(draw(&timeline)[1], expected);
+}
+
 #[test]
 fn build_marks_a_changed_traffic_policy() {
     let log = format!("102 {TRAFFIC_POLICY_CHANGED} | policy=internalTrafficPolicy Cluster -> Local");

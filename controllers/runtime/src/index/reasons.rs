@@ -2,7 +2,7 @@
 
 use service_client::objects::{NodeWire, PodDetails};
 
-use self::reason::{COMPLETED, FAILED, NODE_GONE, NODE_NOT_READY, TERMINATING};
+use self::reason::{COMPLETED, DELETED, FAILED, NODE_GONE, NODE_NOT_READY, TERMINATED, TERMINATING};
 use super::Index;
 use crate::cache::{Endpoint, Pod, Service, Target};
 use crate::controller::{Controller, Key};
@@ -25,6 +25,10 @@ pub mod reason {
     pub const COMPLETED: &str = "completed";
     /// The pod is being deleted.
     pub const TERMINATING: &str = "terminating";
+    /// The pod is being deleted, and its containers have stopped.
+    pub const TERMINATED: &str = "terminated";
+    /// The pod no longer exists.
+    pub const DELETED: &str = "deleted";
     /// The pod's Node was deleted.
     pub const NODE_GONE: &str = "its Node is gone";
     /// Neither the pod nor its Node is ready.
@@ -56,7 +60,7 @@ impl Index {
         let service =
             self.service(&key.namespace, &key.name).filter(|_| key.controller == Controller::Slices)?;
         let (pods, name) = (&self.namespace(&key.namespace)?.pods, endpoint.pod()?);
-        let Some((pod, _)) = pods.get(name) else { return Some("deleted".to_owned()) };
+        let Some((pod, _)) = pods.get(name) else { return Some(DELETED.to_owned()) };
         let reasons = [
             (service.external_name, "the Service is an ExternalName"),
             (service.selector.is_none(), "the Service has no selector"),
@@ -99,7 +103,7 @@ impl Index {
         let awaits_kubelet = self.options.keep_during_node_disruption && details.is_unconfirmed;
         let states = [
             // A deleted pod also gets a final phase, which only shows how its containers handled the termination signal.
-            (pod.finished && pod.terminating, "terminated", None),
+            (pod.finished && pod.terminating, TERMINATED, None),
             (details.has_failed, FAILED, container_reason),
             (pod.finished, COMPLETED, None),
             (node.is_some_and(|node| !self.nodes.contains_key(node)), NODE_GONE, None),
