@@ -141,10 +141,13 @@ pub struct Row {
     pub unusual: bool,
     /// The latest reason why the pod failed during the timeline, as in `not ready: OOMKilled`.
     pub reason: Option<String>,
-    /// The states over time. Spans exist only while the pod is an endpoint. A group has the best [`State`] of its members.
+    /// The states over time. Spans exist only while the pod is or may be an endpoint. A group has the best [`State`] of its members.
     pub spans: Vec<Span<State>>,
     /// Until this time, the pod was unready only because it was starting.
     pub starting_until: Option<Millis>,
+    /// When the pod was last removed, if its later spans only say that it may have returned.
+    #[serde(skip)]
+    pub(super) removed_at: Option<Millis>,
     /// The reasons over time, from which a narrower timeline takes its `reason`.
     #[serde(skip)]
     pub(super) reasons: Vec<Span<String>>,

@@ -20,9 +20,12 @@ use super::model::{Change, Count, Ending, Millis, Period, Present, ReadyCount, R
 use super::older;
 use super::outages::{Family, MAX_ROUTINE_START, Outages, Shortage};
 use super::record::{Effect, Record};
-use super::report::{SliceReport, SliceSource, Transition, family_of, is_final, is_routine};
+use super::report::{SliceReport, SliceSource, Transition, family_of, is_final, is_reusable, is_routine};
 use super::spans::{self, Track};
 use super::terms::Term;
+
+/// The controller that wrote an endpoint, and its address.
+type EndpointKey<'a> = (SliceSource, Option<&'a str>);
 
 /// The endpoints of one pod. A pod has several endpoints if it has two IP families, changes its address or is mirrored.
 #[derive(Default)]
@@ -34,12 +37,23 @@ struct Pod<'a> {
     reason: Track<&'a str>,
     /// Whether the pod's first endpoint was added while it was not ready.
     was_added_unready: bool,
-    /// Whether the pod was removed but may still run, so that a missing write may have added it again.
-    may_return: bool,
-    endpoints: BTreeMap<(SliceSource, Option<&'a str>), Track<State>>,
+    /// When the pod was removed, if it may still run or be recreated. A missing write may then have added it again.
+    may_return_after: Option<Millis>,
+    endpoints: BTreeMap<EndpointKey<'a>, Track<State>>,
 }
 
 impl Pod<'_> {
+    /// A pod has one address in each IP family. Once a line names it, the addresses that the pod had before a gap are known to be gone.
+    fn end_unknown_addresses(&mut self, named: EndpointKey<'_>, at: Millis) {
+        let group =
+            |(source, address): EndpointKey<'_>| (source, address.map(|address| address.contains(':')));
+        for (key, track) in &mut self.endpoints {
+            if *key != named && group(*key) == group(named) && track.current() == Some(State::Unknown) {
+                track.set(at, None);
+            }
+        }
+    }
+
     fn row(&self, name: &str, timeline: &Timeline, kept: &[Period], was_last_to_leave: bool) -> Row {
         let tracks =
             self.endpoints.values().map(|track| track.spans(timeline.end, &timeline.unknown, State::Unknown));
@@ -49,7 +63,7 @@ impl Pod<'_> {
         let reasons = self.reason.spans(timeline.end, &[], "").into_iter();
         let reasons: Vec<_> =
             reasons.map(|Span { start, end, value }| Span { start, end, value: value.to_owned() }).collect();
-        let start = spans.first().filter(|first| {
+        let start = spans.iter().find(|span| span.value != State::Unknown).filter(|first| {
             let has_failed = reasons.first().is_some_and(|reason| reason.start < first.end);
             let is_open_ended =
                 first.end == timeline.end && !timeline.present.is_some_and(Present::is_covered);
@@ -61,10 +75,10 @@ impl Pod<'_> {
         let starting_until = start.map(|span| span.end);
         let mut spans = spans::mark_kept(spans, kept);
         // The pod may have been added again while the log has a gap, even if no later write reveals that.
-        if self.may_return {
-            let removed_at = spans.last().map_or(timeline.start, |span| span.end);
-            for gap in timeline.unknown.iter().filter(|gap| gap.end > removed_at) {
-                spans.push(Span { start: gap.start.max(removed_at), end: gap.end, value: State::Unknown });
+        if self.may_return_after.is_some() {
+            let last_end = spans.last().map_or(timeline.start, |span| span.end);
+            for gap in timeline.unknown.iter().filter(|gap| gap.end > last_end) {
+                spans.push(Span { start: gap.start.max(last_end), end: gap.end, value: State::Unknown });
             }
         }
         // The log's last line can be the one that begins to keep the endpoint.
@@ -82,6 +96,7 @@ impl Pod<'_> {
             reason: reasons.last().map(|reason| reason.value.clone()),
             reasons,
             starting_until,
+            removed_at: self.may_return_after,
             spans,
         }
     }
@@ -100,7 +115,7 @@ struct Replay<'a> {
     primary_family: Family<'a>,
     /// The resource version that resulted from each controller's last write.
     versions: BTreeMap<SliceSource, u64>,
-    /// The start of the timeline, or the last deletion of the Service.
+    /// The start of the timeline, or the last creation or deletion of the Service.
     history_start: Millis,
     /// The time at which the Service was deleted. It is cleared by the next line that reports a count.
     deleted_at: Option<Millis>,
@@ -216,6 +231,7 @@ impl<'a> Replay<'a> {
             if let Some(since) = self.unknown_since(at, report, &transitions) {
                 self.mark_unknown(since, proven_since);
             }
+            self.note_creation(at, report);
             if let Some(before) = before.filter(|_| !self.has_count()) {
                 self.infer_counts(proven_since, report, before);
             }
@@ -235,6 +251,17 @@ impl<'a> Replay<'a> {
         }
         self.outages.note_waiting(at, report);
         self.note_reasons(at, report);
+    }
+
+    fn note_creation(&mut self, at: Millis, report: &SliceReport) {
+        if report.is_creation() {
+            if self.last_write.is_none() && report.versions.0 == 0 {
+                self.history_start = at;
+            }
+        } else if let Some(deleted_at) = self.deleted_at.filter(|_| report.readiness.is_some()) {
+            // The Service was created again during a gap, possibly with the same pods.
+            self.mark_endpoints_unknown(deleted_at, |_| true);
+        }
     }
 
     fn has_count(&self) -> bool {
@@ -329,7 +356,7 @@ impl<'a> Replay<'a> {
             let mut is_known = false;
             let Some(pod) = self.pods.get_mut(name) else { return false };
             for track in pod.endpoints.values_mut() {
-                if track.current().map_or(pod.may_return, &is_affected) {
+                if track.current().map_or(pod.may_return_after.is_some(), &is_affected) {
                     track.set(at, Some(State::Unknown));
                 }
                 is_known |= track.current().is_some_and(|state| state != State::Unknown);
@@ -356,8 +383,13 @@ impl<'a> Replay<'a> {
         if matches!(to, None | Some(State::Ready)) || matches!(from, None | Some(State::Ready)) {
             pod.reason.set(at, None);
         }
-        let track = pod.endpoints.entry((report.source, entry.address.as_deref())).or_default();
-        if track.current().is_none() && from.is_some() {
+        let key = (report.source, entry.address.as_deref());
+        pod.end_unknown_addresses(key, complete_since);
+        // An earlier pod of this name may have left during a gap.
+        let may_be_reused = pod.endpoints.is_empty() && is_reusable(&entry.name);
+        let track = pod.endpoints.entry(key).or_default();
+        let is_new_track = track.is_empty() && from.is_none();
+        if track.current().is_none() && (from.is_some() || may_be_reused) {
             track.set(self.history_start, Some(State::Unknown));
         }
         // The log has no gap since `complete_since`, and no line in that time named the endpoint. The endpoint has therefore been in state
@@ -368,11 +400,11 @@ impl<'a> Replay<'a> {
         // A slice that replaces a deleted one adds pods that may have been endpoints before.
         let is_new_service =
             report.is_creation() || (report.is_first_publication() && self.last_write.is_none());
-        if track.is_empty() && report.covers_all_slices && report.versions.0 == 0 && !is_new_service {
+        if is_new_track && report.covers_all_slices && report.versions.0 == 0 && !is_new_service {
             track.set(self.history_start, Some(State::Unknown));
         }
         track.set(at, to);
-        pod.may_return = pod.endpoints.values().all(|track| track.current().is_none());
+        pod.may_return_after = pod.endpoints.values().all(|track| track.current().is_none()).then_some(at);
         self.known_pods.insert(entry.name.as_str());
     }
 
@@ -408,7 +440,9 @@ impl<'a> Replay<'a> {
         let others = [&report.joined, &report.unready, &report.waiting].into_iter().flatten();
         for (entry, failed_probe) in failed.chain(others.map(|entry| (entry, false))) {
             let Some(pod) = self.pods.get_mut(entry.name.as_str()) else { continue };
-            pod.may_return &= !entry.why.as_deref().is_some_and(is_final);
+            if entry.why.as_deref().is_some_and(is_final) && !is_reusable(&entry.name) {
+                pod.may_return_after = None;
+            }
             pod.node = entry.node.as_deref().or(pod.node);
             if let Some(reason) = entry.why.as_deref().filter(|reason| failed_probe || !is_routine(reason)) {
                 pod.reason.set(at, Some(reason));
@@ -420,10 +454,13 @@ impl<'a> Replay<'a> {
         if let Some(uncertain_since) = self.uncertain_since.take() {
             self.mark_unknown(uncertain_since, at);
         }
-        self.pods
-            .values_mut()
-            .flat_map(|pod| pod.endpoints.values_mut())
-            .for_each(|track| track.set(at, None));
+        for (name, pod) in &mut self.pods {
+            for track in pod.endpoints.values_mut().filter(|track| track.current().is_some()) {
+                track.set(at, None);
+                pod.may_return_after.get_or_insert(at);
+                self.known_pods.insert(name);
+            }
+        }
         self.counts.values_mut().for_each(|count| count.set(at, None));
         self.outages.end_all(at, Ending::Deleted);
         self.versions.clear();

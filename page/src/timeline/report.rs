@@ -219,6 +219,11 @@ pub(super) fn is_final(reason: &str) -> bool {
     matches!(state, reason::DELETED | reason::TERMINATED | reason::FAILED | reason::COMPLETED)
 }
 
+/// Whether a pod's name ends in an ordinal. A StatefulSet gives such a name to the pod's replacement too.
+pub(super) fn is_reusable(name: &str) -> bool {
+    name.rsplit_once('-').is_some_and(|(_, ordinal)| ordinal.parse::<u32>().is_ok())
+}
+
 /// Whether this reason is normal for pods during a rollout, and so indicates no failure.
 pub(super) fn is_routine(reason: &str) -> bool {
     let (state, cause) = reason.split_once(": ").unwrap_or((reason, ""));

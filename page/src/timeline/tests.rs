@@ -459,6 +459,52 @@ fn a_removed_pod_may_have_returned_during_a_gap_unless_it_has_ended(
 }
 
 #[test]
+fn a_stateful_set_may_have_reused_the_name_of_a_pod_during_a_gap() {
+    let timeline = timeline_of(&format!(
+        "{}
+        102 wrote slices | left=db-0 (deleted) | endpoints=0 of 0 ready | newest=10->11 | transitions=db-0 (ready -> absent) at 10.0.0.1
+        104 started to publish pods | newest=30
+        105 wrote slices | endpoints=2 of 2 ready | newest=30->31 | transitions=db-1 (absent -> ready)\n106 stopping",
+        SERVICE_CREATED.replace("=a ", "=db-0 ")
+    ));
+    assert_eq!(draw(&timeline), ["11??12", "##????", "???? #"]);
+}
+
+#[test]
+fn a_service_may_have_been_created_again_with_its_pods_during_a_gap() {
+    let timeline = timeline_of(&format!(
+        "{SERVICE_CREATED}
+        102 the Service was deleted
+        104 started to publish pods | newest=30
+        105 wrote slices | endpoints=2 of 2 ready | newest=30->31 | transitions=b (absent -> ready)\n106 stopping"
+    ));
+    assert_eq!(draw(&timeline), ["11???2", "##????", "     #"]);
+}
+
+#[test]
+fn a_pod_that_got_another_address_during_a_gap_has_left_the_old_one() {
+    let timeline = timeline_of(&format!(
+        "{SERVICE_CREATED}\n102 stopping
+        104 started to publish pods | newest=30
+        105 wrote slices | left=a (deleted) | endpoints=0 of 0 ready | newest=30->31 | transitions=a (ready -> absent) at 10.0.0.2
+        107 stopping"
+    ));
+    assert_eq!(draw(&timeline)[1], "##??#  ");
+}
+
+#[test]
+fn a_later_period_omits_a_removed_pod_that_the_log_does_not_name_again() {
+    let timeline = timeline_of(&format!(
+        "{SERVICE_CREATED}
+        102 wrote slices | left=a (not selected) | endpoints=1 of 1 ready | newest=10->11 \
+            | transitions=a (ready -> absent) at 10.0.0.1, b (absent -> ready) at 10.0.0.2
+        104 stopping\n106 started to publish pods | newest=11\n108 stopping"
+    ));
+    assert_eq!(draw(&timeline), ["1111??11", "##  ??  ", "  ##??##"]);
+    assert_eq!(draw(&timeline.between(Some(103_000), None)), ["1??11", "#??##"]);
+}
+
+#[test]
 fn build_marks_a_changed_traffic_policy() {
     let log = format!("102 {TRAFFIC_POLICY_CHANGED} | policy=internalTrafficPolicy Cluster -> Local");
     let change = timeline_of(&log).changes.remove(0);

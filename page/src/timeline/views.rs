@@ -38,7 +38,8 @@ impl Timeline {
             clip(&mut row.reasons, from, until);
             row.reason = row.reasons.last().map(|reason| reason.value.clone());
         }
-        self.rows.retain(|row| !row.spans.is_empty());
+        // Pods that were removed earlier would crowd out those that the log names.
+        self.rows.retain(|row| !row.spans.is_empty() && row.removed_at.is_none_or(|at| from <= at));
         self.changes.retain(|change| (from..=until).contains(&change.at));
         self.unknown.retain_mut(|period| {
             (period.start, period.end) = (period.start.max(from), period.end.min(until));
@@ -115,6 +116,7 @@ fn group(rows: &[Row]) -> Row {
         reasons: rows.first().filter(|_| reason.is_some()).map(|row| row.reasons.clone()).unwrap_or_default(),
         name: format!("{endpoints} pods"),
         node: None,
+        removed_at: None,
         endpoints,
         unusual: rows.iter().any(|row| row.unusual),
         reason,

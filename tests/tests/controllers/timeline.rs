@@ -78,7 +78,6 @@ fn timeline_of(log: &str, namespace: &str) -> Timeline {
 struct Workload {
     service: String,
     random: StdRng,
-    created: u32,
     /// The number of each pod, and whether it is terminating.
     pods: Vec<(u32, bool)>,
 }
@@ -88,7 +87,7 @@ impl Workload {
         let name = format!("seed-{seed}");
         let spec = json!({"selector": {"app": name}, "ports": [{"port": 80}]});
         server.send("POST", SERVICES, &service(&name, &spec)).await.unwrap();
-        Self { service: name, random: StdRng::seed_from_u64(seed), created: 0, pods: Vec::new() }
+        Self { service: name, random: StdRng::seed_from_u64(seed), pods: Vec::new() }
     }
 
     /// Sometimes annotates or deletes the Service's slice. The request may fail, because the watch can be behind.
@@ -111,10 +110,11 @@ impl Workload {
         let service = &self.service;
         let (choice, coin_flip) = (self.random.random_range(0..10), self.random.random_bool(0.5));
         if choice < 2 || self.pods.is_empty() {
-            self.created += 1;
-            self.pods.push((self.created, false));
-            create_pod(server, service, self.created).await;
-            return set_status(server, service, self.created, running(self.created, coin_flip)).await;
+            // Like a StatefulSet, this reuses the names of deleted pods.
+            let number = (1..255).find(|number| self.pods.iter().all(|(used, _)| used != number)).unwrap();
+            self.pods.push((number, false));
+            create_pod(server, service, number).await;
+            return set_status(server, service, number, running(number, coin_flip)).await;
         }
         let position = self.random.random_range(0..self.pods.len());
         let (number, is_terminating) = self.pods[position];
