@@ -107,7 +107,8 @@ impl EndpointsController {
             if would_delete && !context.list::<IgnoredAny>(attempt, ObjectKind::Services).await?.is_empty() {
                 return Err(Error::Postponed);
             }
-            context.state.lock().key_state(key).needs_orphan_check = false;
+            // If the deletion fails, the Service may be created again before the retry.
+            context.state.lock().key_state(key).needs_orphan_check = would_delete;
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use service_client::api::Verb;
 use service_client::keys;
 use service_client::objects::MetaWire;
+use service_controllers_runtime::controller::{Controller, Key};
 
 use super::objects::{annotation, endpoints, only_slice, service_without_selector, sim_with_two_pods};
 use super::server::{Sim, WriteOutcome, named_port, pod, service, with_ports};
@@ -297,8 +298,10 @@ fn adding_a_selector_keeps_the_mirror_until_the_slices_are_stored() {
     assert_eq!(manager(&sim), keys::SLICE_MANAGER);
 }
 
-#[test]
-fn a_late_deletion_event_does_not_remove_the_endpoints_object_of_a_recreated_service() {
+#[rstest::rstest]
+fn a_late_deletion_event_does_not_remove_the_endpoints_object_of_a_recreated_service(
+    #[values(false, true)] after_a_failed_delete: bool,
+) {
     let mut sim = sim_with_two_pods();
     sim.change_service("web", |service| service.spec.selector = None);
     sim.settle();
@@ -306,6 +309,11 @@ fn a_late_deletion_event_does_not_remove_the_endpoints_object_of_a_recreated_ser
     sim.delete_endpoints_as_other_client("web");
     sim.put_endpoints_as_other_client(endpoints);
     sim.service_deleted("web");
+    if after_a_failed_delete {
+        sim.write_outcomes = vec![WriteOutcome::Timeout];
+        sim.reconcile(&Key::new(Controller::Endpoints, &"default".into(), &"web".into()));
+        assert!(sim.write_outcomes.is_empty());
+    }
     // The server has the new Service, but the watch has delivered only the deletion of the old one.
     sim.services.insert("web".into(), service.clone());
     for (key, _) in sim.take_work() {
