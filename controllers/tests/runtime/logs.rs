@@ -58,6 +58,8 @@ struct Server {
     has_lease: AtomicBool,
     /// The items of a list of pods.
     pods: &'static str,
+    /// The items of a list of slices.
+    slices: &'static str,
     /// Pairs of a URL fragment and a status code. A request whose URL contains a fragment gets the corresponding status code.
     failing: Mutex<Vec<(&'static str, u16)>>,
     events: AtomicUsize,
@@ -125,6 +127,7 @@ impl Server {
                 let items = match uri.path().rsplit('/').next() {
                     Some("services") => SERVICE,
                     Some("pods") => self.pods,
+                    Some("endpointslices") => self.slices,
                     Some("servicecidrs") => CIDR,
                     _ => "",
                 };
@@ -232,6 +235,19 @@ async fn a_list_that_keeps_failing_logs_a_warning(
     let run = Running::start(Server { failing: vec![("/pods?", code)].into(), ..Server::default() }, None);
     let lines = run.lines_during(30).await;
     assert!(lines.iter().any(|line| line.contains("WARN") && line.contains("watch=\"pods\"")), "{lines:#?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_endpoints_of_a_slice_that_another_client_deleted_first_are_logged_as_removed() {
+    let slices = r#"{"metadata":{"name":"mirror","namespace":"n","uid":"m","resourceVersion":"4","labels":{"kubernetes.io/service-name":"web","endpointslice.kubernetes.io/managed-by":"endpointslicemirroring-controller.k8s.io"}},"addressType":"IPv4","endpoints":[{"addresses":["10.9.0.1"],"conditions":{"ready":true}}]}"#;
+    let server =
+        Server { slices, failing: vec![("/endpointslices/mirror", 404)].into(), ..Server::default() };
+    let lines = Running::start_with(server, None, &[Controller::Mirrors]).lines_during(30).await;
+    let removals: Vec<_> = lines.iter().filter(|line| line.contains("10.9.0.1 (ready -> absent)")).collect();
+    assert_eq!(removals.len(), 1, "{lines:#?}");
+    for part in [r#"decision="-1 endpoint""#, "writes=0 failed=1"] {
+        assert!(removals[0].contains(part), "{part} is not in {removals:?}");
+    }
 }
 
 fn ledger_settings(base: &Settings, controllers: &[Controller]) -> allocation::Settings {

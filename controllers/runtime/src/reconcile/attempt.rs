@@ -203,7 +203,8 @@ impl<K> Attempt<K> {
             None => record.summary = Some(Decision::Slices(endpoints, capacity)),
             Some(ports) => {
                 let slices = words::of_slices(&endpoints, &record.written, capacity);
-                record.decisions = vec![(0, format!("{ports}; {slices}"))];
+                let decision = if slices.is_empty() { ports } else { format!("{ports}; {slices}") };
+                record.decisions = vec![(0, decision)];
             }
         }
     }

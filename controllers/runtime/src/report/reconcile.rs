@@ -314,9 +314,11 @@ impl Listeners {
 
     /// Logs a reconcile and passes it to the listeners.
     pub(crate) fn report(&self, report: &Report<'_>) {
+        // Endpoints also leave without a stored write, if another client deleted their slice just before we tried to.
+        let has_changes = !report.written.is_empty() || !report.endpoints.left.is_empty();
         if report.endpoints.is_only_metadata {
             report.log_only_metadata();
-        } else if !report.written.is_empty() && enabled_of!(report.controller, INFO) {
+        } else if has_changes && enabled_of!(report.controller, INFO) {
             report.log();
         }
         for listener in self.listeners.iter().filter(|listener| listener.wants(report.id)) {
