@@ -50,9 +50,9 @@ impl Record<'_> {
         std::ptr::eq(self.sequence, sequence)
     }
 
-    /// Whether kube-apiserver rejected the request because this value was allocated.
+    /// Whether kube-apiserver rejected the request because this value was allocated. For a health check port, the code is 500.
     pub(super) fn was_rejected_as_allocated(&self, value: Value) -> bool {
-        self.code == 422 && self.message.contains(&format!(" {value}: provided "))
+        matches!(self.code, 422 | 500) && self.message.contains(&format!(" {value}: provided "))
     }
 
     /// Whether the request failed unexpectedly. A failure is expected if the request's `Variation` causes it, if the Service is missing,

@@ -21,8 +21,8 @@ pub(super) enum Exemption {
     MisplacedInOutage,
     /// kube-apiserver took over a second to free one of the pool's last ports.
     SlowRelease,
-    /// A replica died while it rejected an update. The update's value leaked, and the webhook later chose that value again.
-    InterruptedRejection,
+    /// An update leaked a value while a replica was killed. The webhook did not learn of the leak, and later chose that value.
+    LeakedInOutage,
     /// A replica died before it responded, so the other replicas treated the values that it had chosen as leaked.
     InterruptedChoice,
 }
@@ -38,7 +38,7 @@ const CEILINGS: [(Exemption, usize); 8] = [
     (Exemption::RejectedInOutage, 40),
     (Exemption::MisplacedInOutage, 60),
     (Exemption::SlowRelease, 2),
-    (Exemption::InterruptedRejection, 2),
+    (Exemption::LeakedInOutage, 2),
     (Exemption::InterruptedChoice, 2),
 ];
 

@@ -181,7 +181,13 @@ impl<'a> Run<'a> {
     fn differences(&self, bare: &Self) -> Vec<String> {
         self.records_with_different_codes(bare)
             .filter(|(ours, _)| self.exemption_for_outcome(ours).is_none())
-            .map(|(ours, bare)| format!("different outcome: {ours}\n    bare: {bare}"))
+            .map(|(ours, bare)| {
+                let leaks: Vec<String> = self
+                    .leaks_behind_rejection(ours)
+                    .map(|other| format!("\n    leaked by {other}"))
+                    .collect();
+                format!("different outcome: {ours}\n    bare: {bare}{}", leaks.concat())
+            })
             .collect()
     }
 
@@ -205,7 +211,7 @@ impl<'a> Run<'a> {
         } else if self.failed_on_slow_release(record) {
             Some(Exemption::SlowRelease)
         } else {
-            self.failed_on_interrupted_rejection(record).then_some(Exemption::InterruptedRejection)
+            self.failed_on_leak_in_outage(record).then_some(Exemption::LeakedInOutage)
         }
     }
 
@@ -226,16 +232,19 @@ impl<'a> Run<'a> {
 
     /// Whether the request failed on a value that leaked when a replica was killed.
     ///
-    /// This is a documented limit. If a replica dies while it rejects an update, the values leak although the webhook's Lease records them
-    /// as free. The webhook may choose such a value again only if the value is in a pool.
-    fn failed_on_interrupted_rejection(&self, request: &Record<'_>) -> bool {
-        let pool = &request.script.pool;
-        let interrupted = self
-            .records
-            .iter()
-            .filter(|other| other.time.start <= request.time.end && self.overlaps_outage(other));
-        let mut leaked = interrupted.flat_map(Record::lost_attempts).flat_map(|attempt| &attempt.allocated);
-        leaked.any(|value| pool.contains(*value) && request.was_rejected_as_allocated(*value))
+    /// This is a documented limit. The webhook learns of a leak from the update's claim, and has no claim for values that kube-apiserver
+    /// chose in its place. And if a replica dies while it rejects an update, the values leak although the Lease records them as free.
+    fn failed_on_leak_in_outage(&self, request: &Record<'_>) -> bool {
+        self.leaks_behind_rejection(request).any(|other| self.overlaps_outage(other))
+    }
+
+    /// The requests that leaked a value for which kube-apiserver then rejected `request`.
+    fn leaks_behind_rejection(&self, request: &Record<'_>) -> impl Iterator<Item = &Record<'a>> {
+        self.records.iter().filter(|other| {
+            let mut leaked = other.lost_attempts().iter().flat_map(|attempt| &attempt.allocated);
+            other.time.start <= request.time.end
+                && leaked.any(|value| request.was_rejected_as_allocated(*value))
+        })
     }
 
     /// Whether kube-apiserver had leaked a value that is reserved for the request's Service. Such a Service is rejected instead of getting
