@@ -146,6 +146,11 @@ impl<'a> Clients<'a, '_> {
         if sequence.is_member {
             body["metadata"]["labels"] = json!({"pool": script.namespace});
         }
+        if step.variation == Variation::ConcurrentDelete {
+            // Make sure that the request changes the Service. Otherwise kube-apiserver skips the write, and whether it notices the
+            // deletion depends on the state of its cache.
+            body["metadata"]["annotations"] = json!({"request": number.to_string()});
+        }
         let path = format!("{}/{}", services_path(&script.namespace), sequence.name);
 
         tokio::time::sleep(step.pause).await;
