@@ -101,17 +101,13 @@ impl Context {
             {
                 break;
             }
-            let mut requests = Vec::new();
-            for &write in &writes {
-                let emptying = order::update_before_delete(&self.state.lock().index, key, write);
-                let request = async move {
-                    if let Some(update) = emptying.filter(|_| !self.api.is_shadow()) {
-                        self.write_slice(attempt, &update, false).await?;
-                    }
-                    self.write_slice(attempt, write, is_single_update).await
-                };
-                requests.push(request.boxed());
-            }
+            let requests: Vec<_> = writes
+                .iter()
+                .map(|write| match write {
+                    SliceWrite::Delete(_) => self.delete_slice(attempt, write).boxed(),
+                    _ => self.write_slice(attempt, write, is_single_update).boxed(),
+                })
+                .collect();
             let responses: Vec<_> = stream::iter(requests).buffered(CONCURRENT_WRITES).collect().await;
             for (write, response) in writes.into_iter().zip(responses) {
                 match response {
@@ -140,6 +136,21 @@ impl Context {
             ));
         }
         result
+    }
+
+    /// Sends a delete, after the update that [`order::update_before_delete`] requires.
+    async fn delete_slice(&self, attempt: &Attempt, delete: &SliceWrite) -> Answer<()> {
+        let key = attempt.key();
+        let update = {
+            let state = self.state.lock();
+            let service = state.index.service(&key.namespace, &key.name);
+            service.and_then(|service| order::update_before_delete(service, &state.slices(key), delete))
+        };
+        if let Some(update) = update.filter(|_| !self.api.is_shadow()) {
+            // The deletion alone serves most readers, so it must not depend on this update.
+            _ = self.write_slice(attempt, &update, false).await;
+        }
+        self.write_slice(attempt, delete, false).await
     }
 
     /// Sends one write, and records the response in the overlay. The overlay remembers our own writes until the watch delivers them.

@@ -5,12 +5,10 @@ use std::sync::Arc;
 
 use foldhash::HashSet;
 use service_client::text::{Address, Text};
-use service_controllers_runtime::cache::{Endpoint, Slice};
-use service_controllers_runtime::controller::Key;
-use service_controllers_runtime::index::Index;
+use service_controllers_runtime::cache::{Endpoint, Service, Slice};
 
+use crate::keys::TRIGGER_TIME;
 use crate::requests::slices::SliceWrite;
-use crate::verdict::EndpointRules;
 
 /// The writes of one stage are sent concurrently, after the writes of the earlier stages have returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,23 +53,35 @@ pub(super) fn stages(writes: &[SliceWrite]) -> BTreeMap<Stage, Vec<&SliceWrite>>
     stages
 }
 
-/// The update that must empty a slice before `write` deletes it, if there is one.
+/// The update that empties a slice before `write` deletes it, if the slice would otherwise take ready endpoints with it. `slices` has all
+/// current slices of the Service.
 ///
-/// Linkerd looks up the ready pods of a deleted slice, and never drops the address of one that no longer exists. It handles an update
-/// correctly. Only the Service of a Deployment gets this update, because its rollouts delete slices that upstream would refill.
-pub(super) fn update_before_delete(index: &Index, key: &Key, write: &SliceWrite) -> Option<SliceWrite> {
+/// Some readers ignore a deletion, or even take its endpoints for current ones, but they handle an update correctly. Upstream often sends
+/// an update where we delete, because it removes endpoints later and can refill the slice in the same write.
+pub(super) fn update_before_delete(
+    service: &Service,
+    slices: &[Arc<Slice>],
+    write: &SliceWrite,
+) -> Option<SliceWrite> {
     let SliceWrite::Delete(old) = write else { return None };
-    let service = index.service(&key.namespace, &key.name)?;
-    let pods = &index.namespace(&key.namespace)?.pods;
-    let rules = EndpointRules::new(index, service);
-    let mut ready_pods =
-        old.endpoints.iter().filter(|endpoint| endpoint.is_ready()).filter_map(Endpoint::pod);
     let is_needed = old.is_owned_by("Service", &service.uid)
-        && ready_pods.any(|name| pods.pod_of(&key.name, name).is_none_or(|pod| pod.finished))
-        && pods.pods_of(&key.name).any(|pod| rules.has_revision(&pod.name));
-    is_needed.then(|| SliceWrite::Update {
-        old: Arc::clone(old),
-        new: Slice { endpoints: Arc::default(), ..Slice::clone(old) },
+        && old.endpoints.iter().any(Endpoint::is_ready)
+        && !has_duplicates_in(old, slices);
+    is_needed.then(|| {
+        // With the time of an earlier change, kube-proxy would report a long programming latency.
+        let annotations = old.annotations.without(|key| key == TRIGGER_TIME);
+        let new = Slice { annotations, endpoints: Arc::default(), ..Slice::clone(old) };
+        SliceWrite::Update { old: Arc::clone(old), new }
+    })
+}
+
+/// Whether another slice lists one of the pods or addresses of `slice`. An update could make a reader forget that other endpoint too.
+fn has_duplicates_in(slice: &Slice, slices: &[Arc<Slice>]) -> bool {
+    let pods: HashSet<_> = slice.endpoints.iter().filter_map(Endpoint::pod).collect();
+    let addresses: HashSet<_> = slice.endpoints.iter().map(|endpoint| &endpoint.addresses).collect();
+    let others = slices.iter().filter(|other| other.name != slice.name && other.family == slice.family);
+    others.flat_map(|other| other.endpoints.iter()).any(|endpoint| {
+        addresses.contains(&endpoint.addresses) || endpoint.pod().is_some_and(|pod| pods.contains(pod))
     })
 }
 

@@ -7,7 +7,7 @@ use rstest::rstest;
 use serde_json::{Value, json};
 use service_client::api::Verb;
 use service_client::keys;
-use service_client::objects::ServiceWire;
+use service_client::objects::{EndpointConditionsWire, ServiceWire};
 use service_controllers_runtime::reconcile::pacing::Urgency;
 
 use self::Status::{Evicted, Failing, GateUnmet, OnlyIPv6, Ready, Terminating, Unconfirmed, WithoutPort};
@@ -24,8 +24,9 @@ enum Status {
     GateUnmet,
     /// Its kubelet reported it as unready.
     Failing,
-    // These three are Ready, but cannot take the traffic.
+    /// Ready and being deleted, so proxies use it if no endpoint is ready.
     Terminating,
+    // These two are Ready, but cannot take the traffic.
     OnlyIPv6,
     WithoutPort,
 }
@@ -73,15 +74,19 @@ fn sim_with(pods: &[Status]) -> Sim {
     sim
 }
 
-/// The ready pods in the slices that have a port.
-fn ready_in_slices(sim: &Sim) -> Vec<String> {
+/// The pods that have a condition, in the slices that have a port.
+fn pods_in_slices(sim: &Sim, condition: fn(&EndpointConditionsWire) -> Option<bool>) -> Vec<String> {
     let endpoints =
         sim.slices_of("web").filter(|slice| !slice.ports.is_empty()).flat_map(|slice| &slice.endpoints);
-    let ready = endpoints.filter(|endpoint| endpoint.conditions.ready == Some(true));
+    let matching = endpoints.filter(|endpoint| condition(&endpoint.conditions) == Some(true));
     let mut names: Vec<_> =
-        ready.map(|endpoint| endpoint.target_ref.clone().unwrap().name.unwrap()).collect();
+        matching.map(|endpoint| endpoint.target_ref.clone().unwrap().name.unwrap()).collect();
     names.sort();
     names
+}
+
+fn ready_in_slices(sim: &Sim) -> Vec<String> {
+    pods_in_slices(sim, |conditions| conditions.ready)
 }
 
 /// The ready pods, on which the slices, their hints and the Endpoints object must agree.
@@ -109,7 +114,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn the_ready_endpoints_depend_only_on_the_current_pods(
+    fn the_usable_endpoints_depend_only_on_the_current_pods(
         changes in prop::collection::vec(
             (0..5_usize, prop::sample::select(&[Ready, Unconfirmed, Unconfirmed, Evicted, GateUnmet, Failing, Terminating, OnlyIPv6, WithoutPort][..])),
             1..20,
@@ -119,9 +124,12 @@ proptest! {
         for (number, status) in changes {
             pods.insert(number, status);
             set(&mut sim, number, status);
-            let wanted = if pods.values().any(|status| *status == Ready) { Ready } else { Unconfirmed };
-            let expected = pods.iter().filter(|(_, status)| **status == wanted).map(|(number, _)| format!("p{number}"));
-            prop_assert_eq!(ready(&sim), expected.collect::<Vec<_>>());
+            let pods_with = |wanted: &[Status]| -> Vec<String> {
+                pods.iter().filter(|(_, status)| wanted.contains(status)).map(|(number, _)| format!("p{number}")).collect()
+            };
+            let usable = if pods_with(&[Ready, Terminating]).is_empty() { [Unconfirmed, Evicted] } else { [Ready, Terminating] };
+            prop_assert_eq!(ready(&sim), pods_with(&usable[..1]));
+            prop_assert_eq!(pods_in_slices(&sim, |conditions| conditions.serving), pods_with(&usable));
         }
         sim.restart();
         enable(&sim);
@@ -193,6 +201,31 @@ fn a_kept_pod_leaves_urgently(#[case] status: Status, #[case] is_serving: bool) 
     }
     let conditions = &sim.slices_of("web").next().unwrap().endpoints[0].conditions;
     assert_eq!((conditions.ready, conditions.serving), (Some(false), Some(is_serving)));
+}
+
+#[rstest]
+fn a_dead_pod_is_kept_only_after_a_terminating_one_has_stopped_serving(
+    #[values(Unconfirmed, Evicted)] dead: Status,
+) {
+    // The two pods are in different slices.
+    let mut sim = sim_with(&[dead, Failing, Ready]);
+    for (status, serving) in [(Terminating, "p2"), (Failing, "p0"), (Terminating, "p2")] {
+        set(&mut sim, 2, status);
+        assert_eq!(pods_in_slices(&sim, |conditions| conditions.serving), [serving]);
+        assert_eq!(ready(&sim).len(), usize::from(serving == "p0" && dead == Unconfirmed));
+    }
+}
+
+#[test]
+fn a_headless_service_keeps_nothing_next_to_a_ready_pod_without_its_port() {
+    let mut sim = sim_with(&[Unconfirmed, WithoutPort]);
+    assert_eq!(ready(&sim), ["p0"]);
+    sim.change_service("web", |web| {
+        web.spec.cluster_ip = "None".into();
+        annotate(web, "true");
+    });
+    sim.settle();
+    assert_eq!(ready(&sim), [""; 0]);
 }
 
 #[test]

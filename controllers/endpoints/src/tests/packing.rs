@@ -194,7 +194,11 @@ fn actual_outcome(pods: &BTreeSet<u8>, existing_slices: &[ExistingSlice]) -> Out
         sim.pod(with_ports(pod, &[("http", port_number(i % 2), "TCP")]));
     }
     for (index, existing) in existing_slices.iter().enumerate() {
-        sim.put_slice_as_other_client(slice_object(index, existing));
+        // The pods that are gone were unready, so no slice has to be emptied before its deletion.
+        let members =
+            existing.members.iter().map(|(pod, is_current)| (*pod, *is_current && pods.contains(pod)));
+        let existing = ExistingSlice { members: members.collect(), ..existing.clone() };
+        sim.put_slice_as_other_client(slice_object(index, &existing));
     }
     let mut web = service("web", "web");
     web.spec.ports = vec![named_port("", 80, "http")];

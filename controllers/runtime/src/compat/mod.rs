@@ -10,6 +10,7 @@ pub mod events;
 mod index;
 pub(crate) mod pacing;
 pub mod pending;
+mod rules;
 pub mod runner;
 
 pub(crate) use index::WriteRecords;

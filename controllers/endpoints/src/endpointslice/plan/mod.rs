@@ -12,7 +12,6 @@ mod draft;
 pub mod hints;
 mod leftover;
 mod packer;
-mod revisions;
 mod writes;
 
 use std::sync::Arc;
@@ -71,7 +70,7 @@ pub fn with_rules(inputs: &Inputs<'_>, rules: &EndpointRules<'_>, scope: &Scope<
         let mut desired = DesiredEndpoints::new(inputs, rules, scope, family);
         plan.without_node.append(&mut desired.without_node);
 
-        let mut drafts = packer::pack(inputs, rules, scope, family, desired, &mut plan);
+        let mut drafts = packer::pack(inputs, scope, family, desired, &mut plan);
         match scope {
             Scope::All(_) => packer::ensure_placeholder(inputs.service, &mut drafts),
             Scope::Pods { .. } if drafts.iter().any(Draft::is_created_or_deleted) => return None,

@@ -6,7 +6,7 @@
 //! 2. Add new endpoints to the slices that step 1 found outdated, because those are written anyway.
 //! 3. Fill new slices with the remaining endpoints. The last, partial batch goes into an existing slice if one has room for all of it.
 //!
-//! In steps 2 and 3, the pods of a Deployment join only the slices of their own revision; see `revisions`.
+//! These are upstream's steps. Keep them so, because some readers depend on which slice an endpoint joins (decision 0045).
 //!
 //! Slices are never merged, and a pod moves only if its slice cannot have its ports or is not owned by the Service. Some readers forget
 //! a pod name (Linkerd) or an address (Cilium) when it leaves one slice, even if another slice has it.
@@ -20,18 +20,15 @@ use foldhash::{HashMap, HashSet};
 use super::SlicePlan;
 use super::desired::DesiredEndpoints;
 use super::draft::{Action, Draft};
-use super::revisions::{Destination, place_by_revision};
 use super::writes::slice_labels;
 use crate::cache::{AddressType, Endpoint, Hinting, Hints, Ports, Service, Slice};
 use crate::endpointslice::inputs::{Inputs, Scope};
 use crate::keys;
 use crate::text::Text;
-use crate::verdict::EndpointRules;
 
 /// Returns a draft of every existing and new slice of an IP family, and counts the changed endpoints in `plan`.
 pub(super) fn pack(
     inputs: &Inputs<'_>,
-    rules: &EndpointRules<'_>,
     scope: &Scope<'_>,
     family: AddressType,
     mut desired: DesiredEndpoints,
@@ -43,11 +40,8 @@ pub(super) fn pack(
         let mut remaining: VecDeque<Endpoint> = group.into_remaining().collect();
         plan.added += remaining.len();
         keep_reused_addresses(&mut drafts, &ports, &mut remaining);
-        let max = inputs.max_per_slice;
-        place_by_revision(&mut drafts, &ports, remaining, rules, max, |drafts, destination, mut batch| {
-            fill_outdated_slices(drafts, destination, &mut batch, max);
-            fill_other_slices(drafts, destination, &mut batch, max);
-        });
+        fill_outdated_slices(&mut drafts, &ports, &mut remaining, inputs.max_per_slice);
+        fill_other_slices(&mut drafts, &ports, &mut remaining, inputs.max_per_slice);
     }
     drafts
 }
@@ -196,14 +190,8 @@ fn keep_reused_addresses(drafts: &mut [Draft], ports: &Ports, remaining: &mut Ve
 }
 
 /// The rest of step 2. The fullest slice is filled first, so that the emptier ones can drain.
-fn fill_outdated_slices(
-    drafts: &mut [Draft],
-    destination: &Destination<'_>,
-    remaining: &mut VecDeque<Endpoint>,
-    max: usize,
-) {
-    let mut outdated: Vec<&mut Draft> =
-        drafts.iter_mut().filter(|draft| draft.is_outdated && destination.includes(draft)).collect();
+fn fill_outdated_slices(drafts: &mut [Draft], ports: &Ports, remaining: &mut VecDeque<Endpoint>, max: usize) {
+    let mut outdated: Vec<&mut Draft> = with_ports(drafts, ports).filter(|draft| draft.is_outdated).collect();
     outdated.sort_by_key(|draft| Reverse(draft.endpoints.len()));
     for draft in outdated {
         fill(draft, remaining, max);
@@ -211,27 +199,24 @@ fn fill_outdated_slices(
 }
 
 /// Step 3. One create is cheaper than several updates, so the endpoints are never spread over the gaps of several slices.
-fn fill_other_slices(
-    drafts: &mut Vec<Draft>,
-    destination: &Destination<'_>,
-    remaining: &mut VecDeque<Endpoint>,
-    max: usize,
-) {
+fn fill_other_slices(drafts: &mut Vec<Draft>, ports: &Ports, remaining: &mut VecDeque<Endpoint>, max: usize) {
     while !remaining.is_empty() {
         let is_partial_batch = remaining.len() < max;
-        let fullest_with_room = drafts
-            .iter_mut()
-            .filter(|draft| destination.includes(draft))
+        let fullest_with_room = with_ports(drafts, ports)
             .filter(|draft| is_partial_batch && draft.endpoints.len() + remaining.len() <= max)
             .min_by_key(|draft| max - draft.endpoints.len());
         if let Some(draft) = fullest_with_room {
             fill(draft, remaining, max);
         } else {
-            let mut draft = Draft::new_slice(destination.ports.clone());
+            let mut draft = Draft::new_slice(ports.clone());
             fill(&mut draft, remaining, max);
             drafts.push(draft);
         }
     }
+}
+
+fn with_ports<'a>(drafts: &'a mut [Draft], ports: &Ports) -> impl Iterator<Item = &'a mut Draft> {
+    drafts.iter_mut().filter(move |draft| !draft.is_deleted() && draft.ports == *ports)
 }
 
 fn fill(draft: &mut Draft, remaining: &mut VecDeque<Endpoint>, max: usize) {

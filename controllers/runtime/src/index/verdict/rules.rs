@@ -1,15 +1,14 @@
 //! The rules by which the pods of one Service become endpoints.
 //!
 //! When a kubelet cannot reach the API server, Kubernetes marks its pods as unready, although they probably still run. Such a pod is
-//! *unconfirmed*. With `--keep-endpoints-during-node-disruption`, unconfirmed pods count as Ready for as long as no ready endpoint can take
-//! their traffic. Their endpoints are then *kept*.
+//! *unconfirmed*. With `--keep-endpoints-during-node-disruption`, unconfirmed pods count as Ready for as long as no pod that is known to
+//! be Ready can take their traffic. Their endpoints are then *kept*.
 
 use smallvec::SmallVec;
 
 use super::{Conditions, LeftOut, endpoints_address};
 use crate::cache::{AddressType, Pod, Service};
 use crate::index::{Index, Namespace};
-use crate::keys;
 use crate::objects::PodDetails;
 use crate::text::Address;
 
@@ -42,7 +41,7 @@ impl EndpointOptions {
 pub struct EndpointRules<'a> {
     /// The Service.
     pub service: &'a Service,
-    namespace: Option<&'a Namespace>,
+    pub(crate) namespace: Option<&'a Namespace>,
     /// Whether the flag is set, and the Service is not exempt.
     may_keep: bool,
     /// The IP families in which endpoints are kept, each with the pods of those endpoints.
@@ -153,27 +152,21 @@ impl<'a> EndpointRules<'a> {
         &self.kept
     }
 
-    /// Whether the pod would be kept if the Service had no ready endpoint.
+    /// Whether the pod would be kept if no Ready pod could take its traffic.
     #[must_use]
     pub fn can_be_kept(&self, pod: &Pod) -> bool {
         let details = self.namespace.and_then(|namespace| namespace.pod_details.get(&pod.name));
         self.may_keep && !pod.ready && details.is_some_and(|pod| pod.is_unconfirmed) && self.has_port(pod)
     }
 
-    /// Whether the pod of this name belongs to a revision of a Deployment.
-    #[must_use]
-    pub fn has_revision(&self, pod: &str) -> bool {
-        let cached = self.namespace.and_then(|namespace| namespace.pods.get(pod));
-        cached.is_some_and(|(_, labels)| labels.get(keys::POD_TEMPLATE_HASH).is_some())
-    }
-
-    /// The search ends at the first ready endpoint, so it costs a healthy Service almost nothing.
+    /// The search ends at the first Ready pod, so it costs a healthy Service almost nothing.
     fn pods_to_keep(&self, family: AddressType, node_exists: impl Fn(&str) -> bool) -> Vec<&'a Pod> {
         let Some(namespace) = self.namespace else { return Vec::new() };
         let pods = || namespace.pods.pods_of(&self.service.name).map(|pod| &**pod);
         let verdict = |pod: &Pod| self.conditions(pod, pod.node.as_deref().is_some_and(&node_exists), family);
+        // A terminating pod counts too, because proxies fall back to it. DNS returns the pods of a headless Service whatever their ports.
         let takes_traffic =
-            |pod: &Pod| pod.ready && verdict(pod).is_ok_and(|endpoint| endpoint.ready) && self.has_port(pod);
+            |pod: &Pod| pod.ready && verdict(pod).is_ok() && (self.service.headless || self.has_port(pod));
         if pods().any(takes_traffic) {
             return Vec::new();
         }
