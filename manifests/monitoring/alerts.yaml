@@ -76,7 +76,7 @@ spec:
             severity: critical
           annotations:
             summary: "{{ $value }} Services have only kept endpoints, whose pods may be dead"
-            description: "Their kubelets stopped reporting. Check the Nodes; `kubectl get events -A --field-selector reason=EndpointsKept` names the Services."
+            description: "Their kubelets stopped reporting. Check the Nodes; `service-controller-manager check -A --keep-endpoints-during-node-disruption` names the Services."
     - name: service-watches
       rules:
         - alert: ServiceWatchesBreak
