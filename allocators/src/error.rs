@@ -39,7 +39,7 @@ pub enum AddressError {
     #[error("allocator not ready")]
     NotReady,
     /// A ServicePool does not let this Service have the address.
-    #[error(transparent)]
+    #[error("{}", .0.rejection())]
     Pool(#[from] PoolRefusal),
 }
 

@@ -5,6 +5,9 @@
 use crate::service_key::ServiceKey;
 use crate::value::{Seconds, Value};
 
+/// The way out if a pool is full and forbids fallback.
+pub(crate) const FULL_POOL_REMEDY: &str = "add a range to it or allow fallback";
+
 /// Why a ServicePool denies a Service a value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PoolRefusal {
@@ -55,6 +58,22 @@ pub enum PoolRefusal {
 }
 
 impl PoolRefusal {
+    /// The message that rejects a request. It includes the way out.
+    pub(crate) fn rejection(&self) -> String {
+        let remedy = match self {
+            Self::Reserved { .. } => "request another value, or remove the reservation",
+            Self::Cooling { .. } => {
+                "wait, request another value, or reserve it for this Service in that pool"
+            }
+            Self::Exclusive { .. } => {
+                "request another value, make the pool select this Service, or reserve it for this Service in that pool"
+            }
+            Self::Outside { .. } => "request a value of that pool or none, or allow fallback",
+            Self::Full { .. } => FULL_POOL_REMEDY,
+        };
+        format!("{self}; {remedy}")
+    }
+
     /// The name of the pool.
     pub(crate) fn pool(&self) -> &str {
         let (Self::Reserved { pool, .. }

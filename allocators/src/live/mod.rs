@@ -17,7 +17,7 @@ use service_api::crds::nodeport::port_of;
 use crate::families::ClusterFamilies;
 use crate::ip::references::AddressReferences;
 use crate::plan::Allocations;
-use crate::pools::{PoolFault, Pools, Release, Seconds, Value};
+use crate::pools::{PoolFault, Pools, PortUse, Release, Seconds, Value};
 use crate::port::PortLedger;
 use crate::port::references::PortReferences;
 use crate::prefix::PrefixError;
@@ -143,7 +143,7 @@ impl AllocationTracker {
         } else {
             let was_allocated = self.ledger.addresses.remove(address);
             if was_allocated && !self.pools.is_empty() {
-                self.ensure_cool_down(Value::Address(address), last_owner(), now);
+                self.ensure_cool_down(Value::Address(address), last_owner(), PortUse::Unknown, now);
             }
         }
         self.pools.sync_availability(Value::Address(address), &self.ledger);
@@ -202,9 +202,10 @@ impl AllocationTracker {
     ) {
         let Some(port) = port_of(name) else { return };
         let owner = self.ledger.ports.holders(port).first().map(|holder| holder.owner.clone());
+        let port_use = self.port_references.port_use(name);
         change(&mut self.port_references, &mut self.ledger.ports);
         if !self.ledger.ports.contains(port) {
-            self.ensure_cool_down(Value::Port(port), owner, now);
+            self.ensure_cool_down(Value::Port(port), owner, port_use, now);
         }
         self.pools.sync_availability(Value::Port(port), &self.ledger);
     }
@@ -270,11 +271,11 @@ impl AllocationTracker {
     }
 
     /// Starts the cool-down when an IPAddress or NodePort is deleted. Does nothing if the cool-down began when the Service was deleted.
-    fn ensure_cool_down(&mut self, value: Value, owner: Option<ServiceKey>, now: Seconds) {
+    fn ensure_cool_down(&mut self, value: Value, owner: Option<ServiceKey>, port_use: PortUse, now: Seconds) {
         if let Some(owner) = owner
             && self.pools.last_owner(value).is_none()
         {
-            self.start_cool_down(value, Release::by(&owner, now));
+            self.start_cool_down(value, Release::by(&owner, now).used_for(port_use));
         }
     }
 }

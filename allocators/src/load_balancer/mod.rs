@@ -50,7 +50,7 @@ pub use request::{
 };
 pub use usage::{Fault, Usage};
 
-use crate::pools::{PoolId, Pools, Seconds, Value, owner_of};
+use crate::pools::{PoolId, Pools, Seconds, Value};
 use crate::service_key::ServiceKey;
 use crate::spec;
 use index::Index;
@@ -122,33 +122,29 @@ impl LoadBalancers {
     pub fn set_pools(&mut self, pools: Vec<Pool>, mut exclusions: Vec<Exclusion>, now: Seconds) {
         let ranges = || pools.iter().flat_map(|pool| &pool.ranges);
         exclusions.retain(|exclusion| ranges().any(|range| range.overlaps(exclusion.range)));
-        let previous_state = std::mem::take(&mut self.state);
-        // The exclusions form a pool that takes precedence over all others, and from which nothing is ever chosen.
         let excluded = exclusions.iter().map(|exclusion| (exclusion.range.first, exclusion.range.last));
-        self.state.add_ranges(String::new(), excluded, 0, &[]);
+        let previous_state = std::mem::replace(&mut self.state, Pools::excluding(excluded));
         self.exclusions = exclusions;
         self.pools.clear();
         for pool in pools {
-            self.add_pool(pool, &previous_state, now);
+            self.add_pool(pool, now);
+        }
+        self.state.find_keepers();
+        self.state.continue_cool_downs(&previous_state, now);
+        for (_, pool) in &mut self.pools {
+            self.state.restore_values(&std::mem::take(&mut pool.saved_cooling), |_| false);
         }
         for address in self.holders.keys() {
             self.state.mark_allocated(Value::Address(*address));
         }
     }
 
-    /// Adds a pool after all others, with the cool-downs from its status and from `previous_state`.
-    fn add_pool(&mut self, mut pool: Pool, previous_state: &Pools, now: Seconds) {
+    /// Adds a pool after all others.
+    fn add_pool(&mut self, mut pool: Pool, now: Seconds) {
         pool.reservations
             .retain(|reservation| reservation.until.as_ref().is_none_or(|until| until.0.as_second() > now));
         let ranges = pool.ranges.iter().map(|range| (range.first, range.last));
         let id = self.state.add_ranges(pool.to_string(), ranges, pool.cool_down, &pool.reservations);
-        let mut cooling = std::mem::take(&mut pool.saved_cooling);
-        cooling.extend(previous_state.cooling_down(&pool.to_string(), now, usize::MAX));
-        for released in cooling {
-            if let Some(value) = Value::parse(&released.value) {
-                self.state.mark_released(value, owner_of(&released).as_ref(), released.since);
-            }
-        }
         self.pools.push((id, pool));
     }
 

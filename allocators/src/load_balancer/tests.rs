@@ -235,6 +235,22 @@ fn problem_message(allocator: &LoadBalancers, name: &str, fields: &Json, now: Se
 }
 
 #[test]
+fn set_pools_keeps_the_reservations_and_cool_downs_of_addresses_that_change_their_pool() {
+    let reservations = json!([{"address": "10.0.0.1", "namespace": "shop", "name": "checkout"}]);
+    let lan =
+        json!({"addresses": ["10.0.0.1-10.0.0.3"], "coolDownSeconds": 60, "reservations": reservations});
+    let team = json!({"addresses": ["10.0.0.1-10.0.0.2"], "priority": 1});
+    let mut allocator = allocator_with(load_balancer_pools(&json!({"lan": lan})));
+    assert_eq!(assign(&mut allocator, "web", &json!({})), "10.0.0.2");
+    allocator.remove_service(&ServiceKey::new("shop", "web"), 0);
+    for pools in [json!({}), json!({"renamed": lan}), json!({"renamed": lan, "team": team})] {
+        allocator.set_pools(load_balancer_pools(&pools), Vec::new(), 0);
+    }
+    let assigned = ["api", "db", "web", "checkout"].map(|name| assign(&mut allocator, name, &json!({})));
+    assert_eq!(assigned, ["10.0.0.3", "PoolFull", "10.0.0.2", "10.0.0.1"]);
+}
+
+#[test]
 fn plan_counts_the_reserved_and_cooling_addresses_of_a_full_pool() {
     let reservations = json!([{"address": "10.0.0.1", "namespace": "shop", "name": "checkout"}]);
     let mut allocator = allocator_with(load_balancer_pools(

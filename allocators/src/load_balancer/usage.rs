@@ -8,7 +8,7 @@ use service_api::crds::servicepool::{CoolingValue, MAX_COOLING};
 
 use super::LoadBalancers;
 use super::pool::{Pool, PoolKind};
-use crate::pools::{Kind, PoolId, Seconds, Withheld};
+use crate::pools::{Kind, PoolId, Seconds, Value, Withheld};
 use crate::prefix::{Family, number};
 
 /// An error or overlap that makes a part of a pool unusable. The rest of the pool still applies.
@@ -59,32 +59,8 @@ impl LoadBalancers {
 
     /// The addresses of a pool that no Service holds, but that are reserved or cooling down.
     pub(super) fn withheld(&self, pool: &Pool, family: Family, now: Seconds) -> Withheld {
-        let parse_unallocated = |text: &str| {
-            let address: IpAddr = text.parse().ok()?;
-            let is_in_pool =
-                self.pool_of(address).is_some_and(|owner| owner.kind == pool.kind && owner.name == pool.name);
-            (is_in_pool && Family::of(address) == family && !self.holders.contains(&address))
-                .then_some(address)
-        };
-        let reservations = pool.reservations.iter().filter_map(|reservation| {
-            let end = reservation.until.as_ref().map(|until| until.0.as_second());
-            Some((parse_unallocated(reservation.address.as_deref()?)?, end))
-        });
-        // Each address with the time at which it becomes available, or `None` if its reservation never ends.
-        let mut ends: BTreeMap<IpAddr, Option<Seconds>> = reservations.collect();
-        let reserved = ends.len();
-        for released in self.state.cooling_down(&pool.to_string(), now, usize::MAX) {
-            if let Some(address) = parse_unallocated(&released.value) {
-                let cool_down_end = released.since.saturating_add(pool.cool_down);
-                let end = ends.entry(address).or_insert(Some(cool_down_end));
-                *end = end.map(|end| end.max(cool_down_end));
-            }
-        }
-        Withheld {
-            reserved: reserved as u64,
-            cooling: (ends.len() - reserved) as u64,
-            first_available: ends.into_values().flatten().min(),
-        }
+        let is_held = |value| matches!(value, Value::Address(address) if self.holders.contains(&address));
+        self.state.withheld(&pool.to_string(), Kind::of(family), now, is_held)
     }
 
     /// The used and free addresses of one family, or `None` if the pool lists no such addresses.

@@ -24,6 +24,14 @@ pub struct Withheld {
 }
 
 impl Withheld {
+    fn of(restrictions: impl Iterator<Item = Restriction>) -> Self {
+        restrictions.fold(Self::default(), |sum, Restriction { is_reserved, until }| Self {
+            reserved: sum.reserved + u64::from(is_reserved),
+            cooling: sum.cooling + u64::from(!is_reserved),
+            first_available: sum.first_available.into_iter().chain(until).min(),
+        })
+    }
+
     /// The total number of withheld values.
     pub const fn count(&self) -> u64 {
         self.reserved + self.cooling
@@ -105,41 +113,56 @@ impl Pools {
         let segments = allocations.all_segments(kind);
         let bands = parts.usage(id, &segments)?;
         let mut free = bands.map(|(_, unallocated)| unallocated);
-        let mut withheld = Withheld::default();
-        for (key, restriction) in self.restrictions(id, kind, now) {
-            let is_in_range = segments.iter().any(|(start, end, _)| (*start..*end).contains(&key));
-            if !is_in_range || Value::from_key(kind, key).is_none_or(|value| allocations.contains(value)) {
-                continue;
-            }
-            let band = usize::from(parts.band_of(key) == Some(Band::Upper));
+        let mut restrictions = self.restrictions(id, kind, now);
+        restrictions.retain(|key, _| {
+            segments.iter().any(|(start, end, _)| (*start..*end).contains(key))
+                && Value::from_key(kind, *key).is_some_and(|value| !allocations.contains(value))
+        });
+        for key in restrictions.keys() {
+            let band = usize::from(parts.band_of(*key) == Some(Band::Upper));
             free[band] = free[band].saturating_sub(1);
-            if restriction.is_reserved {
-                withheld.reserved += 1;
-            } else {
-                withheld.cooling += 1;
-            }
-            withheld.first_available = withheld.first_available.into_iter().chain(restriction.until).min();
         }
         Some(Availability {
             size: bands.map(|(used, unallocated)| used.saturating_add(unallocated)),
             used: bands.map(|(used, _)| used),
             free,
-            withheld,
+            withheld: Withheld::of(restrictions.into_values()),
         })
     }
 
-    /// The values that are reserved or cooling down at `now`. If both apply to a value, the value counts as reserved.
+    /// Counts the values of the pool `name` that are reserved or cooling down at `now`, apart from the allocated ones.
+    pub(crate) fn withheld(
+        &self,
+        name: &str,
+        kind: Kind,
+        now: Seconds,
+        is_allocated: impl Fn(Value) -> bool,
+    ) -> Withheld {
+        let all = self.id_of(name).into_iter().flat_map(|id| self.restrictions(id, kind, now));
+        let unallocated =
+            all.filter(|(key, _)| Value::from_key(kind, *key).is_some_and(|value| !is_allocated(value)));
+        Withheld::of(unallocated.map(|(_, restriction)| restriction))
+    }
+
+    /// The values that belong to a pool and are reserved or cooling down at `now`, whichever pool imposes that. If both apply to a value,
+    /// the value counts as reserved.
     fn restrictions(&self, id: PoolId, kind: Kind, now: Seconds) -> BTreeMap<Key, Restriction> {
-        let mut restrictions: BTreeMap<Key, Restriction> = entries_of_kind(&self.reserved, kind)
-            .filter(|(_, reserved)| reserved.pool == id && !reserved.has_expired(now))
-            .map(|(key, reserved)| (key, Restriction { is_reserved: true, until: reserved.until }))
-            .collect();
-        let cooling = self.cooling(id);
-        for (_, key, release) in cooling.cooling_at(now).filter(|(entry_kind, ..)| *entry_kind == kind) {
-            let end = cooling.end_of(release);
-            let restriction =
-                restrictions.entry(key).or_insert(Restriction { is_reserved: false, until: Some(end) });
-            restriction.until = restriction.until.map(|until| until.max(end));
+        let mut restrictions: BTreeMap<Key, Restriction> = BTreeMap::new();
+        let mut add = |key, is_reserved, until: Option<Seconds>| {
+            let restriction = restrictions.entry(key).or_insert(Restriction { is_reserved, until });
+            restriction.until = restriction.until.zip(until).map(|(a, b)| a.max(b));
+        };
+        for (key, all) in
+            entries_of_kind(&self.reserved, kind).filter(|(key, _)| self.pool_at(kind, *key) == Some(id))
+        {
+            for reserved in all.iter().filter(|reserved| !reserved.has_expired(now)) {
+                add(key, true, reserved.until);
+            }
+        }
+        for cooling in self.cooling_in(id) {
+            for (_, key, release) in cooling.cooling_at(now).filter(|(entry_kind, ..)| *entry_kind == kind) {
+                add(key, false, Some(cooling.end_of(release)));
+            }
         }
         restrictions
     }

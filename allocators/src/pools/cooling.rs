@@ -1,4 +1,4 @@
-//! The released values of one pool, in the order of their release.
+//! The released values that have the same pool and the same cool-down, in the order of their release.
 //!
 //! For a period after its release, called the *cool-down*, a value is available only to the Service that released it. The value is still
 //! remembered after its cool-down, so that the pool can first reuse the value that has been unused for longest.
@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 
 use k8s_openapi::api::core::v1::Service;
+use service_api::crds::nodeport::{NodePortSpec, Purpose};
 use service_api::service::{ports, protocol, spec_of};
 
 use super::{Key, Kind, Seconds};
@@ -30,10 +31,21 @@ pub(crate) struct Release {
 
 /// What a released node port was used for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum PortUse {
+pub(crate) enum PortUse {
     Unknown,
     HealthCheck,
     Port { name: Option<String>, port: i32, protocol: String },
+}
+
+impl PortUse {
+    /// The use that a NodePort records. It lacks the number of the Service's port, for which zero stands in.
+    pub(crate) fn of(spec: &NodePortSpec) -> Self {
+        if spec.purpose == Purpose::HealthCheck {
+            return Self::HealthCheck;
+        }
+        let protocol = spec.protocols.first().cloned().unwrap_or_default();
+        Self::Port { name: spec.port_names.first().cloned(), port: 0, protocol }
+    }
 }
 
 impl Release {
@@ -43,6 +55,10 @@ impl Release {
 
     pub(crate) fn by(owner: &ServiceKey, at: Seconds) -> Self {
         Self::new(Some(owner.clone()), at)
+    }
+
+    pub(crate) fn used_for(self, port_use: PortUse) -> Self {
+        Self { port_use, ..self }
     }
 
     /// Records which port of `service` had the node port `number`.
@@ -59,7 +75,7 @@ impl Release {
     }
 }
 
-/// The released values of one pool. A value is identified by its [`Kind`] and its [`Key`], which is the value as a number.
+/// Released values that have the same cool-down. A value is identified by its [`Kind`] and its [`Key`], which is the value as a number.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cooling {
     cool_down: Seconds,
@@ -174,7 +190,17 @@ impl Cooling {
         service: &ServiceKey,
         now: Seconds,
     ) -> Option<(Seconds, Option<&ServiceKey>)> {
-        let release = self.get(kind, key).filter(|release| release.owner.as_ref() != Some(service))?;
+        self.remaining(kind, key, now).filter(|(_, owner)| *owner != Some(service))
+    }
+
+    /// Like [`Self::remaining_for`], for a Service that did not release the value.
+    pub(super) fn remaining(
+        &self,
+        kind: Kind,
+        key: Key,
+        now: Seconds,
+    ) -> Option<(Seconds, Option<&ServiceKey>)> {
+        let release = self.get(kind, key)?;
         self.is_cooling(release, now).then(|| (self.end_of(release) - now, release.owner.as_ref()))
     }
 }

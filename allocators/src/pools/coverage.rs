@@ -78,6 +78,7 @@ impl Pools {
         allocations: &Allocations,
     ) -> impl Iterator<Item = (Value, &Reserved)> {
         entries_of_kind(&self.reserved, kind)
+            .flat_map(|(key, all)| all.iter().map(move |reserved| (key, reserved)))
             .filter_map(move |(key, reserved)| Some((Value::from_key(kind, key)?, reserved)))
             .filter(|(value, _)| !is_usable(*value, allocations))
     }

@@ -159,8 +159,8 @@ impl Definition {
     }
 
     /// A pool that selects no Service, because the caller decides which Services may use the pool.
-    pub(super) fn without_members(name: String, cool_down: Seconds) -> Self {
-        Self { name, cool_down, service_selector: None, ..Self::parse(&ServicePool::default()).0 }
+    pub(super) fn without_members(name: String, ranges: Vec<PoolRange>, cool_down: Seconds) -> Self {
+        Self { name, ranges, cool_down, service_selector: None, ..Self::parse(&ServicePool::default()).0 }
     }
 
     /// Whether the pool selects a Service with the labels `service`, in a namespace with the labels `namespace`.

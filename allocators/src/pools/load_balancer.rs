@@ -7,7 +7,6 @@ use std::net::IpAddr;
 
 use service_api::crds::Reservation;
 
-use super::cooling::Cooling;
 use super::define::{Definition, PoolRange};
 use super::{Key, Kind, PoolId, Pools, Seconds, Value};
 use crate::service_key::ServiceKey;
@@ -20,6 +19,22 @@ fn address(kind: Kind, key: Key) -> Option<IpAddr> {
 }
 
 impl Pools {
+    /// Starts with the inclusive `ranges` that no Service may have. They form a pool that takes precedence over all others, and from which
+    /// nothing is ever chosen.
+    pub(crate) fn excluding(ranges: impl Iterator<Item = (IpAddr, IpAddr)>) -> Self {
+        let mut pools = Self::default();
+        pools.exclusions = Some(pools.add_ranges(String::new(), ranges, 0, &[]));
+        pools
+    }
+
+    /// Copies the cool-downs that may still be running at `now` from the pools as they were `before` a change.
+    pub(crate) fn continue_cool_downs(&mut self, before: &Self, now: Seconds) {
+        let running = before.cooling.values().flat_map(|cooling| cooling.cooling_at(now));
+        for (kind, key, release) in running.chain(before.dormant.iter()) {
+            self.remember(kind, key, release.clone());
+        }
+    }
+
     /// Adds a pool after all others. The pool gets the addresses of the inclusive `ranges`, unless an earlier pool already has them.
     pub(crate) fn add_ranges(
         &mut self,
@@ -29,11 +44,11 @@ impl Pools {
         reservations: &[Reservation],
     ) -> PoolId {
         let id = PoolId(self.definitions.len());
-        for range in ranges.map(|(first, last)| PoolRange::from_addresses(first, last)) {
-            self.parts.entry(range.kind).or_default().add(id, &range);
+        let ranges: Vec<_> = ranges.map(|(first, last)| PoolRange::from_addresses(first, last)).collect();
+        for range in &ranges {
+            self.parts.entry(range.kind).or_default().add(id, range);
         }
-        self.definitions.push(Definition::without_members(name, cool_down));
-        self.cooling.push(Cooling::new(cool_down));
+        self.definitions.push(Definition::without_members(name, ranges, cool_down));
         self.reserve(id, reservations);
         id
     }
@@ -51,7 +66,7 @@ impl Pools {
         let unused = parts.flat_map(|(first, _, set)| {
             (0..).map_while(move |index| set.select_free(index).map(|offset| first + Key::from(offset)))
         });
-        let cooled = self.cooling(id).past_cool_down(kind, now);
+        let cooled = self.cooling_in(id).flat_map(move |cooling| cooling.past_cool_down(kind, now));
         let cooled = cooled.filter(move |key| !self.reserved.contains_key(&(kind, *key)));
         unused.chain(cooled).filter_map(move |key| address(kind, key))
     }
@@ -72,14 +87,15 @@ impl Pools {
         service: &ServiceKey,
         kind: Kind,
     ) -> impl Iterator<Item = IpAddr> {
-        self.cooling(id).released_by(service, kind).filter_map(move |key| address(kind, key))
+        let released = self.cooling_in(id).flat_map(move |cooling| cooling.released_by(service, kind));
+        released.filter_map(move |key| address(kind, key))
     }
 
     /// Whether the address is still cooling down after a Service other than `service` released it.
     pub(crate) fn is_cooling(&self, address: IpAddr, service: &ServiceKey, now: Seconds) -> bool {
         let (kind, key) = Value::Address(address).kind_and_key();
-        self.pool_at(kind, key)
-            .is_some_and(|id| self.cooling(id).remaining_for(kind, key, service, now).is_some())
+        self.cooling_of(kind, key)
+            .is_some_and(|cooling| cooling.remaining_for(kind, key, service, now).is_some())
     }
 
     /// When the first reservation expires.
@@ -89,6 +105,6 @@ impl Pools {
 
     /// When the next cool-down after `now` ends.
     pub(crate) fn next_cool_down_end(&self, now: Seconds) -> Option<Seconds> {
-        self.cooling.iter().filter_map(|cooling| cooling.next_end(now)).min()
+        self.cooling.values().filter_map(|cooling| cooling.next_end(now)).min()
     }
 }

@@ -7,12 +7,15 @@
 //! * *cooling down*: recently released, and still kept for the Service that had it, or
 //! * *held*: chosen for a request whose Service is not stored yet.
 //!
+//! Where pools overlap, a value *belongs* to the first pool that *lists* it. That decides which pool hands out the value, counts it, and
+//! can make it exclusive. The reservations and the cool-down of every pool that lists the value still apply.
+//!
 //! A [`Chooser`] chooses among the remaining values, but never allocates. Without any pool, it chooses from the whole ranges. No function
 //! reads the clock: the caller always passes the time.
 //!
 //! | To | Use | Modules |
 //! | --- | --- | --- |
-//! | Read ServicePools and find their errors | [`Pools::new`], [`Pools::outside`] | `define`, `reservations`, `coverage` |
+//! | Read ServicePools and find their errors | [`Pools::new`], [`Pools::outside`] | `define`, `reservations`, `coverage`, `overlap` |
 //! | Record allocations, releases and holds | [`Pools::mark_allocated`], [`Pools::mark_released`] | `state`, `parts`, `cooling` |
 //! | Choose the values of a Service | [`Chooser`] | `chooser`, `ports`, `share` |
 //! | Check the values that a Service has or requests | [`Policy`] | `policy` |
@@ -28,6 +31,7 @@ mod describe;
 mod field;
 mod load_balancer;
 mod origin;
+mod overlap;
 mod parts;
 mod policy;
 mod ports;
@@ -40,6 +44,7 @@ mod status;
 mod usage;
 mod users;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use k8s_openapi::api::core::v1::Service;
@@ -48,11 +53,11 @@ use service_api::crds::{Fallback, ServicePool};
 use crate::service_key::ServiceKey;
 use crate::value::Key;
 use cooling::Cooling;
-pub(crate) use cooling::Release;
+pub(crate) use cooling::{PortUse, Release};
 use define::Definition;
 use parts::Parts;
+use policy::Selection;
 use reservations::{DeclaredReservation, Reserved};
-pub(crate) use status::owner_of;
 
 pub use crate::bands::Band;
 pub use crate::refusal::PoolRefusal;
@@ -79,17 +84,26 @@ pub struct PoolId(usize);
 /// All pools, and the values that they withhold.
 #[derive(Debug, Clone, Default)]
 pub struct Pools {
-    /// The pools in order of precedence. A [`PoolId`] is an index into this list and into `cooling`.
+    /// The pools in order of precedence. A [`PoolId`] is an index into this list.
     definitions: Vec<Definition>,
     faults: Vec<PoolFault>,
     /// Which pool each value belongs to, and whether it is available.
     parts: BTreeMap<Kind, Parts>,
-    /// The released values of each pool.
-    cooling: Vec<Cooling>,
+    /// The *keeper* of each value: of the pools that list the value, the one with the longest cool-down. A value has no keeper if none of
+    /// them has a cool-down.
+    keepers: BTreeMap<Kind, Parts>,
+    /// The released values, by the pool that they belong to and by their keeper.
+    cooling: BTreeMap<(PoolId, PoolId), Cooling>,
+    /// The released values that have lost their keeper. They are not withheld, but their cool-down continues if another pool takes them
+    /// over. So the writes that rename or split a pool can come in any order.
+    dormant: Cooling,
+    /// For load balancer addresses, a pool of the addresses that no Service may have.
+    exclusions: Option<PoolId>,
     /// The reservations for each Service, including reservations that are invalid or have expired.
     declared: HashMap<ServiceKey, Vec<DeclaredReservation>>,
-    /// The valid reservations. The next two fields are indexes of this map.
-    reserved: BTreeMap<(Kind, Key), Reserved>,
+    /// The reservations of each value, in order of precedence. The first that has not expired applies. The next two fields are indexes of
+    /// this map.
+    reserved: BTreeMap<(Kind, Key), Vec<Reserved>>,
     reserved_by_service: HashMap<ServiceKey, Vec<(Kind, Key)>>,
     reserved_by_expiry: BTreeSet<(Seconds, Kind, Key)>,
     /// The values that were chosen but are not stored yet, each with the time until which it is held back from other choices. The next
@@ -113,7 +127,19 @@ impl Pools {
         for (definition, object) in definitions {
             pools.push(definition, object);
         }
+        pools.find_keepers();
         pools
+    }
+
+    /// Call this once all pools are added.
+    pub(crate) fn find_keepers(&mut self) {
+        let mut ids: Vec<PoolId> = self.ids().filter(|id| self.definition(*id).cool_down > 0).collect();
+        ids.sort_by_key(|id| Reverse(self.definition(*id).cool_down));
+        for id in ids {
+            for range in &self.definitions[id.0].ranges {
+                self.keepers.entry(range.kind).or_default().add(id, range);
+            }
+        }
     }
 
     /// Adds a pool after all others. It gets only the values that no earlier pool has.
@@ -132,7 +158,6 @@ impl Pools {
                 });
             }
         }
-        self.cooling.push(Cooling::new(definition.cool_down));
         self.definitions.push(definition);
         self.reserve(id, &object.spec.reservations);
     }
@@ -210,8 +235,29 @@ impl Pools {
         &self.definition(id).name
     }
 
-    fn cooling(&self, id: PoolId) -> &Cooling {
-        &self.cooling[id.0]
+    /// Whether the spec of a pool has the value, even if the value belongs to another pool.
+    fn lists(&self, id: PoolId, value: Value) -> bool {
+        let (kind, key) = value.kind_and_key();
+        self.definition(id)
+            .ranges
+            .iter()
+            .any(|range| range.kind == kind && (range.first..range.end).contains(&key))
+    }
+
+    /// The pool that a value belongs to, and the value's keeper.
+    fn pool_and_keeper(&self, kind: Kind, key: Key) -> Option<(PoolId, PoolId)> {
+        let keeper = self.keepers.get(&kind)?.pool_of(key)?;
+        Some((self.pool_at(kind, key)?, keeper))
+    }
+
+    /// The released values among which this value would cool down.
+    fn cooling_of(&self, kind: Kind, key: Key) -> Option<&Cooling> {
+        self.cooling.get(&self.pool_and_keeper(kind, key)?)
+    }
+
+    /// The released values that belong to a pool.
+    fn cooling_in(&self, id: PoolId) -> impl Iterator<Item = &Cooling> {
+        self.cooling.range((id, PoolId(0))..=(id, PoolId(usize::MAX))).map(|(_, cooling)| cooling)
     }
 
     fn allows_fallback(&self, id: PoolId) -> bool {

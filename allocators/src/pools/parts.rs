@@ -105,6 +105,11 @@ impl Parts {
         self.0[skipped..].iter().take_while(move |part| part.first < end)
     }
 
+    /// The runs of keys in `start..end` that belong to a pool: the pool, the first key and the exclusive end.
+    pub(super) fn runs(&self, start: Key, end: Key) -> impl Iterator<Item = (PoolId, Key, Key)> {
+        self.overlapping(start, end).map(move |part| (part.pool, part.first.max(start), part.end.min(end)))
+    }
+
     fn of_pool(&self, pool: PoolId) -> impl Iterator<Item = &Part> {
         self.0.iter().filter(move |part| part.pool == pool)
     }

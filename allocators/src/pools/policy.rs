@@ -5,6 +5,7 @@ use std::fmt;
 
 use k8s_openapi::api::core::v1::Service;
 use service_api::service::spec_of;
+use smallvec::SmallVec;
 
 use super::{Kind, PoolId, PoolRefusal, Pools, Reserved, Seconds, Value};
 use crate::plan::Allocations;
@@ -39,49 +40,60 @@ pub fn values_of(service: &Service) -> Vec<Value> {
 pub struct Membership([Option<PoolId>; 3]);
 
 impl Membership {
-    /// The membership of a Service. `selecting` lists the pools that select the Service, in order of precedence.
-    pub(super) fn of(pools: &Pools, selecting: impl IntoIterator<Item = PoolId>) -> Self {
-        let mut membership = Self::default();
-        for id in selecting {
-            for kind in Kind::ALL.into_iter().filter(|kind| pools.definition(id).has(*kind)) {
-                membership.0[kind as usize].get_or_insert(id);
-            }
-        }
-        membership
-    }
-
     /// The Service's pool for this kind of value. It is the first pool that selects the Service and has such values.
     pub fn pool(self, kind: Kind) -> Option<PoolId> {
         self.0[kind as usize]
     }
 }
 
+/// All pools that select a Service.
+#[derive(Debug, Clone)]
+pub(super) struct Selection {
+    pub(super) membership: Membership,
+    pools: SmallVec<[PoolId; 4]>,
+}
+
+impl Selection {
+    /// `selecting` lists the pools that select the Service, in order of precedence.
+    pub(super) fn of(pools: &Pools, selecting: impl IntoIterator<Item = PoolId>) -> Self {
+        let selecting: SmallVec<_> = selecting.into_iter().collect();
+        let first_with = |kind| selecting.iter().copied().find(|id| pools.definition(*id).has(kind));
+        Self { membership: Membership(Kind::ALL.map(first_with)), pools: selecting }
+    }
+}
+
 impl Pools {
     /// The pools of a Service with the labels `service`, in a namespace with the labels `namespace`.
     pub fn membership(&self, service: &Labels, namespace: &Labels) -> Membership {
-        Membership::of(self, self.ids().filter(|id| self.definition(*id).selects(service, namespace)))
+        self.selection(Some(service), namespace).membership
     }
 
     pub(super) fn membership_of(&self, service: &Service, namespace: &Labels) -> Membership {
-        self.membership(service.metadata.labels.as_ref().unwrap_or(&Labels::new()), namespace)
+        self.selection(service.metadata.labels.as_ref(), namespace).membership
+    }
+
+    pub(super) fn selection(&self, service: Option<&Labels>, namespace: &Labels) -> Selection {
+        let no_labels = Labels::new();
+        let service = service.unwrap_or(&no_labels);
+        Selection::of(self, self.ids().filter(|id| self.definition(*id).selects(service, namespace)))
     }
 
     /// Checks that a Service may request this value. A system Service may request any value.
     pub(super) fn admit(
         &self,
         service: &ServiceKey,
-        membership: Membership,
+        selection: &Selection,
         value: Value,
         now: Seconds,
     ) -> Result<(), PoolRefusal> {
-        if is_system_service(service) { Ok(()) } else { self.check(service, Some(membership), value, now) }
+        if is_system_service(service) { Ok(()) } else { self.check(service, Some(selection), value, now) }
     }
 
-    /// Checks a value against the rules of all pools. If `membership` is unknown, only reservations are checked.
+    /// Checks a value against the rules of all pools. If `selection` is unknown, only reservations are checked.
     pub(super) fn check(
         &self,
         service: &ServiceKey,
-        membership: Option<Membership>,
+        selection: Option<&Selection>,
         value: Value,
         now: Seconds,
     ) -> Result<(), PoolRefusal> {
@@ -93,21 +105,25 @@ impl Pools {
             }
             return Err(PoolRefusal::Reserved { value, owner: owner.clone(), pool: name(*pool) });
         }
-        let Some(membership) = membership else { return Ok(()) };
+        let Some(selection) = selection else { return Ok(()) };
         let (kind, key) = value.kind_and_key();
-        let (containing_pool, own_pool) = (self.pool_at(kind, key), membership.pool(kind));
-        let is_outside_own_pool = containing_pool != own_pool;
-        if let Some(id) = containing_pool {
-            if is_outside_own_pool && self.definition(id).exclusive {
-                return Err(PoolRefusal::Exclusive { value, pool: name(id) });
-            }
-            // A recently released value is kept for its last owner, for another `left` seconds.
-            if let Some((left, owner)) = self.cooling(id).remaining_for(kind, key, service, now) {
-                return Err(PoolRefusal::Cooling { value, owner: owner.cloned(), pool: name(id), left });
-            }
+        if let Some(id) = self.pool_at(kind, key)
+            && self.definition(id).exclusive
+            && !selection.pools.contains(&id)
+        {
+            return Err(PoolRefusal::Exclusive { value, pool: name(id) });
         }
-        match own_pool {
-            Some(id) if is_outside_own_pool && !self.allows_fallback(id) && !is_system_service(service) => {
+        // A recently released value is kept for its last owner, for another `left` seconds.
+        if let Some((pool, keeper)) = self.pool_and_keeper(kind, key)
+            && let Some(cooling) = self.cooling.get(&(pool, keeper))
+            && let Some((left, owner)) = cooling.remaining_for(kind, key, service, now)
+        {
+            return Err(PoolRefusal::Cooling { value, owner: owner.cloned(), pool: name(keeper), left });
+        }
+        match selection.membership.pool(kind) {
+            Some(id)
+                if !self.allows_fallback(id) && !self.lists(id, value) && !is_system_service(service) =>
+            {
                 Err(PoolRefusal::Outside { value, pool: name(id) })
             }
             _ => Ok(()),
@@ -154,6 +170,14 @@ impl Violation {
             (Rule::Excluded, _) => "change the node port or the NodePortRange",
             (_, Value::Port(_)) => "change the node port or the ServicePool",
             (_, Value::Address(_)) => "recreate the Service or change the ServicePool",
+        }
+    }
+
+    /// The message that rejects a request for the value. It includes the way out.
+    pub fn rejection(&self) -> String {
+        match &self.rule {
+            Rule::Pool(refusal) => refusal.rejection(),
+            Rule::Fallback | Rule::Excluded => format!("{self}; {}", self.remedy()),
         }
     }
 
@@ -218,14 +242,14 @@ impl Policy<'_> {
         }
         let no_labels = Labels::new();
         let namespace = namespace.or_else(|| (!self.pools.selects_namespaces()).then_some(&no_labels));
-        let membership = namespace.map(|namespace| self.pools.membership(labels, namespace));
-        values.into_iter().filter_map(|value| self.violation(service, membership, value)).collect()
+        let selection = namespace.map(|namespace| self.pools.selection(Some(labels), namespace));
+        values.into_iter().filter_map(|value| self.violation(service, selection.as_ref(), value)).collect()
     }
 
     fn violation(
         &self,
         service: &ServiceKey,
-        membership: Option<Membership>,
+        selection: Option<&Selection>,
         value: Value,
     ) -> Option<Violation> {
         let violation_of =
@@ -240,14 +264,13 @@ impl Policy<'_> {
             }
         }
         let reservation = self.pools.active_reservation(value, self.now);
-        if let Err(refusal) = self.pools.check(service, membership, value, self.now) {
+        if let Err(refusal) = self.pools.check(service, selection, value, self.now) {
             let until = reservation.and_then(|reservation| reservation.until);
             return violation_of(refusal.pool(), Rule::Pool(refusal.clone()), until);
         }
         // The value is permitted. It is still reported if the Service has it only as a fallback.
-        let own_pool = membership?.pool(value.kind())?;
-        let is_in_own_pool = self.pools.pool_containing(value) == Some(own_pool);
-        if is_in_own_pool || reservation.is_some() || is_system_service(service) {
+        let own_pool = selection?.membership.pool(value.kind())?;
+        if self.pools.lists(own_pool, value) || reservation.is_some() || is_system_service(service) {
             return None;
         }
         violation_of(self.pools.name(own_pool), Rule::Fallback, None)

@@ -17,7 +17,7 @@ use super::{Key, Kind, Policy, PoolFault, PoolId, Pools, Seconds, Value, values_
 use crate::service_key::ServiceKey;
 use crate::spec;
 
-/// A valid reservation.
+/// A reservation of a value that its pool lists.
 #[derive(Debug, Clone)]
 pub(super) struct Reserved {
     pub(super) pool: PoolId,
@@ -76,7 +76,12 @@ fn value_of(reservation: &Reservation) -> Option<Value> {
 impl Pools {
     /// The Service that the value is reserved for.
     pub fn reserved_for(&self, value: Value) -> Option<&ServiceKey> {
-        self.reserved.get(&value.kind_and_key()).map(|reserved| &reserved.owner)
+        self.reserved.get(&value.kind_and_key())?.first().map(|reserved| &reserved.owner)
+    }
+
+    /// The Service that the value is reserved for at `now`, and the expiry time of that reservation.
+    pub fn reservation_of(&self, value: Value, now: Seconds) -> Option<(&ServiceKey, Option<Seconds>)> {
+        self.active_reservation(value, now).map(|reserved| (&reserved.owner, reserved.until))
     }
 
     /// The values that are reserved for a Service, in the order in which the pools list them.
@@ -85,9 +90,9 @@ impl Pools {
         keys.filter_map(|(kind, key)| Value::from_key(*kind, *key))
     }
 
-    /// The reservation of a value, unless it has expired at `now`.
+    /// The first reservation of a value that has not expired at `now`.
     pub(super) fn active_reservation(&self, value: Value, now: Seconds) -> Option<&Reserved> {
-        self.reserved.get(&value.kind_and_key()).filter(|reserved| !reserved.has_expired(now))
+        self.reserved.get(&value.kind_and_key())?.iter().find(|reserved| !reserved.has_expired(now))
     }
 
     /// The pool in which the Service has an unexpired reservation of `value`.
@@ -100,34 +105,58 @@ impl Pools {
     pub(super) fn reserve(&mut self, id: PoolId, reservations: &[Reservation]) {
         for reservation in reservations {
             let owner = ServiceKey::new(&*reservation.namespace, &*reservation.name);
-            let value = self.validate(id, &owner, reservation);
-            match &value {
-                Ok(value) => {
-                    let (kind, key) = value.kind_and_key();
-                    let until = reservation.until.as_ref().map(|time| time.0.as_second());
-                    self.reserved.insert((kind, key), Reserved { pool: id, owner: owner.clone(), until });
-                    self.reserved_by_service.entry(owner.clone()).or_default().push((kind, key));
-                    self.reserved_by_expiry.extend(until.map(|until| (until, kind, key)));
-                    self.update_availability(kind, key, false);
-                }
-                Err(text) => {
-                    self.faults.push(PoolFault { pool: self.name(id).to_owned(), text: text.clone() });
-                }
+            let until = reservation.until.as_ref().map(|time| time.0.as_second());
+            let value = self.validate(id, &owner, reservation).and_then(|value| {
+                self.add_reservation(value, Reserved { pool: id, owner: owner.clone(), until })
+            });
+            if let Err(text) = &value {
+                self.faults.push(PoolFault { pool: self.name(id).to_owned(), text: text.clone() });
             }
             let declared = DeclaredReservation { pool: id, reservation: reservation.clone(), value };
             self.declared.entry(owner).or_default().push(declared);
         }
     }
 
-    /// Removes a reservation that has expired. It stays in `declared`, so that it can still be reported.
-    pub(super) fn remove_reservation(&mut self, kind: Kind, key: Key) {
-        if let Some(reserved) = self.reserved.remove(&(kind, key))
-            && let Some(values) = self.reserved_by_service.get_mut(&reserved.owner)
-        {
-            values.retain(|value| *value != (kind, key));
-            if values.is_empty() {
-                self.reserved_by_service.remove(&reserved.owner);
+    /// Adds a reservation after the others of its value. If one of those is for another Service, this returns a message about the
+    /// conflict, and the new reservation applies only once they have expired.
+    fn add_reservation(&mut self, value: Value, new: Reserved) -> Result<Value, String> {
+        let (kind, key) = value.kind_and_key();
+        let mut earlier = self.reserved.get(&(kind, key)).into_iter().flatten();
+        let conflict =
+            earlier.find(|other| other.owner != new.owner).map(|Reserved { pool, owner, .. }| {
+                let other_pool = if *pool == new.pool {
+                    String::new()
+                } else {
+                    format!(" by the pool {}", self.name(*pool))
+                };
+                format!("{value} is reserved for Service {owner}{other_pool} as well as for {}", new.owner)
+            });
+        let of_owner = self.reserved_by_service.entry(new.owner.clone()).or_default();
+        if !of_owner.contains(&(kind, key)) {
+            of_owner.push((kind, key));
+        }
+        self.reserved_by_expiry.extend(new.until.map(|until| (until, kind, key)));
+        self.reserved.entry((kind, key)).or_default().push(new);
+        self.update_availability(kind, key, false);
+        conflict.map_or(Ok(value), Err)
+    }
+
+    /// Removes the reservations of a value that have expired. They stay in `declared`, so that they can still be reported.
+    pub(super) fn remove_expired_reservations(&mut self, kind: Kind, key: Key, now: Seconds) {
+        let all = self.reserved.remove(&(kind, key)).into_iter().flatten();
+        let (expired, remaining): (Vec<_>, Vec<_>) = all.partition(|reserved| reserved.has_expired(now));
+        for Reserved { owner, .. } in &expired {
+            if remaining.iter().all(|other| other.owner != *owner)
+                && let Some(values) = self.reserved_by_service.get_mut(owner)
+            {
+                values.retain(|value| *value != (kind, key));
+                if values.is_empty() {
+                    self.reserved_by_service.remove(owner);
+                }
             }
+        }
+        if !remaining.is_empty() {
+            self.reserved.insert((kind, key), remaining);
         }
     }
 
@@ -138,16 +167,10 @@ impl Pools {
             return Err(invalid("namespace or name"));
         }
         let value = value_of(reservation).ok_or_else(|| invalid("address or node port"))?;
-        let (kind, key) = value.kind_and_key();
-        if self.pool_at(kind, key) != Some(id) {
+        if !self.lists(id, value) || self.exclusions.is_some_and(|exclusions| self.lists(exclusions, value)) {
             return Err(format!("the reservation of {value} for Service {owner} is outside of the pool"));
         }
-        match self.reserved.get(&(kind, key)) {
-            Some(other) => {
-                Err(format!("{value} is reserved for Service {} as well as for {owner}", other.owner))
-            }
-            None => Ok(value),
-        }
+        Ok(value)
     }
 }
 

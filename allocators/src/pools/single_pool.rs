@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use rand::Rng;
 
-use super::{Chooser, Membership, PoolId, Pools, Seconds, Share, Value};
+use super::{Chooser, PoolId, Pools, Seconds, Selection, Share, Value};
 use crate::error::AddressError;
 use crate::ip::AddressLedger;
 use crate::plan::Source;
@@ -31,13 +31,13 @@ pub struct SinglePoolChooser<'a, R> {
 }
 
 impl<R: Rng> SinglePoolChooser<'_, R> {
-    fn membership(&self) -> Membership {
-        Membership::of(self.pools, self.pool)
+    fn selection(&self) -> Selection {
+        Selection::of(self.pools, self.pool)
     }
 
     fn chooser(&mut self) -> Chooser<'_, R> {
-        let membership = self.membership();
-        Chooser::with_membership(self.pools, self.service.clone(), membership, self.now, &mut *self.rng)
+        let selection = self.selection();
+        Chooser::with_selection(self.pools, self.service.clone(), selection, self.now, &mut *self.rng)
             .within(self.share)
     }
 }
@@ -52,10 +52,10 @@ impl<R: Rng> Source for SinglePoolChooser<'_, R> {
     }
 
     fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {
-        Ok(self.pools.admit(&self.service, self.membership(), Value::Address(address), self.now)?)
+        Ok(self.pools.admit(&self.service, &self.selection(), Value::Address(address), self.now)?)
     }
 
     fn admit_port(&self, port: u16) -> Result<(), PortError> {
-        Ok(self.pools.admit(&self.service, self.membership(), Value::Port(port), self.now)?)
+        Ok(self.pools.admit(&self.service, &self.selection(), Value::Port(port), self.now)?)
     }
 }

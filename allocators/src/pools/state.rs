@@ -3,7 +3,7 @@
 //! After its release, a value *cools down*: for a while, only the Service that had it can get it. A value is *held* while it has been
 //! chosen for a request whose Service is not stored yet.
 
-use super::{Key, Kind, Pools, Release, Seconds, Value};
+use super::{Cooling, Key, Kind, Pools, Release, Seconds, Value};
 use crate::plan::Allocations;
 use crate::service_key::ServiceKey;
 
@@ -14,9 +14,7 @@ impl Pools {
         if let Some(until) = self.holds.remove(&(kind, key)) {
             self.holds_by_expiry.remove(&(until, kind, key));
         }
-        if let Some(id) = self.pool_at(kind, key) {
-            self.cooling[id.0].remove(kind, key);
-        }
+        self.releases_mut(kind, key).remove(kind, key);
         self.update_availability(kind, key, true);
     }
 
@@ -35,19 +33,38 @@ impl Pools {
         self.mark_released(value, owner, now);
     }
 
-    /// Records a release, and starts the cool-down if the value's pool has a cool-down period.
+    /// Records a release, and starts the cool-down if a pool that lists the value has a cool-down period.
     pub(crate) fn record_release(&mut self, value: Value, release: Release) {
         let (kind, key) = value.kind_and_key();
-        if let Some(id) = self.pool_at(kind, key)
-            && self.definition(id).cool_down > 0
-            && let Some((evicted_kind, evicted_key)) = self.cooling[id.0].insert(kind, key, release)
-        {
+        if self.pool_and_keeper(kind, key).is_some() {
+            self.remember(kind, key, release);
+        } else {
+            self.update_availability(kind, key, false);
+        }
+    }
+
+    /// Stores the release of a value, even if the value has no cool-down at present.
+    pub(super) fn remember(&mut self, kind: Kind, key: Key, release: Release) {
+        if let Some((evicted_kind, evicted_key)) = self.releases_mut(kind, key).insert(kind, key, release) {
             self.update_availability(evicted_kind, evicted_key, false);
         }
         self.update_availability(kind, key, false);
     }
 
-    /// The Service that released the value. This is known only if the value's pool has a cool-down, and only until the value is allocated
+    /// The releases among which the release of this value is stored.
+    pub(super) fn releases_mut(&mut self, kind: Kind, key: Key) -> &mut Cooling {
+        let Some((pool, keeper)) = self.pool_and_keeper(kind, key) else { return &mut self.dormant };
+        let cool_down = self.definition(keeper).cool_down;
+        self.cooling.entry((pool, keeper)).or_insert_with(|| Cooling::new(cool_down))
+    }
+
+    /// The seconds for which the value is still cooling down at `now`, and the Service that released it, if that is known.
+    pub fn cool_down_of(&self, value: Value, now: Seconds) -> Option<(Seconds, Option<&ServiceKey>)> {
+        let (kind, key) = value.kind_and_key();
+        self.cooling_of(kind, key)?.remaining(kind, key, now)
+    }
+
+    /// The Service that released the value. This is known only if the value has a cool-down, and only until the value is allocated
     /// again.
     pub fn last_owner(&self, value: Value) -> Option<&ServiceKey> {
         self.last_release(value)?.owner.as_ref()
@@ -60,7 +77,7 @@ impl Pools {
 
     fn last_release(&self, value: Value) -> Option<&Release> {
         let (kind, key) = value.kind_and_key();
-        self.cooling(self.pool_at(kind, key)?).get(kind, key)
+        self.cooling_of(kind, key)?.get(kind, key)
     }
 
     /// Updates the value's availability according to whether it is allocated in `allocations`. This does not start or end a cool-down.
@@ -116,27 +133,21 @@ impl Pools {
             && until <= now
         {
             self.reserved_by_expiry.pop_first();
-            self.remove_reservation(kind, key);
+            self.remove_expired_reservations(kind, key, now);
             self.sync_key_availability(kind, key, allocations);
         }
     }
 
     /// Copies the allocated values from `allocations`, and the cool-downs and holds from `before`.
     ///
-    /// `before` is the state of the pools before a ServicePool changed. A value keeps its cool-down if it still belongs to the
-    /// same pool.
+    /// `before` is the state of the pools before a ServicePool changed. A cool-down stays with its value, whichever pool has
+    /// the value now.
     pub fn adopt(&mut self, before: &Self, allocations: &Allocations) {
         for (&(kind, key), &until) in &before.holds {
             self.hold_key(kind, key, until);
         }
-        for (previous_id, name) in before.names() {
-            let Some(id) = self.id_of(name).filter(|id| self.definition(*id).cool_down > 0) else { continue };
-            for (kind, key, release) in before.cooling(previous_id).iter() {
-                if self.pool_at(kind, key) == Some(id) {
-                    self.cooling[id.0].insert(kind, key, release.clone());
-                    self.update_availability(kind, key, false);
-                }
-            }
+        for (kind, key, release) in before.cooling.values().chain([&before.dormant]).flat_map(Cooling::iter) {
+            self.remember(kind, key, release.clone());
         }
         for address in allocations.addresses.iter() {
             self.sync_availability(Value::Address(address), allocations);
@@ -156,9 +167,8 @@ impl Pools {
     /// A released value is left out of the random choice even after its cool-down. Such values are reused separately, oldest first, once
     /// the pool has no other available value.
     pub(super) fn update_availability(&mut self, kind: Kind, key: Key, is_allocated: bool) {
-        let Some(id) = self.pool_at(kind, key) else { return };
         let is_unavailable = is_allocated
-            || self.cooling(id).contains(kind, key)
+            || self.cooling_of(kind, key).is_some_and(|cooling| cooling.contains(kind, key))
             || self.reserved.contains_key(&(kind, key))
             || self.holds.contains_key(&(kind, key));
         if let Some(parts) = self.parts.get_mut(&kind) {

@@ -24,6 +24,6 @@ pub enum PortError {
     #[error("range is full")]
     Full,
     /// A ServicePool does not let this Service have the port.
-    #[error(transparent)]
+    #[error("{}", .0.rejection())]
     Pool(#[from] PoolRefusal),
 }

@@ -9,6 +9,7 @@ use service_api::crds::NodePort;
 use service_api::crds::nodeport::{PortParent, port_of};
 
 use super::{PortLedger, Protocols, ServiceKey};
+use crate::pools::PortUse;
 
 /// The name of a NodePort is its port number followed by one of these suffixes. The suffix names a protocol if Services may share the
 /// number.
@@ -29,6 +30,7 @@ struct PortRecord {
     port: u16,
     owner: ServiceKey,
     protocols: Protocols,
+    port_use: PortUse,
 }
 
 impl PortReferences {
@@ -40,8 +42,14 @@ impl PortReferences {
         let owner = owner_key(&object.spec.parent_ref);
         let protocols = object.spec.protocols.iter().map(|protocol| Protocols::named(protocol));
         let protocols = protocols.fold(Protocols::default(), Protocols::and);
-        self.objects.insert(name.to_owned(), PortRecord { port, owner: owner.clone(), protocols });
+        let port_use = PortUse::of(&object.spec);
+        self.objects.insert(name.to_owned(), PortRecord { port, owner: owner.clone(), protocols, port_use });
         self.sync_ledger(ledger, port, &owner);
+    }
+
+    /// What the NodePort of this name is used for.
+    pub(crate) fn port_use(&self, name: &str) -> PortUse {
+        self.objects.get(name).map_or(PortUse::Unknown, |record| record.port_use.clone())
     }
 
     /// Records that the NodePort of this name was deleted.
@@ -80,6 +88,22 @@ impl PortReferences {
             None => ledger.release(port, owner),
         }
     }
+}
+
+impl PortLedger {
+    /// Allocates the ports of these NodePorts to their parents, as an [`crate::AllocationTracker`] would.
+    pub fn insert_objects<'a>(&mut self, objects: impl IntoIterator<Item = &'a NodePort>) {
+        let mut references = PortReferences::default();
+        for object in objects {
+            references.set_object(self, object);
+        }
+    }
+}
+
+/// If a holder of a port is not a Service, returns its `group/resource` and its `namespace/name`, without the parts that are empty.
+pub(crate) fn other_parent(owner: &ServiceKey) -> Option<(&str, &str)> {
+    let (kind, name) = (owner.namespace(), owner.name());
+    kind.contains('/').then(|| (kind.trim_start_matches('/'), name.trim_start_matches('/')))
 }
 
 /// The key that identifies the parent of a NodePort in the ledger. If the parent is not a Service, both parts of the key contain a slash,

@@ -5,26 +5,28 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Namespace, Service};
 use k8s_openapi::api::networking::v1::{IPAddressSpec, ParentReference, ServiceCIDR};
-use service_api::crds::Role;
+use service_api::crds::{NodePort, Role};
 use service_api::service::spec_of;
 
 use super::output::Namespaced;
 use super::{
-    BandUsage, CidrReport, Holder, Objects, OutOfRangeValue, PoolReport, PortRangeReport, RangePreview,
-    Report, ReportOptions, TruncatedList, overlap,
+    BandUsage, CidrReport, Holder, Objects, OutOfRangeValue, PoolReport, PortRangeReport, Report,
+    ReportOptions, TruncatedList, overlap, preview,
 };
 use crate::families::ClusterFamilies;
 use crate::ip::RangeState;
 use crate::plan::Allocations;
-use crate::pools::Pools;
+use crate::pools::{Availability, Kind, Policy, Pools, Seconds, Violation};
 use crate::port::{NodePortRange, PortLedger, PortSharing};
 use crate::prefix::{Family, ServicePrefix};
+use crate::service_key::ServiceKey;
 use crate::spec;
 
 /// The ranges of a cluster, and its allocated cluster IPs and node ports.
-pub(super) struct Inventory<'a> {
+#[derive(Debug)]
+pub struct Inventory<'a> {
     pub(super) objects: &'a Objects,
     pub(super) options: &'a ReportOptions,
     pub(super) allocations: Allocations,
@@ -34,6 +36,7 @@ pub(super) struct Inventory<'a> {
 }
 
 /// One valid CIDR of a ServiceCIDR.
+#[derive(Debug)]
 struct Cidr<'a> {
     /// The name of the ServiceCIDR.
     name: &'a str,
@@ -49,7 +52,8 @@ impl Cidr<'_> {
 }
 
 impl<'a> Inventory<'a> {
-    pub(super) fn new(objects: &'a Objects, options: &'a ReportOptions) -> Self {
+    /// Reads the objects. A port counts as allocated if a Service has it, or if one of `node_ports` names it.
+    pub fn new(objects: &'a Objects, node_ports: &[NodePort], options: &'a ReportOptions) -> Self {
         let ports =
             PortLedger::effective(options.node_ports, &objects.port_ranges, PortSharing::WithinService);
         let mut allocations = Allocations::new(ClusterFamilies::dual(Family::V4), ports);
@@ -66,13 +70,51 @@ impl<'a> Inventory<'a> {
         for address in address_holders.keys() {
             allocations.addresses.insert(*address);
         }
+        allocations.ports.insert_objects(node_ports);
         for service in &objects.services {
             allocations.follow_ports(None, Some(service));
         }
         Self { objects, options, allocations, address_holders, cidrs }
     }
 
-    pub(super) fn report(&self, previews: Vec<RangePreview>) -> Report {
+    /// The ranges and their allocated values.
+    pub fn allocations(&self) -> &Allocations {
+        &self.allocations
+    }
+
+    /// See [`super::violations`].
+    pub fn violations(&self, namespaces: &[Namespace], now: Seconds) -> Vec<(ServiceKey, Violation)> {
+        let Self { objects, options, allocations, .. } = self;
+        let policy = Policy { pools: &Pools::new(&objects.pools), ledger: allocations, now };
+        let no_labels = BTreeMap::new();
+        let labels: BTreeMap<_, _> = namespaces
+            .iter()
+            .map(|namespace| {
+                (&namespace.metadata.name, namespace.metadata.labels.as_ref().unwrap_or(&no_labels))
+            })
+            .collect();
+        objects
+            .services
+            .iter()
+            .filter(|service| options.namespace.is_none() || options.namespace == service.metadata.namespace)
+            .flat_map(|service| {
+                let violations = policy.violations(service, labels.get(&service.metadata.namespace).copied());
+                violations.into_iter().map(|violation| (spec::key(service), violation))
+            })
+            .collect()
+    }
+
+    /// See [`super::availability`].
+    pub fn availability(&self, now: Seconds) -> BTreeMap<String, BTreeMap<Kind, Availability>> {
+        let pools = Pools::restored(&self.objects.pools, &self.allocations);
+        pools
+            .names()
+            .map(|(_, name)| (name.to_owned(), pools.availability(name, &self.allocations, now)))
+            .collect()
+    }
+
+    /// Builds the report.
+    pub fn report(&self) -> Report {
         let port_ranges = self.allocations.ports.named_ranges();
         Report {
             service_cidrs: self.cidrs.iter().map(|cidr| self.cidr_report(cidr)).collect(),
@@ -82,7 +124,7 @@ impl<'a> Inventory<'a> {
             pools: self.pool_reports(),
             outside: self
                 .truncated_list(self.objects.services.iter().flat_map(|service| self.out_of_range(service))),
-            outlook: previews,
+            outlook: preview::previews(self),
             notes: self.notes(),
         }
     }
@@ -155,7 +197,7 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// The Services that block the removal of the range `name`, because no other range covers their node port.
+    /// The objects that block the removal of the range `name`, because no other range covers their node port.
     fn port_range_blockers(&self, name: &str, ports: NodePortRange) -> TruncatedList<Holder> {
         let ledger = &self.allocations.ports;
         let in_another_range = |port: u16| {
@@ -165,13 +207,12 @@ impl<'a> Inventory<'a> {
         };
         let blocking = ledger.held().filter(|(port, _)| ports.contains(*port) && !in_another_range(*port));
         self.truncated_list(blocking.flat_map(|(port, holders)| {
-            holders.iter().map(move |holder| Holder::service(&holder.owner, port.to_string()))
+            holders.iter().map(move |holder| Holder::of_port(&holder.owner, port))
         }))
     }
 
     fn pool_reports(&self) -> Vec<PoolReport> {
-        let mut pools = Pools::new(&self.objects.pools);
-        pools.adopt(&Pools::default(), &self.allocations);
+        let pools = Pools::new(&self.objects.pools);
         let out_of_range = pools.outside(&self.allocations);
         let mut reports = Vec::new();
         for usage in pools.usage(&self.allocations) {
@@ -180,7 +221,7 @@ impl<'a> Inventory<'a> {
             let faults = pools.faults().iter().chain(&out_of_range).filter(|fault| fault.pool == usage.pool);
             reports.push(PoolReport {
                 kinds: kinds.collect(),
-                faults: faults.map(|fault| fault.text.clone()).collect(),
+                faults: faults.map(|fault| fault.text.clone()).chain(pools.ties(&usage.pool)).collect(),
                 name: usage.pool,
             });
         }

@@ -16,12 +16,11 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use service_api::crds;
 
-use crate::pools::{Availability, Kind, Policy, Pools, Seconds, Violation};
+use crate::pools::{Availability, Kind, Seconds, Violation};
 use crate::port::NodePortRange;
 use crate::service_key::ServiceKey;
-use crate::spec;
-use inventory::Inventory;
 
+pub use inventory::Inventory;
 pub use output::{
     BandUsage, CidrReport, Holder, ListDisplay, OutOfRangeValue, PoolReport, PortRangeReport, RangePreview,
     Report, TruncatedList,
@@ -84,10 +83,9 @@ impl Default for ReportOptions {
     }
 }
 
-/// Builds the report for a cluster.
+/// Builds the report for a cluster. Use an [`Inventory`] to count the ports that NodePorts set aside, too.
 pub fn report(objects: &Objects, options: &ReportOptions) -> Report {
-    let inventory = Inventory::new(objects, options);
-    inventory.report(preview::previews(&inventory))
+    Inventory::new(objects, &[], options).report()
 }
 
 /// Lists each value that breaks the rules of a pool, a reservation or an excluded range at `now`, together with its Service. A value
@@ -98,22 +96,7 @@ pub fn violations(
     namespaces: &[Namespace],
     now: Seconds,
 ) -> Vec<(ServiceKey, Violation)> {
-    let allocations = Inventory::new(objects, options).allocations;
-    let policy = Policy { pools: &Pools::new(&objects.pools), ledger: &allocations, now };
-    let no_labels = BTreeMap::new();
-    let labels: BTreeMap<_, _> = namespaces
-        .iter()
-        .map(|namespace| (&namespace.metadata.name, namespace.metadata.labels.as_ref().unwrap_or(&no_labels)))
-        .collect();
-    objects
-        .services
-        .iter()
-        .filter(|service| options.namespace.is_none() || options.namespace == service.metadata.namespace)
-        .flat_map(|service| {
-            let violations = policy.violations(service, labels.get(&service.metadata.namespace).copied());
-            violations.into_iter().map(|violation| (spec::key(service), violation))
-        })
-        .collect()
+    Inventory::new(objects, &[], options).violations(namespaces, now)
 }
 
 /// The availability of the values of each ServicePool at `now`, keyed by the pool's name. A recently released value may still be kept
@@ -123,12 +106,7 @@ pub fn availability(
     options: &ReportOptions,
     now: Seconds,
 ) -> BTreeMap<String, BTreeMap<Kind, Availability>> {
-    let allocations = Inventory::new(objects, options).allocations;
-    let mut pools = Pools::new(&objects.pools);
-    for object in &objects.pools {
-        pools.restore(object, &allocations);
-    }
-    pools.names().map(|(_, name)| (name.to_owned(), pools.availability(name, &allocations, now))).collect()
+    Inventory::new(objects, &[], options).availability(now)
 }
 
 #[cfg(test)]

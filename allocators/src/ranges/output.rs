@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use serde::Serialize;
 use service_api::crds::Role;
 
+use crate::port::references::other_parent;
 use crate::service_key::ServiceKey;
 
 /// The usage of one band.
@@ -49,6 +50,15 @@ pub struct Holder {
 impl Holder {
     pub(super) fn service(key: &ServiceKey, value: String) -> Self {
         Self { kind: "services".to_owned(), name: key.to_string(), value }
+    }
+
+    pub(super) fn of_port(owner: &ServiceKey, port: u16) -> Self {
+        match other_parent(owner) {
+            Some((kind, name)) => {
+                Self { kind: kind.to_owned(), name: name.to_owned(), value: port.to_string() }
+            }
+            None => Self::service(owner, port.to_string()),
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use crate::families::ClusterFamilies;
 use crate::ip::RangeState;
 use crate::plan::Allocations;
 use crate::pools::{Kind, Pools};
+use crate::port::references::other_parent;
 use crate::port::{DEFAULT_RANGE, NodePortRange, PortLedger, PortSharing};
 use crate::prefix::{Family, ServicePrefix};
 use crate::spec;
@@ -66,7 +67,7 @@ fn preview_ports(inventory: &Inventory<'_>, range: NodePortRange) -> RangePrevie
     for (port, holders) in inventory.allocations.ports.held() {
         for holder in holders {
             proposed.ports.hold(port, &holder.owner, holder.protocols);
-            if !range.contains(port) {
+            if !range.contains(port) && other_parent(&holder.owner).is_none() {
                 out_of_range.push(OutOfRangeValue::port(&holder.owner, port));
             }
         }

@@ -65,8 +65,8 @@ impl<R: Rng> Chooser<'_, R> {
             .filter(|(_, entry_kind, key)| *entry_kind == kind && parts.pool_of(*key) == Some(pool))
             .map(|(.., key)| *key);
         self.pools
-            .cooling(pool)
-            .past_cool_down(kind, self.now)
+            .cooling_in(pool)
+            .flat_map(|cooling| cooling.past_cool_down(kind, self.now))
             .chain(no_longer_reserved)
             .filter(|key| parts.is_in_share(*key, self.share) && skip.binary_search(key).is_err())
             .filter_map(|key| Value::from_key(kind, key))

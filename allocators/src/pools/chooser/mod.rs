@@ -30,12 +30,15 @@ use rand::Rng;
 use self::hints::NO_HINTS;
 use self::wanted::Wanted;
 use super::ports::{Fit, ServicePorts};
-use super::{Key, Membership, PoolId, PoolRefusal, Pools, Seconds, Share, Value, is_system_service};
+use super::{
+    Key, Membership, PoolId, PoolRefusal, Pools, Seconds, Selection, Share, Value, is_system_service,
+};
 use crate::error::AddressError;
 use crate::ip::AddressLedger;
 use crate::plan::Source;
 use crate::port::{PortError, PortLedger};
 use crate::prefix::Family;
+use crate::refusal::FULL_POOL_REMEDY;
 use crate::service_key::ServiceKey;
 use crate::spec;
 
@@ -47,7 +50,7 @@ pub use self::shortage::Shortage;
 pub struct Chooser<'a, R> {
     pools: &'a Pools,
     service: ServiceKey,
-    membership: Membership,
+    selection: Selection,
     ports: ServicePorts,
     share: Share,
     hints: &'a Hints,
@@ -69,23 +72,23 @@ impl<'a, R: Rng> Chooser<'a, R> {
         now: Seconds,
         rng: &'a mut R,
     ) -> Self {
-        let membership = pools.membership_of(service, namespace);
-        let chooser = Self::with_membership(pools, spec::key(service), membership, now, rng);
+        let selection = pools.selection(service.metadata.labels.as_ref(), namespace);
+        let chooser = Self::with_selection(pools, spec::key(service), selection, now, rng);
         Self { ports: ServicePorts::of(service), ..chooser }
     }
 
     /// Creates a chooser from only the key and the pools of a Service. It knows nothing about the Service's ports.
-    pub(super) fn with_membership(
+    pub(super) fn with_selection(
         pools: &'a Pools,
         service: ServiceKey,
-        membership: Membership,
+        selection: Selection,
         now: Seconds,
         rng: &'a mut R,
     ) -> Self {
         Self {
             pools,
             service,
-            membership,
+            selection,
             ports: ServicePorts::default(),
             share: Share::WHOLE,
             hints: &NO_HINTS,
@@ -123,7 +126,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
 
     /// The Service's pools.
     pub fn membership(&self) -> Membership {
-        self.membership
+        self.selection.membership
     }
 
     /// Why a value could not be chosen, or had to come from outside the Service's pool. Returns `None` if there was no shortage.
@@ -140,7 +143,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
         if let Some(value) = self.reserved_value(wanted)? {
             return Ok(Some(value));
         }
-        if let Some(pool) = self.membership.pool(wanted.kind()) {
+        if let Some(pool) = self.membership().pool(wanted.kind()) {
             if let Some(value) = self.choose_from_pool(wanted, pool, &skip_lists) {
                 return Ok(Some(value));
             }
@@ -199,7 +202,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
             self.record_shortage(shortage);
             return Ok(value);
         }
-        let message = format!("{}; the pool forbids fallback", shortage.message);
+        let message = format!("{}; the pool forbids fallback, so {FULL_POOL_REMEDY}", shortage.message);
         self.record_failure(Shortage { message, ..shortage });
         Err(PoolRefusal::Full { pool: self.pools.name(pool).to_owned() })
     }
@@ -207,7 +210,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
     /// Chooses among the values that are in no pool, or in another pool that is not exclusive.
     fn choose_from_shared_ranges(&mut self, wanted: Wanted<'_>, skip_lists: &[Vec<Key>]) -> Option<Value> {
         let (pools, hints) = (self.pools, self.hints);
-        let own_pool = self.membership.pool(wanted.kind());
+        let own_pool = self.membership().pool(wanted.kind());
         let is_shared_pool = |pool: PoolId| Some(pool) != own_pool && !pools.definition(pool).exclusive;
         let is_shared = |value_pool: Option<PoolId>| value_pool.is_none_or(is_shared_pool);
         self.first_suitable(&hints.preferred, wanted, is_shared)
@@ -226,7 +229,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
 
     /// Whether the rules of all pools let the Service have the value.
     fn is_permitted(&self, value: Value) -> bool {
-        self.pools.check(&self.service, Some(self.membership), value, self.now).is_ok()
+        self.pools.check(&self.service, Some(&self.selection), value, self.now).is_ok()
     }
 
     /// Whether values can be chosen directly from the ranges, because there is only one replica, no pool, and no request in flight to
@@ -288,10 +291,10 @@ impl<R: Rng> Source for Chooser<'_, R> {
     }
 
     fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {
-        Ok(self.pools.admit(&self.service, self.membership, Value::Address(address), self.now)?)
+        Ok(self.pools.admit(&self.service, &self.selection, Value::Address(address), self.now)?)
     }
 
     fn admit_port(&self, port: u16) -> Result<(), PortError> {
-        Ok(self.pools.admit(&self.service, self.membership, Value::Port(port), self.now)?)
+        Ok(self.pools.admit(&self.service, &self.selection, Value::Port(port), self.now)?)
     }
 }

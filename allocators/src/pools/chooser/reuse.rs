@@ -18,24 +18,28 @@ impl<R: Rng> Chooser<'_, R> {
     pub(super) fn inherited_value(&self, wanted: Wanted<'_>, pool: PoolId) -> Option<Value> {
         self.hints.inherited.iter().copied().find(|value| {
             value.kind() == wanted.kind()
-                && self.pools.pool_containing(*value) == Some(pool)
+                && self.pools.lists(pool, *value)
                 && wanted.reusability_of(*value, &self.service) != Reuse::NotApplicable
                 && self.is_permitted(*value)
         })
     }
 
-    /// Searches the pool for a value that was released by a Service of the same name.
+    /// Searches the values that the pool lists for one that was released by a Service of the same name.
     ///
     /// [`Fit`] rates how well a value's earlier use matches the port that needs a node port now. The best fit wins, and the most recent
     /// release breaks a tie. Returns `None` if no value fits at least as well as `worst_fit`.
     pub(super) fn previous_value(&self, wanted: Wanted<'_>, pool: PoolId, worst_fit: Fit) -> Option<Value> {
-        let (kind, cooling) = (wanted.kind(), self.pools.cooling(pool));
-        let candidates = cooling.released_by(&self.service, kind).filter_map(|key| {
+        let kind = wanted.kind();
+        let all = self.pools.cooling.values();
+        let released =
+            all.flat_map(|cooling| cooling.released_by(&self.service, kind).map(move |key| (cooling, key)));
+        let candidates = released.filter_map(|(cooling, key)| {
             let (value, release) = (Value::from_key(kind, key)?, cooling.get(kind, key)?);
             // For a while after its release (the cool-down), only this Service can get the value. So if the value is held during that time,
             // it is held for this Service.
             let is_held_for_another = !cooling.is_cooling(release, self.now) && self.pools.is_held(value);
             let is_usable = !is_held_for_another
+                && self.pools.lists(pool, value)
                 && !self.hints.leaked.contains(&value)
                 && wanted.reusability_of(value, &self.service) == Reuse::Available
                 && self.is_permitted(value);

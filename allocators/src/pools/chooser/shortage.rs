@@ -7,6 +7,9 @@ use rand::Rng;
 use super::{Chooser, Wanted};
 use crate::pools::{Key, PoolId, Value, keys_of_kind};
 
+/// The maximum number of other pools that a message names.
+const MAX_NAMED_POOLS: usize = 3;
+
 /// Why a Service did not get a value from its reservation, its pool or the ranges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -56,8 +59,11 @@ impl<R: Rng> Chooser<'_, R> {
             self.pools.band_usage(pool, kind, wanted.ranges()).unwrap_or_default();
         let (used, unallocated) = (lower_used + upper_used, lower_free.saturating_add(upper_free));
         let total = used.saturating_add(unallocated);
+        let losses = self.pools.describe_losses(pool, kind).take(MAX_NAMED_POOLS);
+        let losses = losses.fold(String::new(), |text, loss| text + "; " + &loss);
         if total == 0 {
-            let message = format!("ServicePool {name} has no usable {noun} (see its Ready condition)");
+            let message =
+                format!("ServicePool {name} has no usable {noun} (see its Ready condition{losses})");
             return Shortage { message, pending: false, pools: Vec::new() };
         }
 
@@ -75,7 +81,7 @@ impl<R: Rng> Chooser<'_, R> {
             |value: &Value| value.kind() == kind && self.pools.pool_containing(*value) == Some(pool);
         Shortage {
             message: format!(
-                "ServicePool {name} has no free {noun} ({total} in total: {})",
+                "ServicePool {name} has no free {noun} ({total} in total: {}{losses})",
                 counts.join(", ")
             ),
             pending: held > 0 || self.hints.unconfirmed.iter().any(is_in_pool),
@@ -92,7 +98,8 @@ impl<R: Rng> Chooser<'_, R> {
                 .filter(|value| wanted.is_free(*value) && counted.insert(*value))
                 .count() as u64
         };
-        let cooling = pools.cooling(pool).cooling_at(self.now).filter(|(entry_kind, ..)| *entry_kind == kind);
+        let cooling = pools.cooling_in(pool).flat_map(|cooling| cooling.cooling_at(self.now));
+        let cooling = cooling.filter(|(entry_kind, ..)| *entry_kind == kind);
         let leaked = self.hints.leaked.iter().filter(|value| value.kind() == kind);
         WithheldCounts {
             reserved: count(&mut keys_of_kind(&pools.reserved, kind)),
@@ -111,9 +118,24 @@ impl<R: Rng> Chooser<'_, R> {
             used += set.taken();
             unallocated = unallocated.saturating_add(set.free());
         }
-        (unallocated > 0).then(|| Shortage {
+        if unallocated == 0 {
+            return None;
+        }
+        let has_unallocated = |id: &PoolId| {
+            self.pools
+                .band_usage(*id, kind, wanted.ranges())
+                .is_some_and(|bands| bands.iter().any(|(_, free)| *free > 0))
+        };
+        let pools = self.pools.ids().filter(has_unallocated).take(MAX_NAMED_POOLS);
+        let names: Vec<&str> = pools.map(|id| self.pools.name(id)).collect();
+        let remedy = if names.is_empty() {
+            String::new()
+        } else {
+            format!("; add a range, or change ServicePool {}", names.join(" or "))
+        };
+        Some(Shortage {
             message: format!(
-                "range is full: {used} {} are used, and {unallocated} are reserved, cooling down, in exclusive ServicePools or being allocated",
+                "range is full: {used} {} are used, and {unallocated} are reserved, cooling down, in exclusive ServicePools or being allocated{remedy}",
                 kind.noun()
             ),
             pending: keys_of_kind(&self.pools.holds, kind).next().is_some(),

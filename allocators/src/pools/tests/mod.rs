@@ -1,5 +1,6 @@
 //! The tests of pools, and a small fake cluster that the tests share.
 
+mod changes;
 mod describe;
 mod policy;
 mod reservations;

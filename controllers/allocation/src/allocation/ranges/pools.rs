@@ -94,6 +94,12 @@ fn ready_condition(cache: &LedgerCache, name: &str, usage: &Usage) -> WantedCond
         Some((kind, _)) => ("OutsideOfRanges", format!("none of the pool's {} can be allocated automatically{}", kind.noun(), outside_ranges_suffix(cache, name))),
         None => ("InUse", format!("the pool is in use{}", outside_ranges_suffix(cache, name))),
     };
+    let ties = cache.pool_state().ties(name);
+    let message = if ties.is_empty() {
+        message
+    } else {
+        format!("{message}; {}; remove the overlap or change a priority", few(ties.into_iter()))
+    };
     WantedCondition { kind: "Ready", is_true: is_ready, reason: reason.to_owned(), message }
 }
 

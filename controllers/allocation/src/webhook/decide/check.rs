@@ -21,7 +21,7 @@ impl Input<'_> {
         let (fallbacks, violations): (Vec<_>, Vec<_>) = found.into_iter().partition(Violation::is_fallback);
         let mut broken = violations
             .iter()
-            .map(|violation| (violation.to_string(), Reason::from(violation)))
+            .map(|violation| (violation.rejection(), Reason::from(violation)))
             .chain(values.iter().filter_map(|value| self.conflict_with_node_port(*value)));
         if !is_system_service(&self.change.key)
             && let Some((message, reason)) = broken.next()

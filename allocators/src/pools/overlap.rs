@@ -1,0 +1,49 @@
+//! Finds the values that a pool lists, but that belong to a pool that takes precedence.
+
+use super::{Kind, PoolId, Pools, Value};
+
+/// A run of values that a pool has lost.
+struct Overlap {
+    first: Value,
+    last: Value,
+    /// The pool that the values belong to.
+    winner: PoolId,
+}
+
+impl Pools {
+    /// Describes the values that the pool `name` loses to a pool of equal priority. Only the names decide between such pools, so the overlap is
+    /// probably a mistake. It is not one of the [faults](Self::faults), because the pool still works.
+    pub fn ties(&self, name: &str) -> Vec<String> {
+        let Some(id) = self.id_of(name) else { return Vec::new() };
+        let is_tie =
+            |overlap: &Overlap| self.definition(overlap.winner).priority == self.definition(id).priority;
+        self.overlaps(id).filter(is_tie).map(|overlap| self.describe_overlap(id, &overlap)).collect()
+    }
+
+    fn overlaps(&self, id: PoolId) -> impl Iterator<Item = Overlap> {
+        self.definition(id).ranges.iter().flat_map(move |range| {
+            let runs =
+                self.parts.get(&range.kind).into_iter().flat_map(|parts| parts.runs(range.first, range.end));
+            runs.filter(move |(winner, ..)| *winner != id).filter_map(|(winner, first, end)| {
+                let value = |key| Value::from_key(range.kind, key);
+                Some(Overlap { first: value(first)?, last: value(end - 1)?, winner })
+            })
+        })
+    }
+
+    /// Describes the values of one kind that a pool has lost.
+    pub(super) fn describe_losses(&self, id: PoolId, kind: Kind) -> impl Iterator<Item = String> {
+        let lost = self.overlaps(id).filter(move |overlap| overlap.first.kind() == kind);
+        lost.map(move |overlap| self.describe_overlap(id, &overlap))
+    }
+
+    fn describe_overlap(&self, loser: PoolId, &Overlap { first, last, winner }: &Overlap) -> String {
+        let values = if first == last { first.to_string() } else { format!("{first}-{last}") };
+        let cause = if self.definition(winner).priority == self.definition(loser).priority {
+            "the same priority and a name that sorts first"
+        } else {
+            "a higher priority"
+        };
+        format!("{values} belongs to ServicePool {}, which has {cause}", self.name(winner))
+    }
+}
