@@ -5,6 +5,7 @@
 //! 1. `watches.rs` updates the cache and enqueues the Services that select the pod.
 //! 2. `reconcilers/endpointslice.rs` reconciles such a Service, when the runtime allows the reconcile to start.
 //! 3. `slices/mod.rs` sends the planned writes.
+//! 4. `log` describes their effect, and says whether the Service is up.
 //!
 //! The planners are pure functions, which the diagnostics call too.
 //!
@@ -19,15 +20,14 @@ pub mod differences;
 pub mod endpoints;
 pub mod endpointslice;
 mod kept;
-mod logged;
+mod key_state;
+mod log;
 pub mod mirroring;
 mod overlay;
-mod readiness;
 mod reconcilers;
 mod relists;
 mod repairs;
 pub mod requests;
-mod routing;
 mod slices;
 mod stale_nodes;
 mod start;

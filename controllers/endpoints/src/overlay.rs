@@ -72,6 +72,11 @@ impl<T: Managed> Overlay<T> {
         self.entries.is_empty() && self.deferred.is_none() && !self.needs_read
     }
 
+    /// Whether requests are in flight.
+    pub(crate) const fn has_requests(&self) -> bool {
+        self.deferred.is_some()
+    }
+
     /// Returns the cached objects with our writes applied.
     pub(crate) fn apply_to<'a>(
         &'a self,

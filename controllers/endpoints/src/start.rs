@@ -60,6 +60,7 @@ impl EndpointControllers {
         context.state.lock().index.options = options;
         context.state.lock().metrics = runtime.metrics().watches().clone();
         runtime.spawn(release_held_work(Arc::clone(&context)));
+        runtime.spawn(tick_log(Arc::clone(&context)));
 
         let mut this = Self { context, watches: Vec::new() };
         if slices || endpoints || mirrors {
@@ -119,6 +120,11 @@ impl EndpointControllers {
         watch
     }
 
+    /// Makes the EndpointSlice controller log the history of each Service in shadow mode, while upstream writes the slices.
+    pub fn log_upstream_history(&self) {
+        self.context.state.lock().log.follow_upstream(self.watches_of(&[Services, Slices]));
+    }
+
     /// Whether the cached slices or Endpoints are newer than the cached pods. If so, the slices or Endpoints may reflect pod changes
     /// that the cache has not received yet.
     #[must_use]
@@ -165,6 +171,7 @@ fn apply_event<K: Watched>(
 ) {
     let kind = K::KIND;
     state.relists.observe(kind, &event);
+    state.log().event_arrives(kind, matches!(event, WatchEvent::ListBegins));
     match event {
         WatchEvent::ListBegins => state.index.list_begins(kind),
         WatchEvent::Seen(Lenient { read: Read::Whole(object), .. }) => {
@@ -201,6 +208,14 @@ async fn release_held_work(context: Arc<Context>) {
         while context.update(State::release_work) {
             tokio::time::sleep(RELEASE_INTERVAL).await;
         }
+    }
+}
+
+/// Logs the verdicts that no event triggers. Never returns.
+async fn tick_log(context: Arc<Context>) {
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        context.state.lock().log().tick();
     }
 }
 

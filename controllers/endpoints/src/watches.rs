@@ -4,23 +4,22 @@ use std::sync::Arc;
 
 use service_client::objects::{
     EndpointsWire, IdentityWire, NodeWire, ObjectKind, PodDetails, PodWire, ServiceWire, SliceWire,
-    WatchedPod,
+    WatchedPod, WatchedService,
 };
-use service_client::text::{Labels, Text};
-use service_controllers_runtime::cache::{self, Endpoint, Service, Slice, SliceManager, TargetPort};
+use service_client::text::Text;
+use service_controllers_runtime::cache::{self, Endpoint, Service, Slice, SliceManager};
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::effect::Effect;
 use service_controllers_runtime::index::pods::PodChange;
 use service_controllers_runtime::index::{Home, NodeChange, PodUpdate, ServiceChange};
-use service_controllers_runtime::line_of;
 use service_controllers_runtime::reconcile::WorkItem;
 use service_controllers_runtime::reconcile::pacing::Urgency;
-use service_controllers_runtime::report::format::SERVICE_DELETED;
 use service_controllers_runtime::report::trigger::Event;
 
+use crate::key_state::{KeyState, cached_slices};
+use crate::log;
 use crate::overlay::Observed;
-use crate::state::{KeyState, State, cached_slices};
-use crate::target_ports;
+use crate::state::State;
 
 /// The controllers that turn pods into endpoints.
 const POD_CONTROLLERS: [Controller; 2] = [Controller::Slices, Controller::Endpoints];
@@ -31,16 +30,22 @@ impl State {
         let old_details = self.relevant_details(&metadata.namespace, &metadata.name);
         let change = self.index.apply_pod(&watched.pod);
         self.index.apply_pod_details(watched);
+        // The decoder keeps only the Ready condition, so the type of the condition need not be checked.
+        let is_unready = status.conditions.iter().all(|ready| ready.status != "True");
+        let version = metadata.resource_version.parse().unwrap_or(0);
+        if is_unready || change.is_some() {
+            let pod = (metadata.namespace.as_str(), metadata.name.as_str());
+            self.log().pod_changed(pod, change.as_ref(), version);
+        }
+        if is_unready {
+            self.log().pod_is_unready(&metadata.namespace, &metadata.name, version);
+        }
         if self.index.options.relevant_details(Some(&watched.details)) != old_details {
             if let Some(change) = change.or_else(|| self.unchanged_pod(&metadata.namespace, &metadata.name)) {
                 self.pod_changed(&change, true);
             }
         } else if let Some(change) = change {
             self.pod_changed(&change, old_details.is_unconfirmed);
-        }
-        // The decoder keeps only the Ready condition, so the type of the condition need not be checked.
-        if status.conditions.iter().all(|ready| ready.status != "True") {
-            self.log_waiting_pod(&metadata.namespace, &metadata.name);
         }
     }
 
@@ -132,6 +137,12 @@ impl State {
         }
     }
 
+    pub(crate) fn apply_watched_service(&mut self, watched: &WatchedService) {
+        self.apply_service(&watched.service);
+        let name = self.index.names(&watched.service.metadata.namespace, &watched.service.metadata.name);
+        self.log().routing_seen(&name, watched);
+    }
+
     pub(crate) fn apply_service(&mut self, service: &ServiceWire) {
         let (namespace, name) = (&service.metadata.namespace, &service.metadata.name);
         let old_details = self.index.service_details(namespace, name).cloned();
@@ -142,41 +153,17 @@ impl State {
                 self.keys.entry(key).and_modify(KeyState::plan_all_pods);
             }
         }
-        self.service_changed(&change);
+        self.service_changed(&change, cache::version(&service.metadata));
     }
 
-    /// Logs the deletion of a Service, and warns if its pods lack a new target port. These changes may cause no write, so no reconcile
-    /// would log them. A replica that is not the leader logs nothing.
-    fn log_service_change(&self, ServiceChange { namespace, name, old, new }: &ServiceChange) {
-        let (Some(&controller), Some(old)) = (self.running.first(), old) else { return };
-        // After a relist, only the new UID shows that a Service was deleted and recreated.
-        if new.as_ref().is_none_or(|new| new.uid != old.uid) {
-            let (namespace, service) = (&**namespace, &**name);
-            line_of!(
-                controller,
-                info,
-                controller = controller.name(),
-                namespace,
-                service,
-                "{SERVICE_DELETED}"
-            );
-        }
-        if let Some(new) =
-            new.as_ref().filter(|new| controller == Controller::Slices && new.ports != old.ports)
-            && let Some(objects) = self.index.namespace(namespace)
-        {
-            target_ports::warn_of_missing(new, &objects.pods.pods_of(name).collect::<Vec<_>>());
-        }
-    }
-
-    fn service_changed(&mut self, change: &ServiceChange) {
-        self.log_service_change(change);
+    fn service_changed(&mut self, change: &ServiceChange, version: u64) {
+        self.log().service_changed(change, version);
         let ServiceChange { namespace, name, old, new } = change;
         let item = |controller| {
             let mut item =
                 WorkItem::new(Key::new(controller, namespace, name), Urgency::Now, Event::of_service(change));
             item.detail =
-                old.as_ref().zip(new.as_ref()).and_then(|(old, new)| describe_service_change(old, new));
+                old.as_ref().zip(new.as_ref()).and_then(|(old, new)| log::describe_change(old, new));
             item
         };
         for item in POD_CONTROLLERS.map(item) {
@@ -201,11 +188,12 @@ impl State {
     pub(crate) fn apply_slice(&mut self, slice: SliceWire) -> bool {
         let (namespace, version) =
             (Text::from(slice.metadata.namespace.as_str()), cache::version(&slice.metadata));
+        self.log().slice_seen(&namespace, &slice);
         let change = self.index.apply_slice(slice);
         // A slice's `home` is its manager and its Service. If a label change gives the slice a new home, it counts as deleted from the
         // old home.
         if let Some((home, old)) = change.left.and_then(|left| Some((left.home, left.old?))) {
-            self.log_edit(&namespace, &home, Some(&old), None);
+            self.log().slice_changed(&namespace, &home, (Some(&old), None), version);
             self.slice_changed(&namespace, &home, &Observed { version, is_gone: true, ..observed(&old) });
         }
         let Some((home, old, new)) = change.kept.and_then(|kept| Some((kept.home, kept.old, kept.new?)))
@@ -216,7 +204,7 @@ impl State {
             (&old.endpoints, &old.ports, &old.labels, &old.owners, old.deleting)
                 != (&new.endpoints, &new.ports, &new.labels, &new.owners, new.deleting)
         });
-        self.log_edit(&namespace, &home, old.as_ref(), Some(&new));
+        self.log().slice_changed(&namespace, &home, (old.as_ref(), Some(&new)), version);
         self.slice_changed(&namespace, &home, &Observed { is_changed, ..observed(&new) });
         old.is_some_and(|old| old.version > new.version)
     }
@@ -285,6 +273,7 @@ impl State {
             ObjectKind::Pods => {
                 let may_be_kept = self.relevant_details(&namespace, &name).is_unconfirmed;
                 let change = self.index.delete_pod(&namespace, &name);
+                self.log().pod_changed((&namespace, &name), Some(&change), version);
                 self.pod_changed(&change, may_be_kept);
             }
             ObjectKind::Nodes => {
@@ -292,14 +281,14 @@ impl State {
                 self.node_changed(&change);
             }
             ObjectKind::Services => {
-                self.routing.remove(&(namespace.clone(), name.clone()));
                 if let Some(change) = self.index.delete_service(&namespace, &name) {
-                    self.service_changed(&change);
+                    self.service_changed(&change, version);
                 }
             }
             ObjectKind::Slices => {
+                self.log().set_external((namespace.clone(), name.clone()), None);
                 if let Some((home, Some(old))) = self.index.slice_gone(&namespace, &name) {
-                    self.log_edit(&namespace, &home, Some(&old), None);
+                    self.log().slice_changed(&namespace, &home, (Some(&old), None), version);
                     self.slice_changed(
                         &namespace,
                         &home,
@@ -332,6 +321,9 @@ impl State {
             let (namespace, name) = (namespace.to_string(), name.to_string());
             self.delete(kind, &IdentityWire { name, namespace, ..IdentityWire::default() });
         }
+        if kind == ObjectKind::Slices {
+            self.log().slices_listed();
+        }
         // Until the first list of Nodes is complete, the Endpoints controller assumes that every Node exists.
         if kind == ObjectKind::Nodes && std::mem::take(&mut self.lacks_nodes) {
             self.enqueue_for_nodes(Controller::Endpoints);
@@ -363,33 +355,4 @@ fn observed(slice: &Slice) -> Observed {
         is_terminating: slice.deleting,
         is_changed: true,
     }
-}
-
-/// Describes a changed selector and changed target ports for the log, as in `selector app=web -> app=shop`.
-fn describe_service_change(old: &Service, new: &Service) -> Option<Text> {
-    let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(",") };
-    let selector = |service: &Service| {
-        list(
-            service
-                .selector
-                .iter()
-                .flat_map(Labels::iter)
-                .map(|(key, value)| format!("{key}={value}"))
-                .collect(),
-        )
-    };
-    let targets = |service: &Service| {
-        let targets = service.ports.iter().map(|port| match &port.target {
-            TargetPort::Number(number) => number.to_string(),
-            TargetPort::Name(name) => name.to_string(),
-        });
-        list(targets.collect())
-    };
-    let fields = [("selector", selector(old), selector(new)), ("targetPort", targets(old), targets(new))];
-    let changed: Vec<String> = fields
-        .iter()
-        .filter(|(_, old, new)| old != new)
-        .map(|(field, old, new)| format!("{field} {old} -> {new}"))
-        .collect();
-    (!changed.is_empty()).then(|| changed.join(", ").into())
 }

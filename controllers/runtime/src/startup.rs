@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -79,6 +79,7 @@ struct WatchStatus {
     readiness: Mutex<Option<Pending>>,
     has_objects: AtomicBool,
     is_failing: AtomicBool,
+    failures: AtomicU64,
     report: WatchReport,
 }
 
@@ -253,6 +254,7 @@ impl Runtime {
             readiness: Mutex::new(Some(self.readiness.wait_for(resource))),
             has_objects: AtomicBool::new(false),
             is_failing: AtomicBool::new(false),
+            failures: AtomicU64::new(0),
         })
     }
 
@@ -413,6 +415,12 @@ impl Watch {
         self.status.is_failing.load(Ordering::Relaxed)
     }
 
+    /// How often a list or the watch has failed.
+    #[must_use]
+    pub fn failures(&self) -> u64 {
+        self.status.failures.load(Ordering::Relaxed)
+    }
+
     /// Replaces the cache with a new list, as soon as a list request succeeds.
     pub fn relist(&self) {
         self.guard.request_list();
@@ -458,6 +466,7 @@ impl Observer for WatchStatus {
 
     fn failed(&self, kind: ObjectKind, error: &WatchError, retry_in: Duration) {
         self.is_failing.store(true, Ordering::Relaxed);
+        self.failures.fetch_add(1, Ordering::Relaxed);
         self.report.failed(kind, error, retry_in);
         if error.is_not_served(kind) {
             self.answered(kind);

@@ -39,6 +39,8 @@ pub struct ControllerSet {
     pub settings: Settings,
     /// The settings with which pods become endpoints.
     pub endpoint_options: EndpointOptions,
+    /// Whether the history of each Service is logged if the client withholds its writes, as in `run --shadow`.
+    pub logs_upstream_history: bool,
     /// The settings of the ledger's controllers, if they are enabled. The ledger records allocated IP addresses and node ports.
     /// These controllers take their client, election and listeners from the field `settings`.
     pub ledger: Option<allocation::Settings>,
@@ -55,6 +57,7 @@ impl ControllerSet {
         Self {
             settings,
             endpoint_options: EndpointOptions::DEFAULT,
+            logs_upstream_history: false,
             ledger: None,
             load_balancer: None,
             health: None,
@@ -66,12 +69,15 @@ impl ControllerSet {
     /// # Errors
     /// If the Lease was lost, or a controller or a watch panicked.
     pub async fn run(self, client: kube::Client, shutdown: CancellationToken) -> Result<(), Error> {
-        let Self { settings, endpoint_options, ledger, load_balancer, health } = self;
+        let Self { settings, endpoint_options, logs_upstream_history, ledger, load_balancer, health } = self;
         settings.readiness.require_fresh(settings.metrics.watches().health().clone());
         let (leadership, election) = election(&client, &settings);
         let mut endpoints = runtime(client, &settings, leadership, &shutdown);
         let mut cidrs = endpoints.sibling();
         let caches = add_upstream_controllers(&mut endpoints, &mut cidrs, &settings, endpoint_options);
+        if logs_upstream_history {
+            caches.endpoints.log_upstream_history();
+        }
         let ledger = ledger.map(|ledger| LedgerControllers::watch(endpoints.sibling(), ledger, &shutdown));
         let mut groups = Groups { runtimes: vec![cidrs], ledger, endpoints };
         groups.endpoints.spawn(report_caches_filled(groups.first_lists(), &caches, &settings));

@@ -83,7 +83,9 @@ pub(super) async fn run(
     ledger.protect = args.ledger.protect_addresses;
     ledger.gauges = gauges;
     let is_enabled_by_name = |controller| args.controllers.selection.mention(controller) == Some(true);
-    let set = controllers::build_set(settings.clone(), ledger, is_enabled_by_name, optional, &mut registry);
+    let mut set =
+        controllers::build_set(settings.clone(), ledger, is_enabled_by_name, optional, &mut registry);
+    set.logs_upstream_history = args.shadow;
     controllers::log_enabled(&set, &args.controllers.selection);
     let shadow = args.shadow.then(|| Differences::new(&mut registry, args.shadow_grace.0));
     let access = Arc::new(Access::new(client.clone(), args.serving.authorization_always_allow_paths.clone()));

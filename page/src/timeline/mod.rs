@@ -3,14 +3,16 @@
 //! ```text
 //! LogLine --> terms  --+
 //!         \-> record --+-> replay -> Timeline -> views (zooming and grouping)
-//!                            \-> outages
+//!                            \-> verdicts -> outages
 //! ```
 //!
 //! A term is a period in which one process ran the endpoint controllers, so the terms are the periods that the log covers. A record is one
-//! change of the Service, parsed from the log. `replay` applies the records in order.
+//! change of the Service, parsed from the log. `replay` applies the records in order. `all_services` passes the records of every Service
+//! straight to `verdicts`.
 //!
 //! The command `logs` and the web UI both draw the result. The strings in the result come from the log, and are not escaped.
 
+mod all_services;
 mod model;
 mod older;
 mod older_triggers;
@@ -23,6 +25,7 @@ mod spans;
 mod terms;
 #[cfg(test)]
 mod tests;
+mod verdicts;
 mod views;
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -30,9 +33,10 @@ use kube::ResourceExt as _;
 use service_client::keys::{MANAGED_BY, MIRROR_MANAGER, SLICE_MANAGER};
 use service_controllers_runtime::report::format::MORE_ENDPOINTS;
 
+pub use self::all_services::{Coverage, OutageLog, ServiceOutage};
 pub use self::model::{
-    Change, ChangeKind, Count, Ending, LogLine, Millis, Outage, Period, Present, ReadyCount, Row, Span,
-    State, Timeline,
+    Change, ChangeKind, Count, Ending, LogLine, Millis, Outage, Period, Present, ReadyCount, Row,
+    ServiceState, Span, State, Timeline,
 };
 pub use self::outages::describe_length;
 pub use self::repeats::LoggedWrite;
@@ -110,8 +114,10 @@ impl Builder {
     pub fn build_with_slices(&self, slices: &[EndpointSlice], now: Millis) -> Timeline {
         let records = self.records_in_order(&self.terms.clone().aligned());
         let last = records.iter().rev().map(|(_, record)| &record.effect).find(|effect| match effect {
-            Effect::Slices(report) => report.readiness.is_some(),
-            Effect::Deleted => true,
+            Effect::Slices(report) => {
+                report.readiness.is_some() && (report.has_changes || report.covers_all_slices)
+            }
+            Effect::Deleted(_) => true,
             Effect::None => false,
         });
         let Some(Effect::Slices(report)) = last else { return self.build(None) };
@@ -141,6 +147,8 @@ impl Builder {
         let aligned = self.terms.clone().aligned();
         let records = self.records_in_order(&aligned);
         let terms = aligned.in_order(now);
+        let present =
+            if terms.last().is_some_and(|term| term.is_interrupted) { Present::Unknown } else { present };
         let ends = terms.iter().map(|term| term.end).chain(records.last().map(|(at, _)| *at));
         let end = ends.chain(self.terms.last_line()).chain(now).max().unwrap_or_default();
         replay::replay(&records, &terms, end, present)

@@ -1,6 +1,7 @@
 //! The data types of a Service's timeline: the log lines that are its input, and the [`Timeline`] that is computed from them.
 
 use serde::Serialize;
+pub use service_controllers_runtime::report::format::ServiceState;
 
 /// Milliseconds since 1970, or a length of time in milliseconds.
 pub type Millis = i64;
@@ -44,7 +45,12 @@ pub struct Timeline {
     pub changes: Vec<Change>,
     /// The periods that the log does not cover. The spans in `ready` and `rows` also mark these periods as unknown.
     pub unknown: Vec<Period>,
-    /// The periods without a ready endpoint, in order.
+    /// The Service's state over time. Spans exist only where the log shows it.
+    pub states: Vec<Span<ServiceState>>,
+    /// The time of a new Service's first slice. The lines before it, such as those about its addresses, do not need a state.
+    #[serde(skip)]
+    pub(crate) first_slice: Option<Millis>,
+    /// The periods in which the Service did not work, or had a state that this release does not know, in order.
     pub outages: Vec<Outage>,
     /// The periods in which endpoints were kept during a node disruption. The Service may have worked or not, so these are not in `outages`.
     pub kept: Vec<Outage>,
@@ -141,16 +147,28 @@ pub struct Row {
     pub unusual: bool,
     /// The latest reason why the pod failed during the timeline, as in `not ready: OOMKilled`.
     pub reason: Option<String>,
-    /// The states over time. Spans exist only while the pod is or may be an endpoint. A group has the best [`State`] of its members.
+    /// When `reason` applied.
+    pub reason_period: Option<Period>,
+    /// Whether `reason` still applies at the end of the timeline.
+    pub reason_is_current: bool,
+    /// The states over time. Spans exist only while the log shows the pod as an endpoint. A group has the best [`State`] of its members.
     pub spans: Vec<Span<State>>,
     /// Until this time, the pod was unready only because it was starting.
     pub starting_until: Option<Millis>,
-    /// When the pod was last removed, if its later spans only say that it may have returned.
-    #[serde(skip)]
-    pub(super) removed_at: Option<Millis>,
     /// The reasons over time, from which a narrower timeline takes its `reason`.
     #[serde(skip)]
     pub(super) reasons: Vec<Span<String>>,
+}
+
+impl Row {
+    /// Sets `reason` and its period from `reasons`, for a timeline that lasts until `end`.
+    pub(super) fn update_reason(&mut self, end: Millis) {
+        let last = self.reasons.last();
+        self.reason = last.map(|reason| reason.value.clone());
+        self.reason_period = last.map(|reason| Period { start: reason.start, end: reason.end });
+        self.reason_is_current = last.is_some_and(|reason| reason.end >= end)
+            && self.spans.last().is_some_and(|span| span.end >= end && span.value != State::Unknown);
+    }
 }
 
 /// The state of an endpoint. Apart from `Kept`, the variants are ordered from best to worst.
@@ -229,7 +247,7 @@ impl ChangeKind {
     }
 }
 
-/// A period in which the Service had no ready endpoint, or in which every ready endpoint lacked a named `targetPort`.
+/// A period in which the Service was neither up nor external.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -238,6 +256,8 @@ pub struct Outage {
     pub start: Millis,
     /// Its end.
     pub end: Millis,
+    /// The Service's state.
+    pub state: ServiceState,
     /// The IP family, if the outage did not affect all of the Service's families.
     pub family: Option<String>,
     /// False if the outage may have begun before `start`.
@@ -248,6 +268,10 @@ pub struct Outage {
     pub ending: Ending,
     /// The cause of the outage, as in `the last one left: web-1 (not ready: OOMKilled)`.
     pub cause: String,
+    /// The cause in a few words, as in `OOMKilled` or `no pods`.
+    pub reason: String,
+    /// The Node, if its failure took the last endpoints away.
+    pub node: Option<String>,
     /// The reasons why the outage continued, such as a pod that could not start: `web-2 (no address: Unschedulable)`.
     pub waiting: Vec<String>,
     /// The outage's length, `cause` and `waiting` in one sentence.
@@ -259,7 +283,7 @@ pub struct Outage {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum Ending {
-    /// An endpoint became ready.
+    /// The Service's state changed.
     Recovered,
     /// The outage lasted until the end of the timeline.
     Ongoing,

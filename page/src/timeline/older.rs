@@ -1,21 +1,64 @@
-//! Derives the fields that earlier releases did not log from their sentences. Release 0.6.0 lacks `selected`, and
-//! release 0.5.0 also lacks `transitions`.
+//! Derives the fields that earlier releases did not log from their sentences. Release 0.7.0 lacks `state`, release 0.6.0
+//! also lacks `selected`, and release 0.5.0 also lacks `transitions`.
 //!
 //! In a line of 0.5.0, the field `left` lists the endpoints that stopped getting traffic. It does not show whether an endpoint was also removed
 //! from its slice, but the field `decision` has the number of removals. The strings in this file match the output of those releases, so they
 //! must not change.
 
-use service_controllers_runtime::report::format::Entry;
+use service_controllers_runtime::cache::AddressType;
+use service_controllers_runtime::report::format::{
+    EndpointState, Entry, Readiness, ServiceState, Verdict, parse_transition,
+};
 
 use super::model::State;
 use super::report::{SliceReport, Transition};
 
-/// Whether a line of 0.6.0 shows that the Service has no pods, provided that no earlier line of the outage named a waiting pod.
-pub(super) fn has_no_pods(report: &SliceReport) -> bool {
-    report.covers_all_slices && report.readiness.iter().flatten().all(|family| family.total == 0)
+/// Derives the field `state` from the field `endpoints`.
+pub(super) fn verdict(families: &[Readiness]) -> Option<Verdict> {
+    Verdict::worst_of(families.iter().map(|count| {
+        let state = match count.ready {
+            _ if count.kept > 0 && count.total > 0 => ServiceState::Kept,
+            0 => ServiceState::Down,
+            ready if count.lacking == ready => ServiceState::PortMismatch,
+            _ => ServiceState::Up,
+        };
+        let family = count.family.as_deref();
+        ([AddressType::IPv4, AddressType::IPv6].into_iter().find(|known| family == Some(known.name())), state)
+    }))
 }
 
+/// Whether a line of 0.6.0 shows that the Service has no pods, provided that no earlier line of the outage named a waiting pod.
+pub(super) fn has_no_pods(report: &SliceReport) -> bool {
+    report.state.is_none()
+        && report.covers_all_slices
+        && report.readiness.iter().flatten().all(|family| family.total == 0)
+}
+
+/// The changed endpoints of a line from any release, or none if the line does not name them all.
 pub(super) fn transitions(report: &SliceReport) -> Vec<Transition<'_>> {
+    if !report.is_complete() {
+        return Vec::new();
+    }
+    if report.lacks_transitions() {
+        return derive_transitions(report);
+    }
+    let state = |state| match state {
+        EndpointState::Absent => None,
+        EndpointState::Ready => Some(State::Ready),
+        EndpointState::NotReady | EndpointState::NotServing => Some(State::NotReady),
+        EndpointState::Terminating => Some(State::Terminating),
+        _ => Some(State::Unknown),
+    };
+    let transitions = report.transitions.iter().map(|entry| {
+        let states = entry.why.as_deref().and_then(parse_transition);
+        let (from, to) = states
+            .map_or((Some(State::Unknown), Some(State::Unknown)), |(from, to)| (state(from), state(to)));
+        Transition { entry, from, to }
+    });
+    transitions.collect()
+}
+
+fn derive_transitions(report: &SliceReport) -> Vec<Transition<'_>> {
     // The field `joined` lists the endpoints that began to get traffic. They are new unless `decision` reports a change of state.
     let is_added = !report.decision.contains("now ready") && !report.decision.contains("serving while");
     let joined = report.joined.iter().map(|entry| {

@@ -1,4 +1,4 @@
-//! Finds the periods without a ready endpoint, and describes their causes.
+//! Collects the cause of an outage from its lines, and describes it.
 //!
 //! An endpoint "leaves" when it stops getting traffic. A waiting pod is a pod of the Service that is not ready yet during an outage.
 
@@ -6,46 +6,27 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use service_controllers_runtime::index::NOT_READY;
-use service_controllers_runtime::report::format::{Entry, Readiness, reason};
+use service_controllers_runtime::report::format::reason::{self, Kind};
+use service_controllers_runtime::report::format::{Entry, ServiceState, Verdict};
 
 use super::model::{Ending, Millis, Outage, Present, State};
 use super::older;
-use super::report::{SliceReport, Transition, family_of, is_node_failure, is_routine};
+use super::report::{SliceReport, SliceSource, Transition, family_of};
 
 /// The maximum number of waiting pods that the description of an outage names.
 const MAX_NAMED_PODS: usize = 3;
+/// The maximum number of pods that are remembered as leaving, and as waiting.
+const MAX_ENTRIES: usize = 32;
 /// A replacement pod is expected to appear within this time, so a shorter period without pods is not reported.
 const REPLACEMENT_DELAY: Millis = 2000;
 /// A new Service or pod that stays unready for longer than this has failed to start.
 pub(super) const MAX_ROUTINE_START: Millis = 60_000;
-
-/// An IP family, or `None` for a Service that only ever had one family.
-pub(super) type Family<'a> = Option<&'a str>;
-
-/// Why the Service is not known to serve traffic.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Shortage {
-    #[default]
-    NoneReady,
-    /// Every ready endpoint lacks a named `targetPort`.
-    MissingPort,
-    /// Traffic goes only to endpoints that are kept during a node disruption.
-    Kept,
-}
-
-impl Shortage {
-    pub(super) fn of(readiness: &Readiness) -> Option<Self> {
-        match readiness.ready {
-            _ if readiness.kept > 0 && readiness.total > 0 => Some(Self::Kept),
-            0 => Some(Self::NoneReady),
-            ready => (readiness.lacking == ready).then_some(Self::MissingPort),
-        }
-    }
-}
+/// The reason of a pod that left the slices, if the log has no other.
+const REMOVED: &str = "removed";
 
 /// Measures for how long a condition held during an outage.
-#[derive(Default)]
-struct Stopwatch {
+#[derive(Clone, Debug, Default)]
+pub(super) struct Stopwatch {
     earlier: Millis,
     running_since: Option<Millis>,
 }
@@ -60,201 +41,291 @@ impl Stopwatch {
     }
 }
 
-#[derive(Default)]
-struct OpenOutage<'a> {
-    shortage: Shortage,
-    start: Millis,
-    start_is_known: bool,
-    cause: String,
-    /// Whether the Service has another IP family.
-    is_dual_stack: bool,
+/// A period in which a Service had one verdict.
+#[derive(Clone, Debug)]
+pub(super) struct Stretch {
+    pub(super) verdict: Verdict,
+    pub(super) start: Millis,
+    pub(super) end: Millis,
+    pub(super) ending: Ending,
+    pub(super) start_is_known: bool,
+    /// Whether this is the Service's first stretch in the log.
+    pub(super) is_first: bool,
+    /// Whether another client has deleted the Service's slices, and nothing else has happened.
+    pub(super) only_lost_its_slices: bool,
+    /// `None` while there is nothing to explain.
+    pub(super) cause: Option<Box<Cause>>,
+}
+
+/// What the log says about the cause of an outage.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Cause {
+    previous: Option<ServiceState>,
+    is_mirrored: bool,
     is_new_service: bool,
+    /// Describes another client's edit, or the creation of the Service.
+    event: Option<String>,
+    service_change: Option<String>,
+    /// The last endpoints to leave, of which there were `left_count`.
+    left: Vec<Entry>,
+    left_count: usize,
+    late_publication: Option<&'static str>,
     without_pods: Stopwatch,
     /// The time in which terminating endpoints were serving. Proxies use those as a last resort.
     serving: Stopwatch,
-    waiting: Vec<(Millis, &'a Entry)>,
+    waiting: Vec<(Millis, Entry)>,
 }
 
-#[derive(Default)]
-pub(super) struct Outages<'a> {
-    open: BTreeMap<Family<'a>, OpenOutage<'a>>,
-    /// The outages that have ended, each with its end time.
-    ended: Vec<(Family<'a>, OpenOutage<'a>, Millis, Ending)>,
-    /// The pods that were the last ready endpoint before an outage.
-    last_to_leave: BTreeSet<&'a str>,
-    /// The times at which the host's clock stepped back.
-    clock_steps: BTreeSet<Millis>,
-}
-
-impl<'a> Outages<'a> {
-    /// Starts or ends the outage of an IP family, based on the family's new number of ready endpoints. `was_known` is true if the log also
-    /// shows the numbers of endpoints just before this report.
-    pub(super) fn update(
-        &mut self,
-        family: Family<'a>,
-        at: Millis,
-        readiness: &Readiness,
-        was_known: bool,
-        report: &'a SliceReport,
-        transitions: &[Transition<'a>],
-    ) {
-        let shortage = Shortage::of(readiness);
-        let previous = self.open.get(&family).map(|open| open.shortage);
-        if previous != shortage {
-            self.end(family, at, Ending::Recovered);
-        }
-        let Some(shortage) = shortage else { return };
-        self.open.entry(family).or_insert_with(|| {
-            let left = last_to_leave(family, report, transitions);
-            self.last_to_leave.extend(left.first().copied().map(|entry| entry.name.as_str()));
-            let was_ready = transitions.iter().any(|transition| transition.from == Some(State::Ready));
-            let start_is_logged = was_known || was_ready || report.is_creation();
-            OpenOutage {
-                shortage,
-                start: at,
-                start_is_known: start_is_logged
-                    && (shortage == Shortage::Kept || late_publication_reason(report, &left).is_none()),
-                cause: cause(previous, shortage, report, &left),
-                is_dual_stack: readiness.family.is_some(),
-                is_new_service: report.is_creation() || report.is_first_publication(),
-                ..OpenOutage::default()
-            }
-        });
-    }
-
-    /// Starts the outage that a later line proves, if `readiness` is one. It began at `start` or earlier.
-    pub(super) fn infer(&mut self, family: Family<'a>, start: Millis, readiness: &Readiness) {
-        if let Some(shortage) = Shortage::of(readiness) {
-            let cause = cause(None, shortage, &SliceReport::default(), &[]);
-            let is_dual_stack = readiness.family.is_some();
-            self.open.insert(
-                family,
-                OpenOutage { shortage, start, cause, is_dual_stack, ..OpenOutage::default() },
-            );
-        }
-    }
-
-    pub(super) fn is_keeping(&self) -> bool {
-        self.open.values().any(|open| open.shortage == Shortage::Kept)
-    }
-
-    /// Records an outage for the time between the deletion of the Service and its next creation.
-    pub(super) fn add_absence(&mut self, start: Millis, end: Millis) {
-        let absence = OpenOutage {
+impl Stretch {
+    /// A stretch whose first line is not in the log.
+    pub(super) const fn inferred(verdict: Verdict, start: Millis) -> Self {
+        Self {
+            verdict,
             start,
-            start_is_known: true,
-            cause: "the Service was deleted".to_owned(),
-            ..OpenOutage::default()
+            end: start,
+            ending: Ending::Ongoing,
+            start_is_known: false,
+            is_first: false,
+            only_lost_its_slices: false,
+            cause: None,
+        }
+    }
+
+    /// The stretch that begins with `report`. `previous` is the verdict until then, if the log shows it.
+    pub(super) fn begin(
+        at: Millis,
+        previous: Option<Verdict>,
+        verdict: Verdict,
+        report: &SliceReport,
+        transitions: &[Transition<'_>],
+    ) -> Self {
+        let was_ready = transitions.iter().any(|transition| transition.from == Some(State::Ready));
+        let start_is_known = previous.is_some() || was_ready || report.is_creation();
+        let stretch = Self { start_is_known, ..Self::inferred(verdict, at) };
+        if verdict.state.is_ordinary() || verdict.state == ServiceState::Kept {
+            return stretch;
+        }
+        let mut left = last_to_leave(verdict, report, transitions);
+        let (left_count, late_publication) = (left.len(), late_publication_reason(report, &left));
+        left.truncate(MAX_ENTRIES);
+        let creation = match (report.is_creation(), report.is_first_publication()) {
+            (true, _) => Some("the Service was created"),
+            (_, true) => Some("the Service had no slices when the controller started"),
+            _ => None,
         };
-        self.ended.push((None, absence, end, Ending::Recovered));
+        let cause = Cause {
+            previous: previous.map(|previous| previous.state),
+            is_mirrored: report.source == SliceSource::Mirror,
+            is_new_service: creation.is_some(),
+            event: report.edit.clone().or(creation.map(str::to_owned)),
+            service_change: report.service_change(),
+            left,
+            left_count,
+            late_publication,
+            ..Cause::default()
+        };
+        Self {
+            start_is_known: start_is_known && late_publication.is_none(),
+            only_lost_its_slices: report.removes_slice,
+            cause: Some(Box::new(cause)),
+            ..stretch
+        }
     }
 
-    pub(super) fn note_clock_steps(&mut self, times: &[Millis]) {
-        self.clock_steps.extend(times);
-    }
-
-    pub(super) fn note_waiting(&mut self, at: Millis, report: &'a SliceReport) {
+    /// Adds what a line says about the outage: the pods that are waiting, and any cause that shadow mode has learnt late.
+    pub(super) fn note(&mut self, at: Millis, report: &SliceReport) {
+        use ServiceState::{Down, NoneServing, PortMismatch};
+        if !matches!(self.verdict.state, Down | NoneServing | PortMismatch) {
+            return;
+        }
+        self.only_lost_its_slices &= report.removes_slice || !report.has_changes;
+        let cause = self.cause.get_or_insert_default();
+        if !report.has_changes {
+            cause.service_change = cause.service_change.take().or_else(|| report.service_change());
+            for late in &report.left {
+                cause
+                    .left
+                    .iter_mut()
+                    .filter(|entry| entry.name == late.name)
+                    .for_each(|entry| entry.why.clone_from(&late.why));
+            }
+            cause.left.sort_by_key(|entry| !kind_of(entry).is_unusual());
+        }
+        if self.verdict.state == PortMismatch {
+            return;
+        }
         let starting =
             report.unready.iter().filter(|entry| !reason_of(entry).starts_with(reason::TERMINATING));
-        for (family, open) in self.open.iter_mut().filter(|(_, open)| open.shortage == Shortage::NoneReady) {
-            open.waiting.extend(starting.clone().chain(&report.waiting).map(|entry| (at, entry)));
-            let has_no_pods = match report.selected {
-                Some(selected) => selected == 0,
-                None => open.waiting.is_empty() && older::has_no_pods(report),
-            };
-            open.without_pods.set(at, has_no_pods);
-            let mut counts = report.readiness.iter().flatten();
-            let is_empty = counts.any(|count| count.family.as_deref() == *family && count.total == 0);
-            open.serving.set(at, report.serving.is_some() && !is_empty);
+        for entry in starting.chain(&report.waiting) {
+            if cause.waiting.len() >= MAX_ENTRIES {
+                let routine = cause.waiting.iter().position(|(_, entry)| !kind_of(entry).is_unusual());
+                cause.waiting.remove(routine.unwrap_or(0));
+            }
+            let why = entry.why.as_deref().unwrap_or(NOT_READY);
+            cause.waiting.push((at, Entry::new(&entry.name, Some(why), None, entry.node.as_deref())));
         }
+        let has_no_pods = match report.selected {
+            Some(selected) => selected == 0,
+            None => cause.waiting.is_empty() && older::has_no_pods(report),
+        };
+        cause.without_pods.set(at, has_no_pods);
+        let is_affected =
+            |family: Option<&str>| self.verdict.family.is_none_or(|only| family == Some(only.name()));
+        let has_endpoints = report
+            .readiness
+            .iter()
+            .flatten()
+            .any(|count| is_affected(count.family.as_deref()) && count.total > 0);
+        cause.serving.set(at, report.serving.is_some() && has_endpoints);
     }
 
-    pub(super) fn end(&mut self, family: Family<'a>, at: Millis, ending: Ending) {
-        self.ended.extend(self.open.remove(&family).map(|open| (family, open, at, ending)));
-    }
-
-    pub(super) fn end_all(&mut self, at: Millis, ending: Ending) {
-        let open = std::mem::take(&mut self.open);
-        self.ended.extend(open.into_iter().map(|(family, open)| (family, open, at, ending)));
-    }
-
-    pub(super) fn was_last_to_leave(&self, pod: &str) -> bool {
-        self.last_to_leave.contains(pod)
-    }
-
-    /// Returns the outages and the periods with kept endpoints, each in order. Those of two IP families are merged if they coincide.
-    pub(super) fn finish(&mut self, present: Present) -> (Vec<Outage>, Vec<Outage>) {
-        self.ended.sort_by_key(|(_, open, end, _)| (open.start, *end));
-        let (mut outages, mut kept) = (Vec::new(), Vec::new());
-        for families in self
-            .ended
-            .chunk_by(|a, b| a.0 != b.0 && (a.1.shortage, a.1.start, a.2) == (b.1.shortage, b.1.start, b.2))
-        {
-            let (family, open, end, ending) = &families[0];
-            let family = family.filter(|_| open.is_dual_stack && families.len() == 1);
-            let has_clock_step = self.clock_steps.range(open.start..).next().is_some_and(|at| at <= end);
-            let list = if open.shortage == Shortage::Kept { &mut kept } else { &mut outages };
-            list.push(open.close(family, *end, *ending, has_clock_step, present));
+    /// Ends an outage of both IP families at `at`, and returns the rest, which affects only one family.
+    pub(super) fn split_off(&mut self, verdict: Verdict, at: Millis) -> Self {
+        let mut rest = Self { verdict, start: at, is_first: false, ..self.clone() };
+        (self.end, self.ending) = (at, Ending::Recovered);
+        if let Some((first, rest)) = self.cause.as_mut().zip(rest.cause.as_mut()) {
+            first.waiting.retain(|(since, _)| *since < at);
+            rest.waiting.retain(|(since, _)| *since >= at);
+            (rest.without_pods, rest.serving) = Default::default();
         }
-        (outages, kept)
+        rest
     }
-}
 
-impl OpenOutage<'_> {
-    fn close(
-        &self,
-        family: Family<'_>,
-        end: Millis,
-        ending: Ending,
-        has_clock_step: bool,
-        present: Present,
-    ) -> Outage {
-        let end = end.max(self.start);
-        let endpoint = family.map_or_else(|| "endpoint".to_owned(), |family| format!("{family} endpoint"));
-        let subject = match self.shortage {
-            Shortage::NoneReady => format!("no ready {endpoint}"),
-            Shortage::MissingPort => format!("no ready {endpoint} with every targetPort"),
-            Shortage::Kept => format!("only kept {endpoint}s"),
+    /// The pod that the outage's description names as the last to leave.
+    pub(super) fn last_to_leave(&self) -> Option<&str> {
+        Some(&self.cause.as_ref()?.left.first()?.name)
+    }
+
+    /// Describes a stretch that has ended. Returns `None` if the Service was up or external.
+    ///
+    /// `clock_steps` are the times at which the host's clock stepped back.
+    pub(super) fn describe(&self, clock_steps: &[Millis], present: Present) -> Option<Outage> {
+        let Self { verdict: Verdict { state, family, .. }, start, end, ending, start_is_known, .. } = *self;
+        let no_cause = Cause::default();
+        let cause = self.cause.as_deref().unwrap_or(&no_cause);
+        let endpoint =
+            family.map_or_else(|| "endpoint".to_owned(), |family| format!("{} endpoint", family.name()));
+        let subject = match state {
+            ServiceState::Up | ServiceState::External => return None,
+            ServiceState::Down | ServiceState::Deleted => format!("no ready {endpoint}"),
+            ServiceState::NoneServing => format!("no serving {endpoint}"),
+            ServiceState::PortMismatch => format!("no ready {endpoint} for one of its ports"),
+            ServiceState::Kept => format!("only kept {endpoint}s"),
+            _ => "in an unknown state".to_owned(),
         };
         let is_open_ended = ending == Ending::Unknown || (ending == Ending::Ongoing && !present.is_covered());
-        let length = describe_length(end - self.start);
+        let length = describe_length(end - start);
+        let has_clock_step = clock_steps.iter().any(|step| (start..=end).contains(step));
         let length_is_exact =
-            self.start_is_known && !has_clock_step && matches!(ending, Ending::Recovered | Ending::Deleted);
+            start_is_known && !has_clock_step && matches!(ending, Ending::Recovered | Ending::Deleted);
         let period = match ending {
-            Ending::Ongoing if is_open_ended && end == self.start => "at the end of the log".to_owned(),
+            Ending::Ongoing if is_open_ended && end == start => "at the end of the log".to_owned(),
             Ending::Ongoing if is_open_ended => {
                 format!("for at least {length}, and still at the end of the log")
             }
-            Ending::Ongoing if self.start_is_known => format!("for {length} so far"),
+            Ending::Ongoing if start_is_known => format!("for {length} so far"),
             _ if length_is_exact => format!("for {length}"),
-            _ if end == self.start => "for an unknown time".to_owned(),
+            _ if end == start => "for an unknown time".to_owned(),
             _ => format!("for at least {length}"),
         };
-        let waiting = self.describe_waiting(end, ending);
+        let (explanation, waiting) = (cause.describe(state), cause.describe_waiting(end, ending));
         let explanations: Vec<&str> =
-            std::iter::once(&self.cause).chain(&waiting).map(String::as_str).collect();
-        let serving = match self.serving.length(end) {
-            0 if self.serving.running_since.is_none() => String::new(),
-            length if length >= end - self.start => "; terminating pods could still serve".to_owned(),
+            std::iter::once(&explanation).chain(&waiting).map(String::as_str).collect();
+        let serving = match cause.serving.length(end) {
+            0 if cause.serving.running_since.is_none() => String::new(),
+            length if length >= end - start => "; terminating pods could still serve".to_owned(),
             length => format!("; terminating pods could still serve for {} of it", describe_length(length)),
         };
-        let description = format!("{subject} {period}; {}{serving}", explanations.join("; then "));
-        let is_routine = self.is_new_service
-            && self.shortage == Shortage::NoneReady
+        let is_routine = cause.is_new_service
+            && matches!(state, ServiceState::Down | ServiceState::NoneServing)
             && !is_open_ended
-            && end - self.start <= MAX_ROUTINE_START
-            && self.waiting.iter().all(|(_, entry)| is_routine(reason_of(entry)));
-        Outage {
-            start: self.start,
+            && end - start <= MAX_ROUTINE_START
+            && cause.waiting.iter().all(|(_, entry)| !kind_of(entry).is_unusual());
+        Some(Outage {
+            start,
             end,
-            family: family.map(str::to_owned),
-            start_is_known: self.start_is_known,
+            state,
+            family: family.map(|family| family.name().to_owned()),
+            start_is_known,
             is_routine,
             ending,
-            description,
-            cause: self.cause.clone(),
+            description: format!("{subject} {period}; {}{serving}", explanations.join("; then ")),
+            reason: cause.summarize(state, end),
+            node: cause.failed_node().map(str::to_owned),
+            cause: explanation,
             waiting,
+        })
+    }
+}
+
+impl Cause {
+    /// Says how the outage began.
+    fn describe(&self, state: ServiceState) -> String {
+        let effect = match (state, &self.left[..]) {
+            (ServiceState::Kept, _) => {
+                return "their kubelets had stopped reporting, so the pods may have been dead".to_owned();
+            }
+            (ServiceState::Deleted, _) => return "the Service was deleted".to_owned(),
+            (ServiceState::Unknown, _) => return "a later release wrote this log".to_owned(),
+            (ServiceState::PortMismatch, _) if self.is_mirrored => {
+                Some("the mirrored ports differ from the Service's".to_owned())
+            }
+            (ServiceState::PortMismatch, _) => Some("the ready pods lack a named port".to_owned()),
+            (_, []) if self.is_mirrored => Some("no mirrored endpoint".to_owned()),
+            (_, []) => (self.previous == Some(ServiceState::Kept))
+                .then(|| "the endpoints were no longer kept".to_owned()),
+            (_, [only]) => Some(format!("the last one left: {}", describe_pod(only))),
+            (_, [first, ..]) => {
+                Some(format!("the last {} left, such as {}", self.left_count, describe_pod(first)))
+            }
+        };
+        let clauses =
+            [self.event.as_deref(), self.service_change.as_deref(), effect.as_deref(), self.late_publication];
+        let clauses: Vec<&str> = clauses.into_iter().flatten().collect();
+        match (&clauses[..], self.previous) {
+            ([], None) => "the start of the outage is not in the log".to_owned(),
+            ([], Some(_)) => "the log does not say why".to_owned(),
+            _ => clauses.join("; "),
         }
+    }
+
+    /// The Node whose failure took the last endpoints away, if they were all on it.
+    fn failed_node(&self) -> Option<&str> {
+        let node = failed_node(self.left.first()?)?;
+        self.left.iter().all(|entry| failed_node(entry) == Some(node)).then_some(node)
+    }
+
+    /// The cause in a few words. The latest unusual reason matters most, because a failed rollout begins with a routine one.
+    fn summarize(&self, state: ServiceState, end: Millis) -> String {
+        let waiting = self.waiting.iter().rev().map(|(_, entry)| entry);
+        let pod = |is_wanted: fn(Kind) -> bool| {
+            let entry = waiting
+                .clone()
+                .chain(&self.left)
+                .find(|entry| entry.why.is_some() && is_wanted(kind_of(entry)))?;
+            Some(reason::shorten(reason_of(entry)))
+        };
+        let had_no_pods =
+            self.without_pods.running_since.is_some() || self.without_pods.length(end) >= REPLACEMENT_DELAY;
+        let left = self.left.first().and_then(|entry| entry.why.as_deref());
+        let summary = match (state, self.failed_node()) {
+            (ServiceState::Deleted, _) => "deleted",
+            (ServiceState::Kept, _) => "kubelets stopped reporting",
+            (ServiceState::PortMismatch, _) => "port mismatch",
+            (_, Some(node)) => {
+                let is_gone = left.is_some_and(|reason| reason.starts_with(reason::NODE_GONE));
+                return format!("Node {node} is {}", if is_gone { "gone" } else { NOT_READY });
+            }
+            (ServiceState::Down, _) if self.is_mirrored && self.event.is_none() => "no mirrored endpoint",
+            _ => pod(Kind::is_unusual)
+                .or(left.filter(|_| self.service_change.is_some()))
+                .or(self.event.as_deref().filter(|_| !self.is_new_service))
+                .or(had_no_pods.then_some("no pods"))
+                .or(left.filter(|reason| *reason != REMOVED))
+                .or_else(|| pod(|_| true))
+                .unwrap_or("unknown"),
+        };
+        summary.to_owned()
     }
 
     /// Describes why the outage continued. It lists the waiting pods that had an unusual reason, in order of time.
@@ -264,16 +335,16 @@ impl OpenOutage<'_> {
     fn describe_waiting(&self, end: Millis, ending: Ending) -> Vec<String> {
         let mut next_change = BTreeMap::new();
         let mut ranked = Vec::new();
-        for (position, &(at, entry)) in self.waiting.iter().enumerate().rev() {
-            let length = next_change.insert(entry.name.as_str(), at).unwrap_or(end) - at;
+        for (position, (at, entry)) in self.waiting.iter().enumerate().rev() {
+            let length = next_change.insert(entry.name.as_str(), *at).unwrap_or(end) - at;
             ranked.push((length, position, entry));
         }
         ranked.sort_by_key(|(length, ..)| Reverse(*length));
         // The latest reason matters most in an outage that has not ended, even if that reason has lasted only briefly.
         let latest = self.waiting.iter().enumerate().next_back().filter(|_| ending != Ending::Recovered);
-        let latest = latest.map(|(position, &(_, entry))| (position, entry));
+        let latest = latest.map(|(position, (_, entry))| (position, entry));
         let ranked = ranked.iter().map(|&(_, position, entry)| (position, entry));
-        let unusual = ranked.clone().filter(|(_, entry)| !is_routine(reason_of(entry)));
+        let unusual = ranked.clone().filter(|(_, entry)| kind_of(entry).is_unusual());
         let mut reasons = BTreeSet::new();
         let distinct =
             latest.into_iter().chain(unusual).filter(|&(_, entry)| reasons.insert(reason_of(entry)));
@@ -281,8 +352,7 @@ impl OpenOutage<'_> {
         if named_pods.is_empty() {
             named_pods.extend(ranked.take(1));
         }
-        let mut clauses: Vec<String> =
-            named_pods.into_values().map(|entry| describe_pod(entry, NOT_READY)).collect();
+        let mut clauses: Vec<String> = named_pods.into_values().map(describe_pod).collect();
         let ends_without_pods = self.without_pods.running_since.is_some();
         let length = self.without_pods.length(end);
         if length >= REPLACEMENT_DELAY {
@@ -295,58 +365,36 @@ impl OpenOutage<'_> {
     }
 }
 
-/// The endpoints of a family that were ready until this write, sorted so that endpoints with an unusual reason come first.
-fn last_to_leave<'a>(
-    family: Family<'_>,
-    report: &'a SliceReport,
-    transitions: &[Transition<'a>],
-) -> Vec<&'a Entry> {
-    let could_be_ready =
-        |transition: &&Transition<'a>| matches!(transition.from, Some(State::Ready | State::Unknown));
-    let ready: BTreeSet<&str> =
-        transitions.iter().filter(could_be_ready).map(|candidate| candidate.entry.name.as_str()).collect();
-    let left = report.left.iter().filter(|entry| ready.contains(entry.name.as_str()));
-    let mut left: Vec<&Entry> =
-        left.filter(|entry| family.is_none_or(|family| family == family_of(entry))).collect();
-    left.sort_by_key(|entry| is_routine(reason_of(entry)));
-    left
-}
-
-fn cause(previous: Option<Shortage>, shortage: Shortage, report: &SliceReport, left: &[&Entry]) -> String {
-    if shortage == Shortage::Kept {
-        return "their kubelets had stopped reporting, so the pods may have been dead".to_owned();
-    }
-    let mut clauses: Vec<String> = report.edit.iter().cloned().collect();
-    if report.is_creation() {
-        clauses.push("the Service was created".to_owned());
-    } else if report.is_first_publication() {
-        clauses.push("the Service had no slices when the controller started".to_owned());
-    }
-    clauses.extend(report.service_change());
-    clauses.extend(match (shortage, left) {
-        (Shortage::MissingPort, _) => Some("the ready pods lack a named port".to_owned()),
-        (_, []) => (previous == Some(Shortage::Kept)).then(|| "the endpoints were no longer kept".to_owned()),
-        (_, [only]) => Some(format!("the last one left: {}", describe_pod(only, "removed"))),
-        (_, [first, ..]) => {
-            Some(format!("the last {} left, such as {}", left.len(), describe_pod(first, "removed")))
-        }
+/// The affected endpoints that were ready until this write, sorted so that endpoints with an unusual reason come first.
+fn last_to_leave(verdict: Verdict, report: &SliceReport, transitions: &[Transition<'_>]) -> Vec<Entry> {
+    let ready = transitions
+        .iter()
+        .filter(|transition| matches!(transition.from, Some(State::Ready | State::Unknown)));
+    let is_removed: BTreeMap<&str, bool> =
+        ready.map(|one| (one.entry.name.as_str(), one.to.is_none())).collect();
+    let left = report
+        .left
+        .iter()
+        .filter(|entry| verdict.family.is_none_or(|family| family.name() == family_of(entry)));
+    let left = left.filter_map(|entry| {
+        let why = entry.why.as_deref().or(is_removed.get(entry.name.as_str())?.then_some(REMOVED));
+        Some(Entry::new(&entry.name, why, None, entry.node.as_deref()))
     });
-    clauses.extend(late_publication_reason(report, left).map(str::to_owned));
-    if clauses.is_empty() {
-        "the start of the outage is not in the log".to_owned()
-    } else {
-        clauses.join("; ")
-    }
+    let mut left: Vec<Entry> = left.collect();
+    // A pod has an endpoint in each IP family.
+    left.dedup_by(|a, b| a.name == b.name);
+    left.sort_by_key(|entry| !kind_of(entry).is_unusual());
+    left
 }
 
 /// The pods in `left` may have become unreachable some time before the slices were updated. Returns the reason to suspect such a delay, if
 /// there is any.
-fn late_publication_reason(report: &SliceReport, left: &[&Entry]) -> Option<&'static str> {
+fn late_publication_reason(report: &SliceReport, left: &[Entry]) -> Option<&'static str> {
     let first = left.first()?;
     let reasons = [
         (report.is_controller_start(), "the controller only saw the change when it started"),
         (report.is_delayed, "failed writes delayed that change"),
-        (is_node_failure(reason_of(first)), "the Node may have failed earlier"),
+        (kind_of(first) == Kind::NodeFailure, "the Node may have failed earlier"),
     ];
     reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
 }
@@ -355,11 +403,18 @@ fn reason_of(entry: &Entry) -> &str {
     entry.why.as_deref().unwrap_or_default()
 }
 
+fn kind_of(entry: &Entry) -> Kind {
+    Kind::of(reason_of(entry))
+}
+
+/// The pod's Node, if its failure is the pod's reason.
+fn failed_node(entry: &Entry) -> Option<&str> {
+    entry.node.as_deref().filter(|_| kind_of(entry) == Kind::NodeFailure)
+}
+
 /// Describes a pod, as in `web-1 (not ready: OOMKilled)`. The description names the Node if the Node is the cause.
-fn describe_pod(entry: &Entry, default_reason: &str) -> String {
-    let reason = entry.why.as_deref().unwrap_or(default_reason);
-    Entry::new(&entry.name, Some(reason), None, entry.node.as_deref().filter(|_| is_node_failure(reason)))
-        .to_string()
+fn describe_pod(entry: &Entry) -> String {
+    Entry::new(&entry.name, entry.why.as_deref(), None, failed_node(entry)).to_string()
 }
 
 /// Describes a length of time, as in `340 ms`, `2.5 s`, `21 s`, `4 min 5 s` or `2 h 3 min`.

@@ -4,7 +4,8 @@ use service_api::log_messages::SERVICE_REJECTED;
 use service_controllers_runtime::controller::{Controller, ControllerId};
 use service_controllers_runtime::report::format::{
     FOUND_CHANGES, KEEPING_ENDPOINTS, NO_READY_ENDPOINT, POLICY, PORTS_CHANGED, SERVICE_DELETED,
-    SLICE_EDITED, SLICE_REMOVED, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED, WROTE_SLICES,
+    SLICE_EDITED, SLICE_REMOVED, SLICES_CHANGED, STATE_CHANGED, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED,
+    WROTE_SLICES,
 };
 use tracing::Level;
 
@@ -37,24 +38,30 @@ pub(super) struct Record {
 pub(super) enum Effect {
     None,
     Slices(Box<SliceReport>),
-    Deleted,
+    Deleted(Box<SliceReport>),
+}
+
+impl Effect {
+    pub(super) fn read(line: &LogLine<'_>) -> Self {
+        let report = || Box::new(SliceReport::read(line));
+        match line.message {
+            WROTE_SLICES | FOUND_CHANGES | NO_READY_ENDPOINT | SLICE_EDITED | SLICE_REMOVED
+            | SLICES_CHANGED | STATE_CHANGED => Self::Slices(report()),
+            // Release 0.7.0 also logs these lines without versions, next to a write whose own line has the same counts.
+            KEEPING_ENDPOINTS | STOPPED_KEEPING if line.field("newest").or(line.field("state")).is_some() => {
+                Self::Slices(report())
+            }
+            SERVICE_DELETED => Self::Deleted(report()),
+            _ => Self::None,
+        }
+    }
 }
 
 impl Record {
     /// Returns `None` for debug lines and dry runs. It also skips the Endpoints controller's info lines, because they repeat what the
     /// EndpointSlice controller logs.
     pub(super) fn read(line: &LogLine<'_>, time: TermTime) -> Option<Self> {
-        let effect = match line.message {
-            WROTE_SLICES | FOUND_CHANGES | NO_READY_ENDPOINT | SLICE_EDITED | SLICE_REMOVED => {
-                Effect::Slices(Box::new(SliceReport::read(line)))
-            }
-            // Without versions, these lines belong to a write, whose own line has the same counts.
-            KEEPING_ENDPOINTS | STOPPED_KEEPING if line.field("newest").is_some() => {
-                Effect::Slices(Box::new(SliceReport::read(line)))
-            }
-            SERVICE_DELETED => Effect::Deleted,
-            _ => Effect::None,
-        };
+        let effect = Effect::read(line);
         let repeats_slices = matches!(effect, Effect::None)
             && line.level == Level::INFO
             && !ROUTING_CHANGES.contains(&line.message)
@@ -65,7 +72,10 @@ impl Record {
         let kind = kind(line, &effect);
         let trigger = line.field("trigger").filter(|_| kind == ChangeKind::Service);
         let decision = line.field("decision").filter(|_| line.field("writes").is_some());
-        let detail = ["decision", POLICY, "slices", "waiting"].into_iter().find_map(|name| line.field(name));
+        let detail = ["decision", POLICY, "changed", "slices", "waiting"]
+            .into_iter()
+            .find_map(|name| line.field(name));
+        let detail = line.field("state").filter(|_| line.message == STATE_CHANGED).or(detail);
         let summary = match (trigger.or_else(|| older_triggers::slice_deletion(line)).or(decision), detail) {
             (Some(summary), _) => summary.to_owned(),
             (None, Some(detail)) => format!("{}: {detail}", line.message),
@@ -81,11 +91,11 @@ impl Record {
             return false;
         };
         let (before, after) = write.versions;
-        !this.has_changes && before < after && this.versions.1 == after
+        !this.has_changes && this.was.is_none() && before < after && this.versions.1 == after
     }
 
     pub(super) fn is_continued_by(&self, line: &LogLine<'_>) -> bool {
-        matches!(&self.effect, Effect::Slices(report) if report.id.as_deref() == line.field("id"))
+        matches!(&self.effect, Effect::Slices(report) if report.id.as_deref() == line.field("id") && !report.is_complete())
     }
 
     /// Adds a continuation line, which lists the endpoints that did not fit into the record's first line.
@@ -102,7 +112,7 @@ fn kind(line: &LogLine<'_>, effect: &Effect) -> ChangeKind {
         ALLOCATORS.into_iter().any(|allocator| line.field("controller") == Some(allocator.name()));
     let is_warning = line.level <= Level::WARN;
     match effect {
-        Effect::Deleted => ChangeKind::Service,
+        Effect::Deleted(_) => ChangeKind::Service,
         Effect::Slices(report) if report.is_creation() || report.service_change().is_some() => {
             ChangeKind::Service
         }

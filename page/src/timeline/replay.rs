@@ -13,16 +13,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use service_controllers_runtime::index::is_probe_reason;
-use service_controllers_runtime::report::format::{EndpointState, Entry, Readiness, parse_transition};
+use service_controllers_runtime::report::format::reason::Kind;
+use service_controllers_runtime::report::format::{Entry, Readiness, ServiceState};
 
-use super::model::{Change, Count, Ending, Millis, Period, Present, ReadyCount, Row, Span, State, Timeline};
+use super::model::{
+    Change, ChangeKind, Count, Ending, Millis, Period, Present, ReadyCount, Row, Span, State, Timeline,
+};
 use super::older;
-use super::outages::{Family, MAX_ROUTINE_START, Outages, Shortage};
+use super::outages::{MAX_ROUTINE_START, Stretch};
 use super::record::{Effect, Record};
-use super::report::{SliceReport, SliceSource, Transition, family_of, is_final, is_reusable, is_routine};
+use super::report::{SliceReport, SliceSource, Transition, family_of};
 use super::spans::{self, Track};
 use super::terms::Term;
+use super::verdicts::{MAX_DELETION_DELAY, Verdicts};
+
+/// An IP family, or `None` for a Service that only ever had one family.
+type Family<'a> = Option<&'a str>;
 
 /// The controller that wrote an endpoint, and its address.
 type EndpointKey<'a> = (SliceSource, Option<&'a str>);
@@ -37,8 +43,6 @@ struct Pod<'a> {
     reason: Track<&'a str>,
     /// Whether the pod's first endpoint was added while it was not ready.
     was_added_unready: bool,
-    /// When the pod was removed, if it may still run or be recreated. A missing write may then have added it again.
-    may_return_after: Option<Millis>,
     endpoints: BTreeMap<EndpointKey<'a>, Track<State>>,
 }
 
@@ -60,9 +64,16 @@ impl Pod<'_> {
         let spans = spans::best_of(tracks.collect());
         let had_state = |state| spans.iter().any(|span| span.value == state);
         let never_ready = had_state(State::NotReady) && !had_state(State::Ready);
+        // The reason of a pod that was removed applies only at that moment.
+        let last_seen = spans.last().map_or(timeline.end, |span| span.end);
         let reasons = self.reason.spans(timeline.end, &[], "").into_iter();
-        let reasons: Vec<_> =
-            reasons.map(|Span { start, end, value }| Span { start, end, value: value.to_owned() }).collect();
+        let reasons: Vec<_> = reasons
+            .map(|Span { start, end, value }| Span {
+                start,
+                end: end.min(last_seen.max(start)),
+                value: value.to_owned(),
+            })
+            .collect();
         let start = spans.iter().find(|span| span.value != State::Unknown).filter(|first| {
             let has_failed = reasons.first().is_some_and(|reason| reason.start < first.end);
             let is_open_ended =
@@ -74,13 +85,6 @@ impl Pod<'_> {
         });
         let starting_until = start.map(|span| span.end);
         let mut spans = spans::mark_kept(spans, kept);
-        // The pod may have been added again while the log has a gap, even if no later write reveals that.
-        if self.may_return_after.is_some() {
-            let last_end = spans.last().map_or(timeline.start, |span| span.end);
-            for gap in timeline.unknown.iter().filter(|gap| gap.end > last_end) {
-                spans.push(Span { start: gap.start.max(last_end), end: gap.end, value: State::Unknown });
-            }
-        }
         // The log's last line can be the one that begins to keep the endpoint.
         let last = Span { start: timeline.end, end: timeline.end, value: State::Kept };
         if timeline.kept.last().is_some_and(|kept| kept.start == last.start)
@@ -88,17 +92,20 @@ impl Pod<'_> {
         {
             spans.push(last);
         }
-        Row {
+        let mut row = Row {
             name: name.to_owned(),
             node: self.node.map(str::to_owned),
             endpoints: 1,
             unusual: !reasons.is_empty() || never_ready || was_last_to_leave,
-            reason: reasons.last().map(|reason| reason.value.clone()),
+            reason: None,
+            reason_period: None,
+            reason_is_current: false,
             reasons,
             starting_until,
-            removed_at: self.may_return_after,
             spans,
-        }
+        };
+        row.update_reason(timeline.end);
+        row
     }
 }
 
@@ -117,8 +124,9 @@ struct Replay<'a> {
     versions: BTreeMap<SliceSource, u64>,
     /// The start of the timeline, or the last creation or deletion of the Service.
     history_start: Millis,
-    /// The time at which the Service was deleted. It is cleared by the next line that reports a count.
-    deleted_at: Option<Millis>,
+    /// Whether the Service was deleted, and no line has reported a count since.
+    is_deleted: bool,
+    first_slice: Option<Millis>,
     last_write: Option<Millis>,
     /// The log has every write since this time. After a missing write, this is `None` until the next logged write.
     complete_since: Option<Millis>,
@@ -131,7 +139,9 @@ struct Replay<'a> {
     /// Whether a line has said that endpoints were kept until the next report.
     was_keeping: bool,
     unknown: Vec<Period>,
-    outages: Outages<'a>,
+    /// The times at which the host's clock stepped back.
+    clock_steps: Vec<Millis>,
+    verdicts: Verdicts,
 }
 
 pub(super) fn replay(
@@ -152,19 +162,34 @@ pub(super) fn replay(
         replay.was_keeping |= record.ends_keeping;
         match &record.effect {
             Effect::Slices(report) => replay.apply(at, report),
-            Effect::Deleted => replay.delete(at),
+            Effect::Deleted(report) => replay.delete(at, report),
             Effect::None => {}
         }
     }
     terms.for_each(|term| replay.begin_term(term));
 
-    let change = |&(at, record): &(Millis, &Record)| Change {
-        at,
-        kind: record.kind,
-        summary: record.summary.clone(),
-        lines: record.lines.clone(),
-    };
-    replay.finish(start, end, present, records.iter().map(change).collect())
+    replay.finish(start, end, present, changes(records))
+}
+
+/// The changes to list. If the deletion of the Service follows that of a slice before any write, the slice's deletion is not a problem.
+fn changes(records: &[(Millis, &Record)]) -> Vec<Change> {
+    let mut deleted_at = None;
+    let latest_first = records.iter().rev().map(|&(at, record)| {
+        let mut kind = record.kind;
+        let precedes_deletion = deleted_at.is_some_and(|deleted_at| deleted_at - at <= MAX_DELETION_DELAY);
+        match &record.effect {
+            Effect::Deleted(_) => deleted_at = Some(at),
+            Effect::Slices(report) if report.removes_slice && precedes_deletion => {
+                kind = ChangeKind::Endpoints
+            }
+            Effect::Slices(report) if report.has_changes => deleted_at = None,
+            _ => {}
+        }
+        Change { at, kind, summary: record.summary.clone(), lines: record.lines.clone() }
+    });
+    let mut changes: Vec<Change> = latest_first.collect();
+    changes.reverse();
+    changes
 }
 
 /// For a Service that was dual-stack at some time, returns the IP family that it had while it was single-stack.
@@ -176,26 +201,6 @@ fn primary_family(records: &[(Millis, &Record)]) -> Family<'static> {
     let single = reports.clone().filter(|(_, is_dual)| !is_dual);
     let entry = single.flat_map(|(report, _)| report.joined.iter().chain(&report.unready)).next();
     reports.clone().any(|(_, is_dual)| is_dual).then(|| entry.map_or("IPv4", family_of))
-}
-
-fn transitions(report: &SliceReport) -> Vec<Transition<'_>> {
-    if report.lacks_transitions() {
-        return older::transitions(report);
-    }
-    let state = |state| match state {
-        EndpointState::Absent => None,
-        EndpointState::Ready => Some(State::Ready),
-        EndpointState::NotReady => Some(State::NotReady),
-        EndpointState::Terminating => Some(State::Terminating),
-        _ => Some(State::Unknown),
-    };
-    let transitions = report.transitions.iter().map(|entry| {
-        let states = entry.why.as_deref().and_then(parse_transition);
-        let (from, to) = states
-            .map_or((Some(State::Unknown), Some(State::Unknown)), |(from, to)| (state(from), state(to)));
-        Transition { entry, from, to }
-    });
-    transitions.collect()
 }
 
 impl<'a> Replay<'a> {
@@ -211,27 +216,36 @@ impl<'a> Replay<'a> {
             self.uncertain_since.get_or_insert(covered_until.min(term.start));
         }
         // Keeping can end without a write, so versions do not prove that it continued. A new leader logs it again.
-        if self.outages.is_keeping() && term.version_at_start.is_some() {
+        let is_keeping =
+            self.counts.values().any(|track| track.current().flatten().is_some_and(|count| count.kept));
+        if is_keeping && term.version_at_start.is_some() {
             self.uncertain_since = None;
             self.mark_unknown(covered_until.min(term.start), term.start);
         }
         self.first_version = term.first_version;
-        self.outages.note_clock_steps(&term.clock_steps);
+        if self.verdicts.is_stated() {
+            self.verdicts.doubt(covered_until.min(term.start));
+        }
+        self.clock_steps.extend(&term.clock_steps);
         self.covered = (covered_until.max(term.end), newest_version.max(term.newest_version));
     }
 
     fn apply(&mut self, at: Millis, report: &'a SliceReport) {
         // A line that reports no changes can be logged out of order with the line of a concurrent write. Its number of endpoints is
         // therefore used only if the current number is unknown.
-        if report.has_changes || self.uncertain_since.is_some() || self.complete_since.is_none() {
-            let transitions = if report.is_complete() { transitions(report) } else { Vec::new() };
-            let before = report.readiness_before(&transitions).filter(|_| self.deleted_at.is_none());
+        let transitions = older::transitions(report);
+        let is_certain = self.uncertain_since.is_none() && self.complete_since.is_some();
+        if report.has_changes || report.was.is_some() || !is_certain {
+            let before = report.readiness_before(&transitions).filter(|_| !self.is_deleted);
             let proven_since =
                 self.unchanged_since(report).filter(|_| before.is_some()).map_or(at, |since| since.min(at));
             if let Some(since) = self.unknown_since(at, report, &transitions) {
                 self.mark_unknown(since, proven_since);
             }
-            self.note_creation(at, report);
+            if report.is_creation() && self.last_write.is_none() && report.versions.0 == 0 {
+                self.history_start = at;
+                self.first_slice = self.first_slice.or(Some(at).filter(|_| self.counts.is_empty()));
+            }
             if let Some(before) = before.filter(|_| !self.has_count()) {
                 self.infer_counts(proven_since, report, before);
             }
@@ -245,23 +259,12 @@ impl<'a> Replay<'a> {
             for transition in &transitions {
                 self.apply_transition(at, complete_since, report, transition);
             }
-            self.update_counts(at, report, &transitions);
+            self.update_counts(at, report);
             self.versions.insert(report.source, report.versions.1);
             (self.last_write, self.uncertain_since, self.was_keeping) = (Some(at), None, false);
         }
-        self.outages.note_waiting(at, report);
+        self.verdicts.apply(at, report, &transitions);
         self.note_reasons(at, report);
-    }
-
-    fn note_creation(&mut self, at: Millis, report: &SliceReport) {
-        if report.is_creation() {
-            if self.last_write.is_none() && report.versions.0 == 0 {
-                self.history_start = at;
-            }
-        } else if let Some(deleted_at) = self.deleted_at.filter(|_| report.readiness.is_some()) {
-            // The Service was created again during a gap, possibly with the same pods.
-            self.mark_endpoints_unknown(deleted_at, |_| true);
-        }
     }
 
     fn has_count(&self) -> bool {
@@ -276,16 +279,22 @@ impl<'a> Replay<'a> {
     }
 
     /// Records the counts that held from `since` until `report`. `before` has the same IP families as the report.
-    fn infer_counts(&mut self, since: Millis, report: &'a SliceReport, before: Vec<Readiness>) {
+    fn infer_counts(&mut self, since: Millis, report: &'a SliceReport, mut before: Vec<Readiness>) {
         self.history_start = self.history_start.min(since);
         self.complete_since = Some(since);
-        for (after, mut before) in report.readiness.iter().flatten().zip(before) {
-            if self.was_keeping {
+        let was_keeping = self.was_keeping || report.was.is_some_and(|was| was.state == ServiceState::Kept);
+        for (after, before) in report.readiness.iter().flatten().zip(&mut before) {
+            if was_keeping {
                 before.kept = before.total;
             }
-            let family = after.family.as_deref().or(self.primary_family);
-            self.set_count(family, since, &before, report);
-            self.outages.infer(family, since, &before);
+            self.set_count(after.family.as_deref().or(self.primary_family), since, before, report);
+        }
+        // A verdict can also change without a write, so the versions prove nothing about a line that has `was`.
+        let verdict = report
+            .state
+            .map_or_else(|| older::verdict(&before), |state| report.was.is_none().then_some(state));
+        if let Some(verdict) = verdict {
+            self.verdicts.infer(since, verdict);
         }
     }
 
@@ -295,7 +304,7 @@ impl<'a> Replay<'a> {
             track.set(self.history_start, Some(None));
         }
         let number = |number| u32::try_from(number).unwrap_or(u32::MAX);
-        let kept = Shortage::of(readiness) == Some(Shortage::Kept);
+        let kept = readiness.kept > 0 && readiness.total > 0;
         track.set(
             at,
             Some(Some(Count { ready: number(readiness.ready), total: number(readiness.total), kept })),
@@ -347,7 +356,10 @@ impl<'a> Replay<'a> {
         for count in self.counts.values_mut().filter(|count| count.current().is_some()) {
             count.set(since, Some(None));
         }
-        self.outages.end_all(since, Ending::Unknown);
+        // A stated verdict has its own proof of continuity.
+        if !self.verdicts.is_stated() {
+            self.verdicts.end(since, Ending::Unknown);
+        }
         self.complete_since = None;
     }
 
@@ -356,7 +368,7 @@ impl<'a> Replay<'a> {
             let mut is_known = false;
             let Some(pod) = self.pods.get_mut(name) else { return false };
             for track in pod.endpoints.values_mut() {
-                if track.current().map_or(pod.may_return_after.is_some(), &is_affected) {
+                if track.current().is_some_and(&is_affected) {
                     track.set(at, Some(State::Unknown));
                 }
                 is_known |= track.current().is_some_and(|state| state != State::Unknown);
@@ -385,11 +397,8 @@ impl<'a> Replay<'a> {
         }
         let key = (report.source, entry.address.as_deref());
         pod.end_unknown_addresses(key, complete_since);
-        // An earlier pod of this name may have left during a gap.
-        let may_be_reused = pod.endpoints.is_empty() && is_reusable(&entry.name);
         let track = pod.endpoints.entry(key).or_default();
-        let is_new_track = track.is_empty() && from.is_none();
-        if track.current().is_none() && (from.is_some() || may_be_reused) {
+        if track.current().is_none() && from.is_some() {
             track.set(self.history_start, Some(State::Unknown));
         }
         // The log has no gap since `complete_since`, and no line in that time named the endpoint. The endpoint has therefore been in state
@@ -397,74 +406,57 @@ impl<'a> Replay<'a> {
         if track.current() == Some(State::Unknown) {
             track.set(complete_since, from);
         }
-        // A slice that replaces a deleted one adds pods that may have been endpoints before.
-        let is_new_service =
-            report.is_creation() || (report.is_first_publication() && self.last_write.is_none());
-        if is_new_track && report.covers_all_slices && report.versions.0 == 0 && !is_new_service {
-            track.set(self.history_start, Some(State::Unknown));
-        }
         track.set(at, to);
-        pod.may_return_after = pod.endpoints.values().all(|track| track.current().is_none()).then_some(at);
         self.known_pods.insert(entry.name.as_str());
     }
 
-    fn update_counts(&mut self, at: Millis, report: &'a SliceReport, transitions: &[Transition<'a>]) {
+    fn update_counts(&mut self, at: Millis, report: &'a SliceReport) {
         if report.readiness.is_none() && self.counted_source != Some(report.source) {
             return;
         }
         self.counted_source = Some(report.source);
-        if let Some(deleted_at) = self.deleted_at.take().filter(|_| report.is_creation()) {
-            self.outages.add_absence(deleted_at, at);
-        }
-        let was_known = self.has_count();
+        self.is_deleted = false;
         let primary = self.primary_family;
         let family = |readiness: &'a Readiness| readiness.family.as_deref().or(primary);
         let families: BTreeMap<Family<'a>, &Readiness> =
             report.readiness.iter().flatten().map(|readiness| (family(readiness), readiness)).collect();
-        for (family, track) in self.counts.iter_mut().filter(|(family, _)| !families.contains_key(*family)) {
+        for (_, track) in self.counts.iter_mut().filter(|(family, _)| !families.contains_key(*family)) {
             let is_count_unknown =
                 report.readiness.is_none() && !report.is_complete() && track.current().is_some();
             track.set(at, is_count_unknown.then_some(None));
-            self.outages.end(*family, at, Ending::Unknown);
         }
         for (family, readiness) in families {
             self.set_count(family, at, readiness, report);
-            self.outages.update(family, at, readiness, was_known, report, transitions);
         }
     }
 
-    /// Records the Node of each named pod, why it failed, and whether it has left for good.
+    /// Records the Node of each named pod, and why it failed.
     fn note_reasons(&mut self, at: Millis, report: &'a SliceReport) {
-        let failed =
-            report.left.iter().map(|entry| (entry, entry.why.as_deref().is_some_and(is_probe_reason)));
         let others = [&report.joined, &report.unready, &report.waiting].into_iter().flatten();
-        for (entry, failed_probe) in failed.chain(others.map(|entry| (entry, false))) {
+        for (entry, has_left) in
+            report.left.iter().map(|entry| (entry, true)).chain(others.map(|entry| (entry, false)))
+        {
             let Some(pod) = self.pods.get_mut(entry.name.as_str()) else { continue };
-            if entry.why.as_deref().is_some_and(is_final) && !is_reusable(&entry.name) {
-                pod.may_return_after = None;
-            }
             pod.node = entry.node.as_deref().or(pod.node);
-            if let Some(reason) = entry.why.as_deref().filter(|reason| failed_probe || !is_routine(reason)) {
+            // A pod that starts has not passed its readiness probe yet, which is no failure.
+            let is_failure = |kind: Kind| kind.is_unusual() || (has_left && kind == Kind::Probe);
+            if let Some(reason) = entry.why.as_deref().filter(|reason| is_failure(Kind::of(reason))) {
                 pod.reason.set(at, Some(reason));
             }
         }
     }
 
-    fn delete(&mut self, at: Millis) {
+    fn delete(&mut self, at: Millis, report: &SliceReport) {
         if let Some(uncertain_since) = self.uncertain_since.take() {
             self.mark_unknown(uncertain_since, at);
         }
-        for (name, pod) in &mut self.pods {
-            for track in pod.endpoints.values_mut().filter(|track| track.current().is_some()) {
-                track.set(at, None);
-                pod.may_return_after.get_or_insert(at);
-                self.known_pods.insert(name);
-            }
+        for pod in self.pods.values_mut() {
+            pod.endpoints.values_mut().for_each(|track| track.set(at, None));
         }
         self.counts.values_mut().for_each(|count| count.set(at, None));
-        self.outages.end_all(at, Ending::Deleted);
+        self.verdicts.delete(at, report);
         self.versions.clear();
-        self.deleted_at = Some(at);
+        self.is_deleted = true;
         (self.history_start, self.last_write, self.complete_since, self.counted_source) =
             (at, None, None, None);
     }
@@ -474,7 +466,7 @@ impl<'a> Replay<'a> {
             self.mark_unknown(uncertain_since, end);
         }
         let covered_until = self.covered.0.min(end);
-        self.outages.end_all(covered_until, Ending::Ongoing);
+        self.verdicts.finish(covered_until, present == Present::Confirmed);
         self.unknown.push(Period { start: covered_until, end });
         let unknown = spans::union(self.unknown);
         let ready = self.counts.iter().map(|(family, track)| ReadyCount {
@@ -482,9 +474,17 @@ impl<'a> Replay<'a> {
             spans: track.spans(end, &unknown, None),
         });
         let ready = ready.collect();
-        let (outages, kept) = self.outages.finish(present);
+        let stretches = self.verdicts.ended;
+        let described = stretches.iter().filter_map(|stretch| stretch.describe(&self.clock_steps, present));
+        let (kept, outages): (Vec<_>, _) = described.partition(|outage| outage.state == ServiceState::Kept);
+        let states = stretches.iter().flat_map(|&Stretch { start, end, verdict, .. }| {
+            spans::without(Span { start, end, value: verdict.state }, &unknown)
+        });
+        let states: Vec<_> = states.collect();
+        let last_to_leave: BTreeSet<&str> = stretches.iter().filter_map(Stretch::last_to_leave).collect();
         let first_count = self.counts.values().filter_map(Track::start);
-        let start = first_count.fold(start, Millis::min);
+        let first_outage = outages.iter().chain(&kept).map(|outage| outage.start);
+        let start = first_count.chain(first_outage).fold(start, Millis::min);
         let kept_periods = kept.iter().map(|kept| Period { start: kept.start, end: kept.end });
         let kept_periods = spans::union(kept_periods.collect());
         let mut timeline = Timeline {
@@ -494,6 +494,8 @@ impl<'a> Replay<'a> {
             rows: Vec::new(),
             changes,
             unknown,
+            states,
+            first_slice: self.first_slice,
             outages,
             kept,
             present: Some(present),
@@ -502,7 +504,7 @@ impl<'a> Replay<'a> {
         pods.sort_by_key(|(_, pod)| pod.position);
         let rows = pods
             .into_iter()
-            .map(|(name, pod)| pod.row(name, &timeline, &kept_periods, self.outages.was_last_to_leave(name)));
+            .map(|(name, pod)| pod.row(name, &timeline, &kept_periods, last_to_leave.contains(name)));
         timeline.rows = rows.collect();
         timeline
     }

@@ -1,22 +1,31 @@
 //! Parses the log line in which a reconcile reports its changes to a Service's slices.
 
 use service_controllers_runtime::controller::Controller;
-use service_controllers_runtime::index::is_probe_reason;
 use service_controllers_runtime::report::format::{
-    Entry, NO_READY_ENDPOINT, Readiness, SLICE_EDITED, SLICE_REMOVED, event, parse_entries, parse_readiness,
-    parse_versions, reason,
+    EndpointState, Entry, KEEPING_ENDPOINTS, NO_READY_ENDPOINT, Readiness, SERVICE_DELETED, SLICE_EDITED,
+    SLICE_REMOVED, SLICES_CHANGED, STATE_CHANGED, STOPPED_KEEPING, Verdict, event, parse_entries,
+    parse_readiness, parse_transition, parse_versions,
 };
 
 use super::model::{LogLine, Millis, State};
 use super::older_triggers;
+
+/// A longer time in a field must be an error, and would overflow the calculations.
+const MAX_LENGTH: u64 = 1 << 40;
 
 /// The parsed fields of a log line about slices, including the fields of its continuation lines.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SliceReport {
     pub(super) id: Option<String>,
     pub(super) source: SliceSource,
-    /// False if the line only names the pods that are not ready yet.
+    /// False if the line only has a verdict, or the reasons of pods.
     pub(super) has_changes: bool,
+    /// The fields `state`, `was` and `was_ms`, which releases up to 0.7.0 lack.
+    pub(super) state: Option<Verdict>,
+    pub(super) was: Option<Verdict>,
+    pub(super) was_ms: Option<Millis>,
+    /// Whether another client deleted a slice, as the garbage collector does for a deleted Service.
+    pub(super) removes_slice: bool,
     event: String,
     changed: Option<String>,
     /// Describes the edit, if another client made the changes.
@@ -46,6 +55,7 @@ pub(super) struct SliceReport {
     /// The pods that are not ready yet, while the Service has no ready endpoint.
     pub(super) waiting: Vec<Entry>,
     pub(super) transitions: Vec<Entry>,
+    names_slice: bool,
     list_status: ListStatus,
 }
 
@@ -84,24 +94,37 @@ impl SliceReport {
         let (event, changed) = event_and_change(line);
         let edited_slice =
             line.field("slices").filter(|_| matches!(line.message, SLICE_EDITED | SLICE_REMOVED));
+        let milliseconds =
+            |name| line.field(name)?.parse::<u64>().ok().map(|length| length.min(MAX_LENGTH).cast_signed());
+        let state = line.field("state").map(Verdict::parse);
+        let versions = line.field("newest").or_else(|| line.field("versions")).map_or((0, 0), parse_versions);
+        let has_changes = match line.message {
+            NO_READY_ENDPOINT | STATE_CHANGED | SERVICE_DELETED => false,
+            KEEPING_ENDPOINTS | STOPPED_KEEPING => state.is_none(),
+            _ => true,
+        };
         let mut report = Self {
+            state,
+            was: line.field("was").map(Verdict::parse),
+            was_ms: milliseconds("was_ms"),
+            removes_slice: line.message == SLICE_REMOVED
+                || (line.message == SLICES_CHANGED && !is_mirror && versions.1 < versions.0),
             event: event.to_owned(),
             changed: changed.map(str::to_owned),
             edit: edited_slice.map(|slice| format!("{} ({slice})", line.message)),
+            names_slice: edited_slice.is_some()
+                || (line.message == SLICES_CHANGED && line.field("slices").is_some()),
             serving: number("serving"),
             selected: number("selected"),
             id: line.field("id").map(str::to_owned),
             source: if is_mirror { SliceSource::Mirror } else { SliceSource::Pods },
-            has_changes: line.message != NO_READY_ENDPOINT,
+            has_changes,
             trigger: text("trigger"),
             decision: text("decision"),
             readiness: line.field("endpoints").and_then(parse_readiness),
-            versions: line.field("newest").or_else(|| line.field("versions")).map_or((0, 0), parse_versions),
+            versions,
             covers_all_slices: line.field("newest").is_some(),
-            unconfirmed_ms: line
-                .field("unconfirmed_ms")
-                .and_then(|text| text.parse::<u32>().ok())
-                .map(Millis::from),
+            unconfirmed_ms: milliseconds("unconfirmed_ms"),
             is_delayed: line.field("delayed").is_some(),
             ..Self::default()
         };
@@ -110,8 +133,8 @@ impl SliceReport {
     }
 
     pub(super) fn read_lists(&mut self, line: &LogLine<'_>) {
-        // The line about a write ends with `id`, and the line about an edit ends with the slice.
-        let is_truncated = self.has_changes && self.id.is_none() && self.edit.is_none();
+        // The line about a write ends with `id`, and the line about another client's write ends with the slice.
+        let is_truncated = self.has_changes && self.id.is_none() && !self.names_slice;
         let mut state = if is_truncated { ListStatus::Unreadable } else { ListStatus::Complete };
         for (name, list) in [
             ("joined", &mut self.joined),
@@ -141,7 +164,7 @@ impl SliceReport {
 
     /// Whether the line may come from release 0.5.0, which logged neither `newest` nor `transitions`.
     pub(super) const fn lacks_transitions(&self) -> bool {
-        !self.covers_all_slices && self.transitions.is_empty()
+        self.state.is_none() && !self.covers_all_slices && self.transitions.is_empty()
     }
 
     pub(super) fn is_creation(&self) -> bool {
@@ -169,8 +192,16 @@ impl SliceReport {
     pub(super) fn readiness_before(&self, transitions: &[Transition<'_>]) -> Option<Vec<Readiness>> {
         let had_slices = self.versions.0 > 0 && !self.is_creation();
         // If another client deleted the slice during our write, the counts include that, but the transitions do not.
-        let hides_deletion = self.versions.1 == 0 && self.edit.is_none();
-        if !had_slices || hides_deletion || !self.is_complete() || self.unconfirmed_ms.is_some() {
+        let hides_deletion = self.versions.1 == 0 && !self.names_slice;
+        // Such an endpoint is counted as ready, but drawn as unready.
+        let mut states = self.transitions.iter().filter_map(|entry| parse_transition(entry.why.as_deref()?));
+        let hides_readiness = states.any(|(from, to)| [from, to].contains(&EndpointState::NotServing));
+        if !had_slices
+            || hides_deletion
+            || hides_readiness
+            || !self.is_complete()
+            || self.unconfirmed_ms.is_some()
+        {
             return None;
         }
         let may_change_spec = self.is_controller_start() || self.service_change().is_some();
@@ -206,28 +237,4 @@ pub(super) fn event_and_change<'a>(line: &LogLine<'a>) -> (&'a str, Option<&'a s
 /// The IP family of an entry's address.
 pub(super) fn family_of(entry: &Entry) -> &'static str {
     if entry.address.as_ref().unwrap_or(&entry.name).contains(':') { "IPv6" } else { "IPv4" }
-}
-
-/// Whether the reason that was logged for a pod says that the pod's Node has failed or is gone.
-pub(super) fn is_node_failure(reason: &str) -> bool {
-    reason.starts_with(reason::NODE_GONE) || reason.starts_with(reason::NODE_NOT_READY)
-}
-
-/// Whether a pod that left for this reason can never be an endpoint again.
-pub(super) fn is_final(reason: &str) -> bool {
-    let state = reason.split_once(": ").map_or(reason, |(state, _)| state);
-    matches!(state, reason::DELETED | reason::TERMINATED | reason::FAILED | reason::COMPLETED)
-}
-
-/// Whether a pod's name ends in an ordinal. A StatefulSet gives such a name to the pod's replacement too.
-pub(super) fn is_reusable(name: &str) -> bool {
-    name.rsplit_once('-').is_some_and(|(_, ordinal)| ordinal.parse::<u32>().is_ok())
-}
-
-/// Whether this reason is normal for pods during a rollout, and so indicates no failure.
-pub(super) fn is_routine(reason: &str) -> bool {
-    let (state, cause) = reason.split_once(": ").unwrap_or((reason, ""));
-    let has_failed = matches!(state, reason::FAILED | reason::COMPLETED | reason::NO_IPV4 | reason::NO_IPV6)
-        || is_node_failure(state);
-    !has_failed && (is_probe_reason(reason) || matches!(cause, "" | "ContainerCreating" | "PodInitializing"))
 }

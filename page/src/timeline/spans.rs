@@ -107,9 +107,20 @@ pub(super) fn mark_kept(spans: Vec<Span<State>>, kept: &[Period]) -> Vec<Span<St
     marked
 }
 
+/// Removes `gaps` from a span.
+pub(super) fn without<T: Copy + PartialEq>(span: Span<T>, gaps: &[Period]) -> impl Iterator<Item = Span<T>> {
+    let parts = Track(vec![(span.start, Some(Some(span.value)))]).spans(span.end, gaps, None);
+    parts.into_iter().filter_map(|Span { start, end, value }| Some(Span { start, end, value: value? }))
+}
+
 /// Sorts periods, joins the periods that touch or overlap, and drops empty periods.
 pub(super) fn union(mut periods: Vec<Period>) -> Vec<Period> {
     periods.retain(|period| period.length() > 0);
+    join(periods)
+}
+
+/// Like [`union`], but keeps empty periods.
+pub(super) fn join(mut periods: Vec<Period>) -> Vec<Period> {
     periods.sort_by_key(|period| period.start);
     let mut joined: Vec<Period> = Vec::new();
     for period in periods {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use service_api::log_messages::LAB_SERVING;
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::report::format::{
-    LEADING, LISTENING, STARTED, WROTE_SLICES, parse_versions,
+    INTERRUPTED, LEADING, LISTENING, SLICES_CHANGED, STARTED, WATCHING, WROTE_SLICES, parse_versions,
 };
 use service_controllers_runtime::report::look::ReconcileId;
 
@@ -41,6 +41,8 @@ pub(super) struct Term {
     pub(super) newest_version: u64,
     /// The time and the resource version of the first line that has one. A slice with no higher version was written before that time.
     pub(super) first_version: Option<(Millis, u64)>,
+    /// Whether shadow mode has declared the end of this term. Later lines of the process do not extend it.
+    pub(super) is_interrupted: bool,
     /// Whether the start of the process is in the log. Otherwise the term may continue a term from another source.
     has_start: bool,
     /// The latest reconcile ID, and the time of its line.
@@ -73,8 +75,18 @@ impl Term {
             }
         }
         self.clock = self.clock.max(logged + self.stepped_back);
-        self.end = self.end.max(self.clock);
+        self.extend(self.clock);
         self.clock
+    }
+
+    fn extend(&mut self, until: Millis) {
+        if !self.is_interrupted {
+            self.end = self.end.max(until);
+        }
+    }
+
+    fn is_continued_by(&self, later: &Self) -> bool {
+        !later.has_start && self.owns(later.last_id.map(|(id, _)| id)) != Some(false)
     }
 
     /// Whether this term's process generated the ID, or `None` if there is nothing to compare.
@@ -84,9 +96,10 @@ impl Term {
 
     /// Appends a later term if it is another part of the same process's log. Returns whether it is.
     fn join(&mut self, later: &Self) -> bool {
-        let is_same_process = !later.has_start && self.owns(later.last_id.map(|(id, _)| id)) != Some(false);
+        let is_same_process = self.is_continued_by(later);
         if is_same_process {
-            self.end = self.end.max(later.end);
+            self.extend(later.end);
+            self.is_interrupted |= later.is_interrupted;
             self.newest_version = self.newest_version.max(later.newest_version);
             self.first_version = self.first_version.or(later.first_version);
             self.last_id = later.last_id.or(self.last_id);
@@ -136,17 +149,21 @@ impl Terms {
             };
             let at = line.at + term.stepped_back;
             if line.field("webhook").is_none() {
-                term.end = term.end.max(at);
+                term.extend(at);
             }
             return TermTime { term: index, at };
         }
 
-        let is_start = line.message == STARTED;
+        let is_start = matches!(line.message, STARTED | WATCHING);
         let version_at_start = line
             .field("newest")
             .filter(|_| is_start)
             .and_then(|newest_version| newest_version.parse::<u64>().ok());
-        let versions = line.field("versions").filter(|_| line.message == WROTE_SLICES);
+        let versions = match line.message {
+            WROTE_SLICES => line.field("versions"),
+            SLICES_CHANGED => line.field("newest"),
+            _ => None,
+        };
         let written_version = versions.map_or(0, |versions| parse_versions(versions).1);
         let other_process_start = source.other_process_start.take();
         let has_start = std::mem::take(&mut source.has_startup_message) || is_start;
@@ -191,6 +208,11 @@ impl Terms {
         source.written_version = source.written_version.max(written_version);
         let term = &mut self.terms[index];
         let at = term.advance(line.at);
+        if line.message == INTERRUPTED {
+            let length =
+                line.field("unconfirmed_ms").and_then(|text| text.parse::<u64>().ok()?.try_into().ok());
+            (term.end, term.is_interrupted) = (at.saturating_sub(length.unwrap_or(0)).max(term.start), true);
+        }
         let found_version = line.field("newest").map_or(0, |versions| parse_versions(versions).1);
         let version = version_at_start.unwrap_or(written_version.max(found_version));
         term.newest_version = term.newest_version.max(version);
@@ -226,6 +248,21 @@ impl Terms {
         time.at - time.term.map_or(0, |index| self.terms[index].stepped_back)
     }
 
+    /// If the log has a gap between two lines, returns its start. Without `later`, the second line is the last of the log.
+    pub(super) fn gap_between(&self, earlier: TermTime, later: Option<TermTime>) -> Option<Millis> {
+        let (first, last) = (earlier.term?, later.map_or(Some(self.terms.len() - 1), |later| later.term)?);
+        let mut term = self.terms[first].clone();
+        let is_continuous =
+            self.terms.get(first + 1..=last).is_some_and(|later| later.iter().all(|later| term.join(later)));
+        (!is_continuous).then_some(term.end - term.stepped_back)
+    }
+
+    /// The times at which the host's clock stepped back during a line's term.
+    pub(super) fn clock_steps(&self, time: TermTime) -> Vec<Millis> {
+        let term = time.term.map(|index| &self.terms[index]);
+        term.iter().flat_map(|term| term.clock_steps.iter().map(|at| at - term.stepped_back)).collect()
+    }
+
     pub(super) fn last_line(&self) -> Option<Millis> {
         self.sources.values().map(|source| source.last_line).max()
     }
@@ -243,7 +280,7 @@ impl Terms {
         terms.sort_by_key(|term| term.start);
         terms.dedup_by(|later, earlier| earlier.join(later));
         if let Some((term, now)) = terms.last_mut().zip(now) {
-            term.end = term.end.max(now);
+            term.extend(now);
         }
         terms
     }

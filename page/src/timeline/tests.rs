@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use rstest::rstest;
 use service_controllers_runtime::report::format::{
-    KEEPING_ENDPOINTS, SLICE_REMOVED, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED,
+    KEEPING_ENDPOINTS, SLICE_REMOVED, SLICES_CHANGED, STATE_CHANGED, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED,
 };
 use service_controllers_runtime::report::look::ReconcileIds;
 use service_controllers_runtime::report::trigger::{Event, Trigger};
@@ -19,6 +19,11 @@ fn timeline_of(log: &str) -> Timeline {
 
 fn read(log: &str) -> Builder {
     let mut builder = Builder::new("shop", "web");
+    for_each_line(log, |line| builder.push(line));
+    builder
+}
+
+fn for_each_line(log: &str, mut push: impl FnMut(&LogLine<'_>)) {
     let mut source = 0;
     for (number, text) in (0..).zip(log.lines().map(str::trim).filter(|text| !text.is_empty())) {
         if text == "+" {
@@ -35,6 +40,8 @@ fn read(log: &str) -> Builder {
             KEEPING_ENDPOINTS,
             STOPPED_KEEPING,
             SLICE_REMOVED,
+            SLICES_CHANGED,
+            STATE_CHANGED,
             TRAFFIC_POLICY_CHANGED,
         ]
         .contains(&message);
@@ -53,9 +60,8 @@ fn read(log: &str) -> Builder {
         let fields: Vec<_> =
             fields.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         let at = second.parse::<Millis>().unwrap() * 1000;
-        builder.push(&LogLine { at, level: tracing::Level::INFO, message, fields: &fields, source, number });
+        push(&LogLine { at, level: tracing::Level::INFO, message, fields: &fields, source, number });
     }
-    builder
 }
 
 /// Draws the timeline with one character per second. The result has one string per IP family with the number of ready endpoints, and then
@@ -115,7 +121,8 @@ fn build_names_the_cause_of_an_outage_and_what_prolonged_it() {
     assert_eq!(
         outages(&timeline),
         [
-            "no ready endpoint for 5 s; the last one left: a (not ready: OOMKilled); then b (no address: Unschedulable)"
+            "no ready endpoint for 5 s; the last one left: a (not ready: OOMKilled); then b (no address: Unschedulable)",
+            "no ready endpoint for at least 1 s, and still at the end of the log; the Service was deleted"
         ]
     );
     assert_eq!(timeline.rows.iter().map(|row| row.unusual).collect::<Vec<_>>(), [true, false]);
@@ -135,7 +142,7 @@ fn build_names_the_cause_of_an_outage_and_what_prolonged_it() {
 )]
 #[case::named_port(
     "trigger=service changed (targetPort http -> htpp) | endpoints=1 of 1 ready (1 without a targetPort)",
-    "no ready endpoint with every targetPort for 3 s so far; the Service changed (targetPort http -> htpp); the ready pods lack a named port"
+    "no ready endpoint for one of its ports for 3 s so far; the Service changed (targetPort http -> htpp); the ready pods lack a named port"
 )]
 #[case::fields_instead_of_the_trigger(
     "trigger=reworded (twice) | event=pod | changed=selector a -> b | endpoints=0 of 0 ready | selected=1",
@@ -423,62 +430,8 @@ fn a_deleted_slice_may_have_been_replaced_while_the_log_has_a_gap() {
         104 started to publish pods | newest=30
         104 wrote slices | endpoints=1 of 1 ready | newest=0->31 | transitions=b (absent -> ready)\n106 stopping"
     ));
-    assert_eq!(draw(&timeline), ["11??11", "##????", "????##"]);
+    assert_eq!(draw(&timeline), ["11??11", "##    ", "    ##"]);
     assert_eq!(timeline.outages[0].ending, Ending::Unknown);
-}
-
-#[test]
-fn a_deleted_slice_may_have_been_replaced_after_the_controllers_stopped() {
-    let timeline = timeline_of(&format!(
-        "{SERVICE_CREATED}
-        102 {SLICE_REMOVED} | endpoints=0 of 0 ready | newest=10->0 | transitions=a (ready -> absent) at 10.0.0.1 | slices=web-x
-        103 stopping\n+\n105 metrics and readiness"
-    ));
-    assert_eq!(draw(&timeline), ["110??", "## ??"]);
-}
-
-#[rstest]
-#[case::slice_deleted_during_a_write("the slices changed during a failed write | left=a", "##????")]
-#[case::relabelled("wrote slices | left=a (not selected)", "##????")]
-#[case::node_deleted("wrote slices | left=a (its Node is gone)", "##????")]
-#[case::address_lost("wrote slices | left=a (no address: Unknown)", "##????")]
-#[case::deleted("wrote slices | left=a (deleted)", "##    ")]
-#[case::terminated("wrote slices | left=a (terminated)", "##    ")]
-#[case::evicted("wrote slices | left=a (failed: Evicted)", "##    ")]
-fn a_removed_pod_may_have_returned_during_a_gap_unless_it_has_ended(
-    #[case] line: &str,
-    #[case] expected: &str,
-) {
-    let timeline = timeline_of(&format!(
-        "{SERVICE_CREATED}
-        102 {line} | endpoints=0 of 0 ready | newest=10->11 | transitions=a (ready -> absent) at 10.0.0.1
-        104 started to publish pods | newest=30
-        104 wrote slices | endpoints=2 of 2 ready | newest=30->31 | transitions=b (absent -> ready)\n106 stopping"
-    ));
-    assert_eq!(draw(&timeline)[1], expected);
-}
-
-#[test]
-fn a_stateful_set_may_have_reused_the_name_of_a_pod_during_a_gap() {
-    let timeline = timeline_of(&format!(
-        "{}
-        102 wrote slices | left=db-0 (deleted) | endpoints=0 of 0 ready | newest=10->11 | transitions=db-0 (ready -> absent) at 10.0.0.1
-        104 started to publish pods | newest=30
-        105 wrote slices | endpoints=2 of 2 ready | newest=30->31 | transitions=db-1 (absent -> ready)\n106 stopping",
-        SERVICE_CREATED.replace("=a ", "=db-0 ")
-    ));
-    assert_eq!(draw(&timeline), ["11??12", "##????", "???? #"]);
-}
-
-#[test]
-fn a_service_may_have_been_created_again_with_its_pods_during_a_gap() {
-    let timeline = timeline_of(&format!(
-        "{SERVICE_CREATED}
-        102 the Service was deleted
-        104 started to publish pods | newest=30
-        105 wrote slices | endpoints=2 of 2 ready | newest=30->31 | transitions=b (absent -> ready)\n106 stopping"
-    ));
-    assert_eq!(draw(&timeline), ["11???2", "##????", "     #"]);
 }
 
 #[test]
@@ -492,16 +445,106 @@ fn a_pod_that_got_another_address_during_a_gap_has_left_the_old_one() {
     assert_eq!(draw(&timeline)[1], "##??#  ");
 }
 
-#[test]
-fn a_later_period_omits_a_removed_pod_that_the_log_does_not_name_again() {
-    let timeline = timeline_of(&format!(
-        "{SERVICE_CREATED}
-        102 wrote slices | left=a (not selected) | endpoints=1 of 1 ready | newest=10->11 \
-            | transitions=a (ready -> absent) at 10.0.0.1, b (absent -> ready) at 10.0.0.2
-        104 stopping\n106 started to publish pods | newest=11\n108 stopping"
-    ));
-    assert_eq!(draw(&timeline), ["1111??11", "##  ??  ", "  ##??##"]);
-    assert_eq!(draw(&timeline.between(Some(103_000), None)), ["1??11", "#??##"]);
+/// A Service whose lines have verdicts. It is up from second 100.
+const STATED: &str = "
+    100 started to publish pods | newest=0
+    100 wrote slices | event=service-added | state=up | endpoints=1 of 1 ready | newest=0->10 | transitions=a (absent -> ready)";
+
+/// In these logs, `FAILS` and `RECOVERS` stand for the fields of a pod's failure and recovery. Both readers must list the same outages.
+#[rstest]
+#[case::one_line_proves_an_outage(
+    "108 wrote slices | state=up | was=down | was_ms=3000 | newest=11->12 | RECOVERS",
+    "105-108 down Recovered: unknown"
+)]
+#[case::without_a_write(
+    "102 the Service has a new state | state=port-mismatch | was=up | was_ms=2000
+    104 the Service has a new state | state=external | was=port-mismatch | was_ms=2000",
+    "102-104 port-mismatch Recovered: port mismatch"
+)]
+#[case::later_release(
+    "102 wrote slices | state=degraded | was=up | newest=10->11",
+    "102-110 unknown Ongoing: unknown"
+)]
+#[case::deleted(
+    "102 the Service was deleted | state=deleted | was=up | was_ms=2000",
+    "102-110 deleted Ongoing: deleted"
+)]
+#[case::slices_are_deleted_first(
+    "102 another client deleted a slice | state=down | was=up | newest=10->0 | slices=web-x
+    103 the Service was deleted | state=deleted | was=down | was_ms=1000",
+    "102-110 deleted Ongoing: deleted"
+)]
+#[case::new_leader_confirms(
+    "102 wrote slices | state=down | was=up | newest=10->11 | FAILS\n103 stopping\n105 started to publish pods | newest=11
+    105 no ready endpoint | state=down | newest=11->11 | selected=1",
+    "102-110 down Ongoing: OOMKilled"
+)]
+#[case::new_leader_is_silent(
+    "102 wrote slices | state=down | was=up | newest=10->11 | FAILS\n103 stopping\n105 started to publish pods | newest=11",
+    "102-103 down Unknown: OOMKilled"
+)]
+#[case::interruption(
+    "102 the slices changed | state=down | was=up | newest=10->11 | FAILS | slices=web-x
+    109 the watches were interrupted, so the history has a gap | unconfirmed_ms=5000 | controller=endpointslice-controller
+    110 started to log the changes of slices | newest=11",
+    "102-104 down Unknown: OOMKilled"
+)]
+#[case::late_cause(
+    "102 the slices changed | state=down | was=up | newest=10->11 | left=a on n | transitions=a (ready -> not ready) | slices=web-x
+    103 no ready endpoint | state=down | newest=11->11 | selected=1 | left=a (its Node is not ready) on n",
+    "102-110 down Ongoing: Node n is not ready"
+)]
+#[case::families_follow_each_other(
+    "102 wrote slices | state=down in IPv4 | was=up | newest=10->11 | FAILS\n102 wrote slices | state=down | was=down in IPv4
+    104 wrote slices | state=down in IPv6 | was=down\n104 wrote slices | state=up | was=down in IPv6",
+    "102-104 down Recovered: OOMKilled"
+)]
+#[case::one_family_stays_down(
+    "102 wrote slices | state=down | was=up | newest=10->11 | FAILS
+    104 wrote slices | state=down in IPv6 | was=down | waiting=a (no IPv6 address)",
+    "102-104 down Recovered: OOMKilled, 104-110 down Ongoing: no IPv6 address"
+)]
+fn the_stated_verdicts_are_listed(#[case] lines: &str, #[case] expected: &str) {
+    let log = format!("{STATED}\n{lines}\n110 stopping")
+        .replace("FAILS", POD_FAILS)
+        .replace("RECOVERS", POD_RECOVERS);
+    let (mut all, mut listed) = (OutageLog::default(), Vec::new());
+    for_each_line(&log, |line| listed.extend(all.push(line)));
+    listed.extend(all.finish(None).0);
+    let timeline = timeline_of(&log);
+    assert_eq!(listed.into_iter().map(|one| one.outage).collect::<Vec<_>>(), timeline.outages);
+    let describe = |Outage { start, end, state, ending, reason, .. }: &Outage| {
+        format!("{}-{} {} {ending:?}: {reason}", start / 1000, end / 1000, state.name())
+    };
+    assert_eq!(timeline.outages.iter().map(describe).collect::<Vec<_>>().join(", "), expected);
+    assert!(
+        !timeline.is_always_up() && timeline.changes.iter().all(|change| change.kind != ChangeKind::Warning)
+    );
+}
+
+#[rstest]
+#[case::up("", None, true)]
+#[case::allocated_before_its_first_slice("+\n99 allocated clusterIP 10.96.0.5", None, true)]
+#[case::external("102 the Service has a new state | state=external | was=up", None, false)]
+#[case::gap("103 stopping\n105 started to publish pods | newest=10", None, false)]
+#[case::possibly_deleted_in_the_gap(
+    "103 stopping\n105 started to publish pods | newest=10",
+    Some(106_000),
+    false
+)]
+#[case::deleted_earlier("102 the Service was deleted | state=deleted | was=up", Some(106_000), false)]
+#[case::recovered_earlier("102 wrote slices | state=up | was=down | newest=10->11", Some(106_000), true)]
+fn an_outage_is_denied_only_if_the_whole_period_was_up(
+    #[case] lines: &str,
+    #[case] since: Option<Millis>,
+    #[case] is_up: bool,
+) {
+    let log = if lines.starts_with('+') {
+        format!("{STATED}\n110 stopping\n{lines}")
+    } else {
+        format!("{STATED}\n{lines}\n110 stopping")
+    };
+    assert_eq!(timeline_of(&log).between(since, None).is_always_up(), is_up);
 }
 
 #[test]

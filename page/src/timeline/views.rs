@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::model::{Ending, Millis, Outage, Period, Row, Span, State, Timeline};
+use super::model::{Ending, Millis, Outage, Period, Row, ServiceState, Span, State, Timeline};
 use super::spans::best_of;
 
 /// The ordinary rows are merged into at most this many groups, which is enough to show the progress of a rollout.
@@ -18,9 +18,7 @@ impl Timeline {
     #[must_use]
     pub fn between(mut self, start: Option<Millis>, end: Option<Millis>) -> Self {
         let (from, until) = (start.unwrap_or(Millis::MIN), end.unwrap_or(Millis::MAX));
-        let counts = self.ready.iter().flat_map(|count| &count.spans);
-        let last_known =
-            counts.filter(|span| span.value.is_some() && span.start <= from).map(|span| span.start).max();
+        let last_known = self.states.iter().map(|span| span.start).filter(|start| *start <= from).max();
         let is_relevant = |outage: &Outage| {
             let may_last =
                 matches!(outage.ending, Ending::Ongoing | Ending::Unknown) && last_known <= Some(outage.end);
@@ -32,20 +30,30 @@ impl Timeline {
         self.start = self.start.max(from).min(self.end);
         self.end = self.end.min(until).max(self.start);
         self.ready.iter_mut().for_each(|count| clip(&mut count.spans, from, until));
+        clip(&mut self.states, from, until);
         self.ready.retain(|count| !count.spans.is_empty());
         for row in &mut self.rows {
             clip(&mut row.spans, from, until);
             clip(&mut row.reasons, from, until);
-            row.reason = row.reasons.last().map(|reason| reason.value.clone());
+            row.update_reason(self.end);
         }
-        // Pods that were removed earlier would crowd out those that the log names.
-        self.rows.retain(|row| !row.spans.is_empty() && row.removed_at.is_none_or(|at| from <= at));
+        self.rows.retain(|row| !row.spans.is_empty());
         self.changes.retain(|change| (from..=until).contains(&change.at));
         self.unknown.retain_mut(|period| {
             (period.start, period.end) = (period.start.max(from), period.end.min(until));
             period.start < period.end
         });
         self
+    }
+
+    /// Whether the log shows that the Service was up during the whole timeline. Only then may a reader deny an outage.
+    #[must_use]
+    pub fn is_always_up(&self) -> bool {
+        let start = self.first_slice.map_or(self.start, |first_slice| first_slice.max(self.start));
+        let up_until = self.states.iter().try_fold(start, |until, span| {
+            (span.value == ServiceState::Up && span.start <= until).then_some(span.end.max(until))
+        });
+        !self.states.is_empty() && self.outages.is_empty() && up_until.is_some_and(|until| until >= self.end)
     }
 
     /// The period around the latest group of changes.
@@ -116,7 +124,12 @@ fn group(rows: &[Row]) -> Row {
         reasons: rows.first().filter(|_| reason.is_some()).map(|row| row.reasons.clone()).unwrap_or_default(),
         name: format!("{endpoints} pods"),
         node: None,
-        removed_at: None,
+        reason_period: rows
+            .iter()
+            .filter_map(|row| row.reason_period)
+            .filter(|_| reason.is_some())
+            .reduce(|a, b| Period { start: a.start.min(b.start), end: a.end.max(b.end) }),
+        reason_is_current: reason.is_some() && rows.iter().any(|row| row.reason_is_current),
         endpoints,
         unusual: rows.iter().any(|row| row.unusual),
         reason,

@@ -9,7 +9,7 @@ use service_controllers_runtime::cache::{Seconds, Service, Slice, SliceManager};
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::index::{Index, Namespace};
 use service_controllers_runtime::reconcile::{Attempt, Error, Outcome, Reconciler};
-use service_controllers_runtime::report::format::{FOUND_CHANGES, STARTED};
+use service_controllers_runtime::report::format::FOUND_CHANGES;
 use service_controllers_runtime::report::metrics::Planned;
 use service_controllers_runtime::report::note::Note;
 use service_controllers_runtime::report::trigger::Event;
@@ -20,9 +20,8 @@ use crate::endpointslice::inputs::{Inputs, Scope};
 use crate::endpointslice::plan::{self, SlicePlan};
 use crate::kept;
 use crate::mirroring;
-use crate::readiness::newest_version;
 use crate::requests::slices::SliceWrite;
-use crate::slices::{changes_traffic, unlogged_changes};
+use crate::slices::changes_traffic;
 use crate::stale_nodes::assume_all_exist;
 use crate::state::State;
 use crate::verdict::EndpointRules;
@@ -50,11 +49,10 @@ struct LostSelector {
 
 impl Reconciler for SliceController {
     fn enqueue_all(&self) {
-        if !self.0.api.is_shadow() {
-            log_start(&self.0.state.lock().index);
-        }
-        self.0
-            .update(|state| state.start(Controller::Slices, |namespace| namespace.services.keys().collect()));
+        self.0.update(|state| {
+            state.start(Controller::Slices, |namespace| namespace.services.keys().collect());
+            state.log().start(Controller::Slices, self.0.api.is_shadow());
+        });
     }
 
     async fn reconcile(&self, attempt: &Attempt) -> Outcome {
@@ -86,7 +84,7 @@ impl SliceController {
         let key = attempt.key();
         let state = &mut *self.0.state.lock();
         let slices = state.slices(key);
-        if let Some(changes) = unlogged_changes(attempt, state, &slices) {
+        if let Some(changes) = state.log().unlogged_changes(attempt, &slices) {
             changes.log(key, Some(attempt.id()), FOUND_CHANGES);
         }
         let State { index, keys, nodes_are_stale, .. } = state;
@@ -99,7 +97,7 @@ impl SliceController {
         let service_state = keys.entry(key.clone()).or_default();
         if !service.selects_pods() {
             service_state.begin_plan_without_pods();
-            service_state.kept.plan(&[]);
+            service_state.keeps_endpoints = false;
             return PlannedWrites::without_selector(
                 service,
                 &slices,
@@ -112,10 +110,10 @@ impl SliceController {
         });
         kept::warn(attempt, index, &rules);
         // While endpoints are kept, a change of one pod can change the conditions of all the others.
-        if !rules.kept().is_empty() || service_state.kept.is_planned() {
+        if !rules.kept().is_empty() || service_state.keeps_endpoints {
             service_state.plan_all_pods();
         }
-        service_state.kept.plan(rules.kept());
+        service_state.keeps_endpoints = !rules.kept().is_empty();
 
         let changed_pods = service_state.begin_plan(service, &namespace.pods);
         let live: Vec<Arc<Slice>> = slices.iter().filter(|slice| !slice.deleting).cloned().collect();
@@ -161,12 +159,7 @@ impl SliceController {
             Some(lost) if !context.api.is_shadow() => Some(self.require_mirror(attempt, lost).await?),
             _ => None,
         };
-        if plan.writes.is_empty() && attempt.is_reported() && !context.api.is_shadow() {
-            context.state.lock().log_waiting_pods(attempt.key(), attempt.id());
-        }
-        let has_writes = !plan.writes.is_empty();
         context.write_slices(attempt, plan.writes, &plan.counts, context.max_per_slice).await?;
-        context.state.lock().log_kept_endpoints(attempt, has_writes);
         if let Some(event) = selector_removed {
             attempt.emit(event);
         }
@@ -240,17 +233,6 @@ fn full_plan(inputs: &Inputs<'_>, rules: &EndpointRules<'_>, namespace: &Namespa
     let pods = namespace.pods.pods_of(&inputs.service.name).map(Arc::as_ref).collect();
     // Only an incremental plan can be `None`.
     plan::with_rules(inputs, rules, &Scope::All(pods)).unwrap_or_default()
-}
-
-/// Logs the highest resource version of all slices. A reader of the log uses this version to check whether the earlier lines cover every
-/// write.
-fn log_start(index: &Index) {
-    let sets = index
-        .namespaces
-        .values()
-        .flat_map(|namespace| namespace.slices.values().chain(namespace.mirrors.values()));
-    let newest = sets.map(|set| newest_version(set.slices())).max().unwrap_or(0);
-    tracing::info!(target: TARGET, controller = Controller::Slices.name(), newest, "{STARTED}");
 }
 
 fn log_pods_left_out(index: &Index, service: &Service) {

@@ -13,9 +13,9 @@ use service_controllers_runtime::report::metrics::Planned;
 use service_controllers_runtime::report::note::Note;
 
 use crate::context::Context;
+use crate::key_state::KeyState;
 use crate::mirroring::plan::{self, MirrorPlan};
-use crate::slices::{changes_traffic, unlogged_changes};
-use crate::state::KeyState;
+use crate::slices::changes_traffic;
 
 pub(crate) struct MirrorController(pub(crate) Arc<Context>);
 
@@ -38,6 +38,7 @@ impl Reconciler for MirrorController {
                     namespace.services.iter().filter(|(_, service)| service.selector.is_none());
                 without_selector.map(|(name, _)| name).chain(namespace.mirrors.keys()).collect()
             });
+            state.log().start(Controller::Mirrors, self.0.api.is_shadow());
         });
     }
 
@@ -98,7 +99,7 @@ impl MirrorController {
         let (key, max) = (attempt.key(), self.0.max_per_subset);
         let state = &mut *self.0.state.lock();
         let slices = state.slices(key);
-        if let Some(changes) = unlogged_changes(attempt, state, &slices) {
+        if let Some(changes) = state.log().unlogged_changes(attempt, &slices) {
             changes.log(key, Some(attempt.id()), FOUND_CHANGES);
         }
         match source {

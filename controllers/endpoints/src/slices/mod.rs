@@ -1,12 +1,8 @@
 //! Reads and writes slices, for the EndpointSlice and the mirroring controller.
 
-mod changes;
-mod edits;
 mod order;
-mod summary;
 
 pub(crate) use order::changes_traffic;
-pub(crate) use summary::unlogged_changes;
 
 use std::sync::Arc;
 
@@ -19,8 +15,8 @@ use service_controllers_runtime::report::metrics::Planned;
 use service_controllers_runtime::report::note::Note;
 
 use crate::context::{Context, requires_read};
+use crate::key_state::manager;
 use crate::requests::slices::{SliceWrite, request_as};
-use crate::state::manager;
 
 /// How many writes of one Service are in flight at a time. Each write occupies a seat (a concurrency slot of API Priority and Fairness)
 /// while admission runs.
@@ -77,9 +73,8 @@ impl Context {
         planned: &Planned,
         capacity: usize,
     ) -> Answer<()> {
-        self.state.lock().key_state(attempt.key()).logged.is_active =
-            attempt.is_reported() && !self.api.is_shadow();
         if writes.is_empty() {
+            self.state.lock().log().nothing_to_write(attempt.key(), attempt.id());
             return Ok(());
         }
         let key = attempt.key();
@@ -116,13 +111,18 @@ impl Context {
                 }
             }
         }
-        self.update(|state| state.end_requests(key));
-        if result.is_err() && !self.api.is_shadow() {
-            summary::record_failure(attempt, &mut self.state.lock(), &before, &stored);
-        }
-        if attempt.is_reported() {
-            summary::report(attempt, &mut self.state.lock(), &before, &stored, capacity);
-        }
+        self.update(|state| {
+            state.end_requests(key);
+            if self.api.is_shadow() {
+                return;
+            }
+            if result.is_err() {
+                state.log().write_failed(attempt, &before, &stored);
+            }
+            if attempt.is_reported() {
+                state.log().wrote(attempt, &before, &stored, capacity);
+            }
+        });
         if let Err(error) = &result
             && let Some(service) = self.state.lock().index.service(&key.namespace, &key.name)
         {

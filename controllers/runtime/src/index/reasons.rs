@@ -2,7 +2,9 @@
 
 use service_client::objects::{NodeWire, PodDetails};
 
-use self::reason::{COMPLETED, DELETED, FAILED, NODE_GONE, NODE_NOT_READY, TERMINATED, TERMINATING};
+use self::reason::{
+    COMPLETED, DELETED, FAILED, NO_ADDRESS, NODE_GONE, NODE_NOT_READY, TERMINATED, TERMINATING,
+};
 use super::Index;
 use crate::cache::{Endpoint, Pod, Service, Target};
 use crate::controller::{Controller, Key};
@@ -37,6 +39,51 @@ pub mod reason {
     pub const NO_IPV4: &str = "no IPv4 address";
     /// The Service needs an IPv6 endpoint, and the pod has only an IPv4 address.
     pub const NO_IPV6: &str = "no IPv6 address";
+    /// The pod has not been given an address, or has lost it.
+    pub const NO_ADDRESS: &str = "no address";
+
+    /// What a logged reason means for the pod's Services.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub enum Kind {
+        /// The reason is normal in a rollout, as for a pod that starts or is deleted.
+        Routine,
+        /// The containers run, but a readiness probe fails or has not passed yet.
+        Probe,
+        /// The pod's Node has failed or is gone.
+        NodeFailure,
+        /// Anything else that keeps a pod from serving.
+        Fault,
+    }
+
+    impl Kind {
+        /// Classifies a reason from the log of any release.
+        #[must_use]
+        pub fn of(reason: &str) -> Self {
+            match reason.split_once(": ").unwrap_or((reason, "")) {
+                (NODE_GONE | NODE_NOT_READY, _) => Self::NodeFailure,
+                (FAILED | COMPLETED | NO_IPV4 | NO_IPV6, _) => Self::Fault,
+                _ if super::is_probe_reason(reason) => Self::Probe,
+                (_, "" | "ContainerCreating" | "PodInitializing") => Self::Routine,
+                _ => Self::Fault,
+            }
+        }
+
+        /// Whether the reason is a failure even for a pod that is starting.
+        #[must_use]
+        pub const fn is_unusual(self) -> bool {
+            matches!(self, Self::NodeFailure | Self::Fault)
+        }
+    }
+
+    /// Shortens a reason for a list, by leaving out a state that its word implies: `not ready: OOMKilled` becomes `OOMKilled`.
+    #[must_use]
+    pub fn shorten(reason: &str) -> &str {
+        match reason.split_once(": ") {
+            Some((super::NOT_READY | NO_ADDRESS, word)) if Kind::of(reason) != Kind::Probe => word,
+            _ => reason,
+        }
+    }
 }
 
 impl Index {
@@ -109,7 +156,7 @@ impl Index {
             (node.is_some_and(|node| !self.nodes.contains_key(node)), NODE_GONE, None),
             (pod.terminating, TERMINATING, None),
             (!pod.ready && is_node_unready, NODE_NOT_READY, None),
-            (pod.ips.is_empty(), "no address", container_reason),
+            (pod.ips.is_empty(), NO_ADDRESS, container_reason),
             (awaits_kubelet, NOT_READY, Some("no new report from its kubelet")),
             (!pod.ready, NOT_READY, container_reason),
         ];

@@ -3,13 +3,13 @@
 use std::collections::{BTreeSet, btree_set};
 use std::time::Duration;
 
-use super::format::{Entry, MORE_ENDPOINTS, print_entries};
-
+use super::format::{Entry, MORE_ENDPOINTS, Verdict, print_entries};
 use super::lines::{Named, line_of};
 use super::look::ReconcileId;
 use super::trigger::Trigger;
 use crate::cache::Endpoint;
 use crate::controller::{ControllerId, Key};
+use crate::text::Text;
 
 /// How many endpoints one log field names.
 const NAMES_PER_LINE: usize = 20;
@@ -20,6 +20,16 @@ const NAMES_PER_LINE: usize = 20;
 pub struct EndpointChanges {
     /// A description of how many endpoints of the Service are ready now.
     pub readiness: Option<String>,
+    /// Whether the Service is up now.
+    pub state: Option<Verdict>,
+    /// The previous verdict, if it has changed.
+    pub was: Option<Verdict>,
+    /// For how long this process has seen the previous verdict.
+    pub was_for: Option<Duration>,
+    /// The field `event`, if it differs from the first event of the reconcile, or if there was no reconcile.
+    pub event: Option<&'static str>,
+    /// A changed selector or `targetPort`, if there was no reconcile.
+    pub changed: Option<Text>,
     /// The endpoints that began to get traffic.
     pub joined: BTreeSet<String>,
     /// The endpoints that ceased to get traffic or were removed, each with the reason.
@@ -78,6 +88,9 @@ impl EndpointChanges {
             namespace = &*key.namespace,
             service = &*key.name,
             endpoints = self.readiness.as_deref(),
+            state = self.state.map(|state| state.to_string()),
+            was = self.was.map(|was| was.to_string()),
+            was_ms = self.was_for.and_then(milliseconds),
             joined,
             left,
             unready,
@@ -86,13 +99,19 @@ impl EndpointChanges {
             newest = self.newest.as_deref(),
             serving = self.serving,
             selected = self.selected,
+            event = self.event,
+            changed = self.changed.as_deref(),
             slices = self.edited_slice.as_deref(),
-            unconfirmed_ms = self.unconfirmed.and_then(|time| u64::try_from(time.as_millis()).ok()),
+            unconfirmed_ms = self.unconfirmed.and_then(milliseconds),
             id = id.map(tracing::field::display),
             "{message}"
         );
         log_more(key.controller.into(), Named::of(key), None, id, lines);
     }
+}
+
+pub(super) fn milliseconds(time: Duration) -> Option<u64> {
+    time.as_millis().try_into().ok()
 }
 
 /// Logs the endpoints that did not fit on the first line.

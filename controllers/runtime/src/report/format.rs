@@ -6,12 +6,14 @@
 //! | `joined`, `unready`, `left`, `waiting` | `web-1 (not ready: OOMKilled) at 10.1.0.5 on node-a, 192.0.2.7 and 3 more` |
 //! | `transitions` | `web-1 (ready -> not ready) at 10.1.0.5` |
 //! | `endpoints` | `1 of 2 ready in IPv4, 1 of 2 ready (1 without a targetPort) in IPv6` |
+//! | `state`, `was` | `down in IPv6` |
 //! | `versions`, `newest` | `812->830, new->831` |
 //!
 //! Old logs must stay readable, so a format can only be extended.
 
 use std::fmt;
 
+pub use super::state::{ServiceState, Verdict};
 pub use crate::index::reasons::reason;
 
 /// The message that a process logs when it starts.
@@ -20,6 +22,14 @@ pub const LISTENING: &str = "metrics and readiness";
 pub const LEADING: &str = "leading";
 /// The message that the EndpointSlice controller logs when it starts.
 pub const STARTED: &str = "started to publish pods";
+/// The message that shadow mode logs instead of [`STARTED`], and again after an interruption.
+pub const WATCHING: &str = "started to log the changes of slices";
+/// The message for the end of the time that shadow mode's log covers. The field `unconfirmed_ms` says how long ago that was.
+pub const INTERRUPTED: &str = "the watches were interrupted, so the history has a gap";
+/// The message of shadow mode for upstream's write of a slice.
+pub const SLICES_CHANGED: &str = "the slices changed";
+/// The message for a [`Verdict`] without a write, unless it is `down` or concerns kept endpoints.
+pub const STATE_CHANGED: &str = "the Service has a new state";
 /// The message of a reconcile that wrote slices.
 pub const WROTE_SLICES: &str = "wrote slices";
 /// The message of a continuation line. It lists the endpoints that did not fit on an earlier line with the same `id`.
@@ -155,16 +165,18 @@ fn split_remaining_count(text: &str) -> (&str, usize) {
 pub enum EndpointState {
     /// It is in no slice.
     Absent,
-    /// Its condition `ready` is true. With `publishNotReadyAddresses`, that includes a terminating pod.
+    /// It is ready and serving. With `publishNotReadyAddresses`, that includes a terminating pod.
     Ready,
     /// It is neither ready nor terminating.
     NotReady,
     /// It is terminating, and may still be serving.
     Terminating,
+    /// It is ready only because of `publishNotReadyAddresses`. Releases up to 0.7.0 logged it as `Ready`.
+    NotServing,
 }
 
 impl EndpointState {
-    const ALL: [Self; 4] = [Self::Absent, Self::Ready, Self::NotReady, Self::Terminating];
+    const ALL: [Self; 5] = [Self::Absent, Self::Ready, Self::NotReady, Self::Terminating, Self::NotServing];
 
     const fn name(self) -> &'static str {
         match self {
@@ -172,6 +184,7 @@ impl EndpointState {
             Self::Ready => "ready",
             Self::NotReady => "not ready",
             Self::Terminating => "terminating",
+            Self::NotServing => "not serving",
         }
     }
 }

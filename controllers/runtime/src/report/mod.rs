@@ -13,6 +13,7 @@ pub mod look;
 pub mod metrics;
 pub mod note;
 pub mod reconcile;
+mod state;
 pub mod trigger;
 pub mod warnings;
 pub mod watch;

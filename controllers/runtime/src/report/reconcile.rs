@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::delay::Delay;
 pub use super::endpoints::EndpointChanges;
-use super::endpoints::log_more;
+use super::endpoints::{log_more, milliseconds};
 use super::format::WROTE_SLICES;
 use super::lines::{self, Named, enabled_of, line_of};
 use super::look::{ReconcileClock, ReconcileId, ReconcileIds, Times};
@@ -164,6 +164,9 @@ impl Report<'_> {
             trigger = self.trigger.to_string(),
             decision = self.decision(),
             endpoints = self.endpoints.readiness.as_deref(),
+            state = self.endpoints.state.map(|state| state.to_string()),
+            was = self.endpoints.was.map(|was| was.to_string()),
+            was_ms = self.endpoints.was_for.and_then(milliseconds),
             joined,
             left,
             unready,
@@ -172,7 +175,7 @@ impl Report<'_> {
             newest = self.endpoints.newest.as_deref(),
             serving = self.endpoints.serving,
             selected = self.endpoints.selected,
-            event = publishes_endpoints.then(|| self.trigger.event_field()),
+            event = self.endpoints.event.or_else(|| publishes_endpoints.then(|| self.trigger.event_field())),
             changed = self.trigger.detail(),
             delayed = self.delay.map(|delay| tracing::field::debug(words::round_for_log(delay.since.elapsed()))),
             tries = self.delay.map(|delay| delay.tries),
@@ -315,7 +318,8 @@ impl Listeners {
     /// Logs a reconcile and passes it to the listeners.
     pub(crate) fn report(&self, report: &Report<'_>) {
         // Endpoints also leave without a stored write, if another client deleted their slice just before we tried to.
-        let has_changes = !report.written.is_empty() || !report.endpoints.left.is_empty();
+        let has_changes =
+            !report.written.is_empty() || report.endpoints.was.is_some() || !report.endpoints.left.is_empty();
         if report.endpoints.is_only_metadata {
             report.log_only_metadata();
         } else if has_changes && enabled_of!(report.controller, INFO) {

@@ -1,10 +1,14 @@
 //! Compares the endpoints of slices for the log. This module does no I/O.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use service_client::keys;
 use service_client::text::{Address, Text};
 use service_controllers_runtime::cache::{Endpoint, Ports, Slice};
-use service_controllers_runtime::report::format::EndpointState;
+use service_controllers_runtime::index::NOT_READY;
+use service_controllers_runtime::report::format::{EndpointState, print_transition};
+use service_controllers_runtime::report::reconcile::EndpointChanges;
 
 /// Maps a pod name and an address to the endpoint and the ports of its slice.
 pub(super) type Endpoints<'a> = BTreeMap<(Option<&'a Text>, Option<&'a Address>), (&'a Endpoint, &'a Ports)>;
@@ -26,6 +30,8 @@ pub(super) enum Change {
     NotReady,
     Serving,
     NotServing,
+    /// The pod has recovered, and its endpoint stayed ready because of `publishNotReadyAddresses`.
+    Recovered,
     Terminating,
     Modified,
     GainedHints,
@@ -38,6 +44,8 @@ impl Change {
         Some(match (old.is_ready(), new.is_ready()) {
             (true, false) => Self::NotReady,
             (false, true) => Self::Ready,
+            (true, true) if state(old) != state(new) && state(new) == EndpointState::Ready => Self::Recovered,
+            (true, true) if state(old) != state(new) => Self::NotServing,
             (false, false) if is_serving(old) && !is_serving(new) => Self::NotServing,
             (false, false) if !is_serving(old) && is_serving(new) => Self::Serving,
             _ if old.terminating != Some(true) && new.terminating == Some(true) => Self::Terminating,
@@ -57,6 +65,7 @@ impl Change {
             Self::NotReady => "no longer ready",
             Self::Serving => "serving while terminating",
             Self::NotServing => "no longer serving",
+            Self::Recovered => "now serving",
             Self::Terminating => "now terminating",
             Self::Modified => "modified",
             Self::GainedHints => "gained hints",
@@ -72,6 +81,7 @@ fn is_serving(endpoint: &Endpoint) -> bool {
 
 fn state(endpoint: &Endpoint) -> EndpointState {
     match (endpoint.is_ready(), endpoint.terminating) {
+        (true, _) if endpoint.serving == Some(false) => EndpointState::NotServing,
         (true, _) => EndpointState::Ready,
         (false, Some(true)) => EndpointState::Terminating,
         (false, _) => EndpointState::NotReady,
@@ -110,10 +120,62 @@ pub(super) fn between<'a>(old: &Endpoints<'a>, new: &Endpoints<'a>) -> Vec<Chang
     removed.chain(others).collect()
 }
 
+/// Whether a watch event of a slice can change where traffic goes.
+pub(super) fn affects_proxies(old: Option<&Arc<Slice>>, new: Option<&Arc<Slice>>) -> bool {
+    let is_headless = |slice: &Slice| slice.labels.get(keys::HEADLESS).is_some();
+    old.zip(new).is_none_or(|(old, new)| {
+        (&old.endpoints, &old.ports, old.deleting, is_headless(old))
+            != (&new.endpoints, &new.ports, new.deleting, is_headless(new))
+    })
+}
+
+/// A line with only the field `transitions`.
+pub(super) fn transitions(changes: &[Changed<'_>]) -> EndpointChanges {
+    let mut line = EndpointChanges::default();
+    for &Changed { endpoint, from, to, .. } in changes.iter().filter(|changed| changed.from != changed.to) {
+        line.transitions.extend(EndpointChanges::transition(endpoint, &print_transition(from, to)));
+    }
+    line
+}
+
+impl Changed<'_> {
+    /// The reason to log, or `None` if the change needs no explanation. `why_left` says why the pod should get no traffic.
+    pub(super) fn reason(&self, why_left: impl FnOnce() -> Option<String>) -> Option<String> {
+        match self.change {
+            Change::Added | Change::Ready if self.to == EndpointState::NotServing => {
+                Some("publishNotReadyAddresses".to_owned())
+            }
+            Change::Added if !self.endpoint.is_ready() => why_left().filter(|why| why != NOT_READY),
+            Change::NotServing if self.endpoint.is_ready() => why_left(),
+            Change::Serving | Change::NotServing => Some(self.change.as_str().to_owned()),
+            Change::NotReady | Change::Removed => why_left(),
+            _ => None,
+        }
+    }
+}
+
+/// Lists the changed endpoints, each with the reason that `why` gives. Also returns those reasons.
+pub(super) fn describe(
+    changes: &[Changed<'_>],
+    why: impl Fn(&Changed<'_>) -> Option<String>,
+) -> (EndpointChanges, Vec<String>) {
+    let (mut line, mut reasons) = (transitions(changes), Vec::new());
+    for changed in changes {
+        let reason = why(changed);
+        let list = match changed.change {
+            Change::Added if !changed.endpoint.is_ready() => &mut line.unready,
+            Change::Added | Change::Ready | Change::Serving | Change::Recovered => &mut line.joined,
+            Change::NotReady | Change::NotServing | Change::Removed => &mut line.left,
+            _ => continue,
+        };
+        list.extend(EndpointChanges::entry(changed.endpoint, reason.as_deref()));
+        reasons.extend(reason);
+    }
+    (line, reasons)
+}
+
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use service_client::objects::EndpointWire;
     use service_controllers_runtime::cache::Hints;
     use service_controllers_runtime::index::Index;

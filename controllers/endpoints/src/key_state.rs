@@ -1,0 +1,124 @@
+//! What one controller remembers about one Service. This module does no I/O.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use service_client::text::Text;
+use service_controllers_runtime::cache::{Seconds, Service, Slice, SliceManager};
+use service_controllers_runtime::controller::{Controller, Key};
+use service_controllers_runtime::index::Index;
+use service_controllers_runtime::index::endpoints::EndpointsObject;
+use service_controllers_runtime::index::pods::PodIndex;
+
+use crate::endpointslice::events::ServiceEvents;
+use crate::overlay::Overlay;
+use crate::repairs::Repairs;
+use crate::trigger_times::{TriggerTimes, earlier_of};
+
+/// The state of a [`Key`].
+#[derive(Debug, Default)]
+pub(crate) struct KeyState {
+    /// The pods that changed since the last plan, or `None` if the next plan must cover all pods.
+    changed_pods: Option<BTreeSet<Text>>,
+    /// Whether the last plan was stored completely.
+    is_synced: bool,
+    trigger_times: TriggerTimes,
+    /// The value of the annotation `last-change-trigger-time` for the next write.
+    pub(crate) trigger_time: Option<Seconds>,
+    pub(crate) slices: Overlay<Arc<Slice>>,
+    pub(crate) endpoints: Overlay<EndpointsObject>,
+    /// Whether the Endpoints object has outlived its Service and should be deleted. A client may also create an Endpoints object that has
+    /// no Service. This flag is then false, and the object is kept.
+    pub(crate) is_orphaned: bool,
+    /// Whether `is_orphaned` still has to be confirmed with the API server. The Service may exist, and be missing from the cache only
+    /// because the watch or the relist of Services lags.
+    pub(crate) needs_orphan_check: bool,
+    /// The highest resource version of our own writes. An object with this version was planned from our caches, so it cannot have newer
+    /// data than they do.
+    pub(crate) last_written: u64,
+    pub(crate) repairs: Repairs,
+    pub(crate) slice_events: ServiceEvents,
+    /// Whether the last plan kept endpoints during a node disruption.
+    pub(crate) keeps_endpoints: bool,
+}
+
+impl KeyState {
+    /// Makes the next plan cover all pods.
+    pub(crate) fn plan_all_pods(&mut self) {
+        self.changed_pods = None;
+    }
+
+    /// Records a pod for the next plan.
+    pub(crate) fn pod_changed(&mut self, name: &Text) {
+        if let Some(pods) = &mut self.changed_pods {
+            pods.insert(name.clone());
+        }
+    }
+
+    /// Records that the last plan was stored completely.
+    pub(crate) fn synced(&mut self) {
+        (self.is_synced, self.trigger_time) = (true, None);
+        self.repairs.synced();
+    }
+
+    /// Whether the last plan was made from pods, and stored completely.
+    pub(crate) fn has_published_pods(&self) -> bool {
+        self.is_synced && self.trigger_times.was_planned()
+    }
+
+    /// Whether there are changes that no plan has covered yet.
+    pub(crate) fn has_changes(&self) -> bool {
+        self.changed_pods.as_ref().is_none_or(|pods| !pods.is_empty())
+    }
+
+    /// Resets the state of a deleted Service, so that a new Service of the same name does not inherit it.
+    pub(crate) fn service_deleted(&mut self) {
+        (self.trigger_times, self.slice_events, self.keeps_endpoints) = Default::default();
+        (self.is_orphaned, self.needs_orphan_check) = (true, true);
+    }
+
+    /// Begins a plan. Returns the pods that the plan has to cover, or `None` if it has to cover all pods. Also updates the trigger time
+    /// from those pods.
+    pub(crate) fn begin_plan(&mut self, service: &Service, pods: &PodIndex) -> Option<BTreeSet<Text>> {
+        let is_incremental = std::mem::take(&mut self.is_synced) && self.trigger_times.was_planned();
+        let changed = self.changed_pods.replace(BTreeSet::new()).filter(|_| is_incremental);
+        let earliest = match &changed {
+            Some(changed) => {
+                let changed =
+                    changed.iter().map(|name| (name, pods.pod_of(&service.name, name).map(Arc::as_ref)));
+                self.trigger_times.observe(service, changed)
+            }
+            None => self.trigger_times.observe_all(service, pods.pods_of(&service.name).map(Arc::as_ref)),
+        };
+        if let Some(earliest) = earliest {
+            self.trigger_time = Some(earlier_of(self.trigger_time, earliest));
+        }
+        changed
+    }
+
+    /// Begins a plan for a Service that selects no pods.
+    pub(crate) fn begin_plan_without_pods(&mut self) {
+        (self.changed_pods, self.trigger_times) = (Some(BTreeSet::new()), TriggerTimes::default());
+    }
+}
+
+/// Which slices a controller manages.
+pub(crate) fn manager(key: &Key) -> SliceManager {
+    if key.controller == Controller::Mirrors { SliceManager::Mirrors } else { SliceManager::Slices }
+}
+
+/// The slices of a key as the watch delivered them.
+pub(crate) fn cached_slices<'a>(index: &'a Index, key: &Key) -> &'a [Arc<Slice>] {
+    index.namespace(&key.namespace).map_or(&[], |namespace| namespace.slices_of(manager(key), &key.name))
+}
+
+/// The slices of a key, with our own writes applied.
+pub(crate) fn slices_of(index: &Index, state: Option<&KeyState>, key: &Key) -> Vec<Arc<Slice>> {
+    let cached = cached_slices(index, key);
+    match state {
+        Some(state) => {
+            state.slices.apply_to(cached.iter().map(|slice| (&slice.name, slice))).cloned().collect()
+        }
+        None => cached.to_vec(),
+    }
+}

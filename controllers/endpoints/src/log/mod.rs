@@ -1,0 +1,105 @@
+//! Logs the history of each Service: which endpoints joined or left and why, and whether the Service is up. All state that only the log
+//! needs is in this module. The module `format` of the runtime defines the lines.
+//!
+//! * `verdict` decides whether a Service is up, and `states` logs each change of that verdict.
+//! * `writes` describes our own writes, and `edits` describes what other clients do to our slices.
+//! * `shadow` describes upstream's writes instead, and `interruptions` notices when it may have missed some.
+//! * `waiting` says why an outage continues.
+//! * `services` logs the changes of a Service that no write shows.
+
+mod changes;
+mod counts;
+mod edits;
+mod external;
+mod interruptions;
+mod services;
+mod shadow;
+mod states;
+pub(crate) mod verdict;
+mod waiting;
+mod writes;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use foldhash::HashMap;
+use service_client::text::Text;
+use service_controllers_runtime::cache::Slice;
+use service_controllers_runtime::controller::{Controller, Key};
+use service_controllers_runtime::index::Index;
+use service_controllers_runtime::report::format::Verdict;
+use tokio::time::Instant;
+
+pub(crate) use self::services::describe_change;
+use crate::key_state::{KeyState, slices_of};
+
+/// The namespace and the name of an object.
+type Name = (Text, Text);
+
+/// The state of the log.
+#[derive(Debug, Default)]
+pub(crate) struct Log {
+    mode: Mode,
+    services: HashMap<Name, ServiceLog>,
+    /// The Services that were added or changed, each with the time until which its verdict waits for the slices to follow.
+    awaiting_slices: VecDeque<(Instant, Name)>,
+    external: external::ExternalSlices,
+    /// The watches from which shadow mode logs the history. Without them, it logs none.
+    watches: Option<interruptions::Watches>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Mode {
+    /// Nothing is logged. This is the mode of a standby, of `diff`, and of shadow mode while its watches are interrupted.
+    #[default]
+    Off,
+    /// Our controllers write the slices.
+    Writing,
+    /// Upstream's controllers write the slices.
+    Shadow,
+}
+
+/// What the log remembers about one Service.
+#[derive(Debug, Default)]
+struct ServiceLog {
+    routing: Option<services::Routing>,
+    /// Whether the Service was created while this process logged, and has had no line yet.
+    is_new: bool,
+    /// The latest verdict, and since when this process has known it.
+    verdict: Option<(Verdict, Instant)>,
+    waiting: Option<Box<waiting::Waiting>>,
+    /// One entry for each controller whose last write failed.
+    failed_writes: Vec<writes::FailedWrite>,
+    causes: Option<Box<shadow::Causes>>,
+}
+
+/// The log, together with the caches that it describes.
+pub(crate) struct Logger<'a> {
+    pub(crate) log: &'a mut Log,
+    pub(crate) index: &'a Index,
+    pub(crate) keys: &'a HashMap<Key, KeyState>,
+    pub(crate) running: &'a BTreeSet<Controller>,
+}
+
+impl Logger<'_> {
+    fn service(&mut self, key: &Key) -> Option<&mut ServiceLog> {
+        self.log.services.get_mut(&(key.namespace.clone(), key.name.clone()))
+    }
+
+    /// The slices of a key, with our own writes applied.
+    fn slices(&self, key: &Key) -> Vec<Arc<Slice>> {
+        slices_of(self.index, self.keys.get(key), key)
+    }
+}
+
+/// The key of the other controller that writes slices for the same Service.
+fn other_controller(key: &Key) -> Key {
+    let controller =
+        if key.controller == Controller::Slices { Controller::Mirrors } else { Controller::Slices };
+    Key { controller, ..key.clone() }
+}
+
+/// The highest resource version of these slices, or 0 if there are none.
+fn newest_version(slices: &[Arc<Slice>]) -> u64 {
+    slices.iter().map(|slice| slice.version).max().unwrap_or(0)
+}

@@ -1,0 +1,213 @@
+//! Adds the verdict to each line about a Service's slices, and logs a line of its own if the verdict changes without a write.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use service_client::text::Text;
+use service_controllers_runtime::cache::{Endpoint, Service, Slice};
+use service_controllers_runtime::controller::{Controller, Key};
+use service_controllers_runtime::enabled_of;
+use service_controllers_runtime::report::format::{
+    KEEPING_ENDPOINTS, NO_READY_ENDPOINT, STARTED, STATE_CHANGED, STOPPED_KEEPING, ServiceState, Verdict,
+    WATCHING, event, print_newest, print_readiness,
+};
+use service_controllers_runtime::report::look::ReconcileId;
+use service_controllers_runtime::report::reconcile::EndpointChanges;
+use tokio::time::Instant;
+
+use super::counts::count;
+use super::verdict::{can_be_kept, judge};
+use super::{Logger, Mode, Name, newest_version, other_controller};
+use crate::verdict::EndpointRules;
+
+/// After a Service was added or changed, its verdict waits this long for its slices to follow.
+const SLICE_DELAY: Duration = Duration::from_secs(5);
+
+/// What a line already says about the changed endpoints.
+#[derive(Default)]
+pub(super) struct Described<'a> {
+    /// The controller's slices before the change, if there was one.
+    pub(super) before: Option<&'a [Arc<Slice>]>,
+    pub(super) reasons: Vec<String>,
+    /// The pods whose cached status may be older or newer than the change.
+    pub(super) uncertain_pods: Vec<Text>,
+}
+
+impl Logger<'_> {
+    /// Starts the log of a controller. Only `run` logs in shadow mode.
+    pub(crate) fn start(&mut self, controller: Controller, is_shadow: bool) {
+        if !is_shadow {
+            self.log.mode = Mode::Writing;
+            if controller == Controller::Slices {
+                self.log_start(STARTED);
+            }
+        } else if controller == Controller::Slices
+            && let Some(watches) = &mut self.log.watches
+        {
+            watches.start();
+            self.start_shadow();
+        }
+    }
+
+    /// Logs each Service that is not up, as a new leader's first reconciles do.
+    pub(super) fn start_shadow(&mut self) {
+        self.log.mode = Mode::Shadow;
+        self.log_start(WATCHING);
+        let mut names: Vec<Name> = self.log.services.keys().cloned().collect();
+        names.sort();
+        for name in names {
+            self.log.services.entry(name.clone()).and_modify(|service| {
+                (service.is_new, service.verdict, service.waiting, service.causes) = Default::default();
+            });
+            self.log_verdict(&name, None);
+        }
+    }
+
+    /// Logs the highest resource version of all slices, with which a reader checks whether the earlier lines cover every write.
+    fn log_start(&self, message: &str) {
+        let namespaces = self.index.namespaces.values();
+        let sets =
+            namespaces.flat_map(|namespace| namespace.slices.values().chain(namespace.mirrors.values()));
+        let newest = sets.map(|set| newest_version(set.slices())).max().unwrap_or(0);
+        let controller = Controller::Slices.name();
+        tracing::info!(target: Controller::Slices.names().target, controller, newest, "{message}");
+    }
+
+    /// Call this after a reconcile that had nothing to write.
+    pub(crate) fn nothing_to_write(&mut self, key: &Key, id: ReconcileId) {
+        let awaits_first_slice =
+            self.service(key).is_some_and(|service| service.is_new) && !self.has_slices(key);
+        if self.log.mode == Mode::Writing && !awaits_first_slice {
+            self.log_verdict(&(key.namespace.clone(), key.name.clone()), Some(id));
+        }
+    }
+
+    pub(super) fn has_slices(&self, key: &Key) -> bool {
+        !self.slices(key).is_empty() || !self.slices(&other_controller(key)).is_empty()
+    }
+
+    /// Makes sure that a Service is judged soon, even if none of its slices is written.
+    pub(super) fn await_slices(&mut self, name: Name) {
+        self.log.awaiting_slices.push_back((Instant::now() + SLICE_DELAY, name));
+    }
+
+    /// Call this about once a second.
+    pub(crate) fn tick(&mut self) {
+        self.check_for_interruption(false);
+        self.resume_after_interruption();
+        while let Some((_, name)) = self.log.awaiting_slices.pop_front_if(|(due, _)| *due <= Instant::now()) {
+            self.log_verdict(&name, None);
+            self.forget_service_change(&name);
+        }
+    }
+
+    /// The key under which a Service is logged, or `None` if this process does not log it.
+    pub(super) fn key_of(&self, (namespace, name): &Name) -> Option<Key> {
+        let controllers: &[_] = match self.index.service(namespace, name)?.selects_pods() {
+            _ if self.log.mode == Mode::Off => &[],
+            true => &[Controller::Slices],
+            false => &[Controller::Mirrors, Controller::Slices],
+        };
+        let controller = controllers.iter().find(|controller| self.running.contains(controller))?;
+        Some(Key::new(*controller, namespace, name))
+    }
+
+    /// Whether a write of the Service's slices is in flight. Its line will have the verdict together with the cause.
+    pub(super) fn is_writing(&self, key: &Key) -> bool {
+        let has_requests = |key: &Key| self.keys.get(key).is_some_and(|state| state.slices.has_requests());
+        self.log.mode == Mode::Writing && (has_requests(key) || has_requests(&other_controller(key)))
+    }
+
+    /// Logs a line if the verdict has changed, or if there is a new reason why an outage continues.
+    pub(super) fn log_verdict(&mut self, name: &Name, id: Option<ReconcileId>) {
+        self.log_without_write(name, id, EndpointChanges::default(), false);
+    }
+
+    /// Like [`Self::log_verdict`], for a line that may already have fields. `has_news` is whether those are worth a line.
+    pub(super) fn log_without_write(
+        &mut self,
+        name: &Name,
+        id: Option<ReconcileId>,
+        mut line: EndpointChanges,
+        has_news: bool,
+    ) {
+        let Some(key) = self.key_of(name) else { return };
+        if self.is_writing(&key) {
+            return;
+        }
+        let is_first = self.service(&key).is_some_and(|service| service.verdict.is_none());
+        self.complete(&key, &mut line, &Described::default());
+        let Some(Verdict { state, .. }) = line.state else { return };
+        let is_notable = line.event == Some(event::SERVICE_ADDED) || (is_first && !state.is_ordinary());
+        if has_news || is_notable || line.was.is_some() || line.waiting.is_some() {
+            let message = match (line.was.map(|was| was.state), state) {
+                (_, ServiceState::Down) => NO_READY_ENDPOINT,
+                (_, ServiceState::Kept) => KEEPING_ENDPOINTS,
+                (Some(ServiceState::Kept), _) => STOPPED_KEEPING,
+                _ => STATE_CHANGED,
+            };
+            line.log(&key, id, message);
+        }
+    }
+
+    /// Sets the fields that describe the Service as it is now, and remembers the verdict. The caller must log the line if it has `was`.
+    pub(super) fn complete(&mut self, key: &Key, line: &mut EndpointChanges, described: &Described<'_>) {
+        let slices = self.slices(key);
+        line.newest = self.newest_field(key, described.before, &slices);
+        let Some(service) = self.index.service(&key.namespace, &key.name) else { return };
+        let name = (key.namespace.clone(), key.name.clone());
+        let (others, has_external) = (self.slices(&other_controller(key)), self.log.external.serve(&name));
+        // Upstream keeps no endpoints.
+        let index = self.index;
+        let rules = (self.log.mode == Mode::Writing).then(|| EndpointRules::new(index, service));
+        let is_kept =
+            |endpoint: &Endpoint| rules.as_ref().is_some_and(|rules| can_be_kept(index, rules, endpoint));
+        let judge = |own: &[Arc<Slice>]| judge(service, &[own, &others].concat(), has_external, &is_kept);
+        let verdict = judge(&slices);
+        if counts_endpoints(key, service, &slices, verdict) {
+            line.readiness = Some(print_readiness(&count(service, &slices, &is_kept)));
+        }
+        let Some(logged) = self.log.services.get_mut(&name) else { return };
+        if !enabled_of!(key.controller, INFO) {
+            // The level can be raised later, and the first line must then not refer to lines that were never logged.
+            logged.verdict = None;
+            return;
+        }
+
+        line.state = Some(verdict);
+        if std::mem::take(&mut logged.is_new) {
+            line.event = Some(event::SERVICE_ADDED);
+        } else if let Some((was, since)) = logged.verdict {
+            (line.was, line.was_for) = (was != verdict).then(|| (was, since.elapsed())).unzip();
+        } else {
+            let before = described.before.filter(|before| !before.is_empty());
+            line.was = before.map(judge).filter(|was| *was != verdict);
+        }
+        if line.was.is_some() || logged.verdict.is_none() {
+            (logged.verdict, logged.waiting) = (Some((verdict, Instant::now())), None);
+        }
+        self.add_waiting_pods(key, verdict, &slices, line, described);
+    }
+
+    fn newest_field(
+        &mut self,
+        key: &Key,
+        before: Option<&[Arc<Slice>]>,
+        after: &[Arc<Slice>],
+    ) -> Option<String> {
+        if self.log.mode == Mode::Shadow {
+            return self.newest_in_shadow(key, before, after);
+        }
+        // Some writes of mirrored slices are only logged at DEBUG, so their sequence of versions would have gaps.
+        (key.controller == Controller::Slices)
+            .then(|| print_newest(newest_version(before.unwrap_or(after)), newest_version(after)))
+    }
+}
+
+/// Whether the controller in `key` publishes the Service's endpoints, so that its slices are the ones to count.
+fn counts_endpoints(key: &Key, service: &Service, slices: &[Arc<Slice>], verdict: Verdict) -> bool {
+    match key.controller {
+        Controller::Slices => service.selects_pods(),
+        _ => !service.selects_pods() && (!slices.is_empty() || verdict.state == ServiceState::Down),
+    }
+}

@@ -1,0 +1,141 @@
+//! Says why an outage continues, by naming the waiting pods. Those are the selected pods that do not serve yet.
+//!
+//! The reason why a pod is waiting can change although no endpoint changes. The handler of the pod's watch event therefore logs the new
+//! reason, and no reconcile is needed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use service_client::text::Labels;
+use service_controllers_runtime::cache::{AddressType, Pod, Service, Slice};
+use service_controllers_runtime::controller::{Controller, Key};
+use service_controllers_runtime::index::{Index, NOT_READY};
+use service_controllers_runtime::report::format::{Entry, ServiceState, Verdict, print_entries, reason};
+use service_controllers_runtime::report::reconcile::EndpointChanges;
+
+use super::states::Described;
+use super::verdict::endpoints_in;
+use super::{Logger, Name, ServiceLog};
+
+/// An outage gets at most this many different reasons. A limit is needed because a client can put any reason into a pod's status.
+const MAX_REASONS: usize = 16;
+
+/// What the log has said about the pods of a Service during its current outage.
+#[derive(Debug, Default)]
+pub(super) struct Waiting {
+    /// The IP family, if the outage affects only one of two.
+    family: Option<AddressType>,
+    /// The Service's selector at the time of the last scan. A scan reads all selected pods to find out why they are not ready. It is
+    /// repeated only if the selector changes, because the watch events of the pods keep the reasons current.
+    selector: Option<Labels>,
+    reasons: BTreeSet<String>,
+    /// Whether the Service had any pods at the time of the last line.
+    pub(super) has_pods: bool,
+}
+
+impl Waiting {
+    /// Records why a pod is not ready, and returns whether that reason should be logged.
+    pub(super) fn add_reason(&mut self, reason: &str) -> bool {
+        self.reasons.len() < MAX_REASONS
+            && !self.reasons.contains(reason)
+            && self.reasons.insert(reason.to_owned())
+    }
+
+    /// Describes a waiting pod, unless its reason was already logged.
+    fn describe(&mut self, index: &Index, service: &Service, pod: &Pod) -> Option<String> {
+        let missing_family =
+            self.family.filter(|family| pod.can_be_endpoint() && !pod.ips.iter().any(|ip| family.holds(ip)));
+        // A pod that only waits for its readiness probe is logged as `NOT_READY`. Otherwise the log would suggest that an earlier reason,
+        // such as ContainerCreating, still applies.
+        let awaits_probe = pod.can_be_endpoint() && !pod.ready && !pod.terminating;
+        let reason = match missing_family {
+            Some(AddressType::IPv4) => reason::NO_IPV4.to_owned(),
+            Some(_) => reason::NO_IPV6.to_owned(),
+            None => index.why_waiting(service, pod).or_else(|| awaits_probe.then(|| NOT_READY.to_owned()))?,
+        };
+        let address = pod.ips.first().map(ToString::to_string);
+        let entry = Entry::new(&pod.name, Some(&reason), address.as_deref(), pod.node.as_deref());
+        self.add_reason(&reason).then(|| entry.to_string())
+    }
+}
+
+impl Logger<'_> {
+    /// Sets the fields `waiting`, `serving` and `selected`, if the Service has no pod that serves.
+    pub(super) fn add_waiting_pods(
+        &mut self,
+        key: &Key,
+        verdict: Verdict,
+        slices: &[Arc<Slice>],
+        line: &mut EndpointChanges,
+        described: &Described<'_>,
+    ) {
+        let index = self.index;
+        let is_outage = matches!(verdict.state, ServiceState::Down | ServiceState::NoneServing);
+        let service = index.service(&key.namespace, &key.name);
+        let service = service.filter(|service| is_outage && service.selects_pods());
+        let (Some(service), Some(logged), Controller::Slices) = (service, self.service(key), key.controller)
+        else {
+            return;
+        };
+        let families = service
+            .slice_families()
+            .iter()
+            .filter(|family| verdict.family.is_none_or(|only| only == **family));
+        let endpoints = families.flat_map(|family| endpoints_in(slices, *family));
+        let serving = endpoints.filter(|endpoint| endpoint.serving == Some(true)).count();
+        let selected = unfinished_pods(index, key).count();
+        (line.serving, line.selected) = ((serving > 0).then_some(serving), Some(selected));
+
+        // The pod that ends a time without pods is logged whatever its reason is.
+        logged.waiting.take_if(|_| selected == 0);
+        let waiting = logged.waiting.get_or_insert_default();
+        (waiting.family, waiting.has_pods) = (verdict.family, selected > 0);
+        for reason in described.reasons.iter().filter(|_| selected > 0) {
+            waiting.add_reason(reason);
+        }
+        let pods = unfinished_pods(index, key).filter(|pod| !described.uncertain_pods.contains(&pod.name));
+        let pods: Vec<&Pod> = if waiting.selector == service.selector {
+            // The watch logs only unready pods. A ready pod can be waiting too, if it lacks the IP family.
+            pods.filter(|pod| pod.ready && !pod.terminating).take(1).collect()
+        } else {
+            waiting.selector.clone_from(&service.selector);
+            pods.collect()
+        };
+        let entries = pods.into_iter().filter_map(|pod| waiting.describe(index, service, pod));
+        let entries: Vec<String> = line.waiting.take().into_iter().chain(entries).collect();
+        let entries: Vec<&str> = entries.iter().map(String::as_str).collect();
+        line.waiting = (!entries.is_empty()).then(|| print_entries(&entries, 0));
+    }
+
+    /// Logs why an unready pod is waiting, for each of its Services that has an outage. `version` is the pod's resource version.
+    pub(crate) fn pod_is_unready(&mut self, namespace: &str, name: &str, version: u64) {
+        let index = self.index;
+        let Some(objects) = index.namespace(namespace) else { return };
+        let Some((pod, _)) = objects.pods.get(name) else { return };
+        for service in objects.pods.services_of(name).iter().filter_map(|name| objects.services.get(name)) {
+            let name: Name = (service.namespace.clone(), service.name.clone());
+            let is_writing = self.is_writing(&Key::new(Controller::Slices, &name.0, &name.1));
+            let Some(ServiceLog { waiting: Some(waiting), causes, .. }) = self.log.services.get_mut(&name)
+            else {
+                continue;
+            };
+            if is_writing {
+                // The line about the write scans all pods.
+                waiting.selector = None;
+            } else if causes.as_ref().is_none_or(|causes| causes.belongs_to_outage(version))
+                && let Some(entry) = waiting.describe(index, service, pod)
+            {
+                let mut line = EndpointChanges::default();
+                line.waiting = Some(entry);
+                self.log_without_write(&name, None, line, true);
+            }
+        }
+    }
+}
+
+/// The selected pods. Finished pods remain until they are garbage collected, but did not cause the outage.
+pub(super) fn unfinished_pods<'a>(index: &'a Index, key: &'a Key) -> impl Iterator<Item = &'a Pod> {
+    let pods =
+        index.namespace(&key.namespace).into_iter().flat_map(|objects| objects.pods.pods_of(&key.name));
+    pods.map(Arc::as_ref).filter(|pod| !pod.finished)
+}

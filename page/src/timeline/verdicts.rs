@@ -1,0 +1,187 @@
+//! Follows the verdicts of one Service through the log, and divides its history into [`Stretch`]es of one verdict each.
+//!
+//! The timeline and the list of all outages both use this module, so they agree. It keeps only the current stretch.
+//!
+//! A process logs every change of a verdict, so a stretch lasts for as long as that process's log does. After a gap, it is *in doubt*: it
+//! continues only if the next line has the same verdict, and proves by its versions that the slices did not change.
+
+use service_controllers_runtime::report::format::{ServiceState, Verdict};
+
+use super::model::{Ending, Millis};
+use super::older;
+use super::outages::Stretch;
+use super::report::{SliceReport, SliceSource, Transition};
+
+/// Upstream writes the slices of two IP families one after the other, so a shorter difference between them is not a separate outage.
+const MAX_FAMILY_DELAY: Millis = 1000;
+/// The time of a line and its `was_ms` are from different clocks, and may disagree by this much.
+const MAX_CLOCK_DIFFERENCE: Millis = 1000;
+/// If a Service's deletion follows that of its slices within this time, both have the same cause.
+pub(super) const MAX_DELETION_DELAY: Millis = 10_000;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Verdicts {
+    current: Option<Stretch>,
+    /// The verdict and its start, if the current outage of both IP families has ended for one of them.
+    narrowed: Option<(Verdict, Millis)>,
+    /// Whether the current verdict is from the field `state`, and not derived from the counts of an older release.
+    is_stated: bool,
+    /// The last time at which the current verdict is known to have held, or else the end of the previous stretch.
+    known_at: Millis,
+    is_in_doubt: bool,
+    /// The controller of the last line, and the resulting version of its slices.
+    version: (SliceSource, u64),
+    /// The stretches that have ended. The caller may take them at any time.
+    pub(super) ended: Vec<Stretch>,
+}
+
+impl Verdicts {
+    fn verdict(&self) -> Option<Verdict> {
+        self.narrowed.map(|(verdict, _)| verdict).or_else(|| Some(self.current.as_ref()?.verdict))
+    }
+
+    pub(super) const fn is_stated(&self) -> bool {
+        self.is_stated
+    }
+
+    /// Records that the log has a gap from this time on.
+    pub(super) fn doubt(&mut self, since: Millis) {
+        if !std::mem::replace(&mut self.is_in_doubt, true) {
+            self.known_at = self.known_at.max(since);
+        }
+    }
+
+    /// Starts a stretch that a later line proves, if no verdict is known. It began at `since` or earlier.
+    pub(super) fn infer(&mut self, since: Millis, verdict: Verdict) {
+        if self.current.is_none() {
+            self.current = Some(Stretch::inferred(verdict, since.max(self.known_at)));
+            self.is_in_doubt = false;
+        }
+    }
+
+    /// Applies a line about the Service's slices.
+    pub(super) fn apply(&mut self, at: Millis, report: &SliceReport, transitions: &[Transition<'_>]) {
+        let verdict = report.state.or_else(|| older::verdict(report.readiness.as_deref()?));
+        let Some(verdict) = verdict else {
+            // The line of an older release has no count if it removes the last slice of its controller.
+            if !self.is_stated && report.has_changes && self.version.0 == report.source && !self.is_deleted()
+            {
+                self.end(at, Ending::Unknown);
+            }
+            return self.current.iter_mut().for_each(|current| current.note(at, report));
+        };
+        // The watch of pods can log between a write and the line about that write.
+        let is_early = !report.has_changes && report.was.is_none() && !report.is_creation();
+        if is_early
+            && !self.is_in_doubt
+            && !self.is_deleted()
+            && self.verdict().is_some_and(|known| known != verdict)
+        {
+            return;
+        }
+        self.check_continuity(at, verdict, report);
+        if self.verdict() != Some(verdict) {
+            self.change(at, verdict, report, transitions);
+        }
+        if let Some(current) = &mut self.current {
+            current.note(at, report);
+        }
+        if report.has_changes || report.covers_all_slices {
+            self.version = (report.source, report.versions.1);
+        }
+        (self.is_stated, self.known_at) = (report.state.is_some(), at);
+    }
+
+    fn is_deleted(&self) -> bool {
+        self.verdict() == Some(ServiceState::Deleted.into())
+    }
+
+    /// Ends the current stretch if lines are missing before `report`, and adds the stretch that `report` itself proves.
+    fn check_continuity(&mut self, at: Millis, verdict: Verdict, report: &SliceReport) {
+        let since = report.was_ms.map(|length| at - length);
+        let previous = report.state.map(|_| report.was.unwrap_or(verdict));
+        let matches = previous.is_none_or(|previous| self.verdict() == Some(previous));
+        let is_unchanged = (report.source, report.versions.0) == self.version && self.version.1 > 0;
+        let continues = match since {
+            Some(since) => {
+                matches
+                    && since <= self.known_at + MAX_CLOCK_DIFFERENCE
+                    && (is_unchanged || !self.is_in_doubt)
+            }
+            None if self.is_in_doubt => matches && is_unchanged,
+            None if self.is_deleted() => report.is_creation() || report.state.is_some(),
+            None => matches,
+        };
+        if !continues {
+            self.end(self.known_at, Ending::Unknown);
+        }
+        self.is_in_doubt = false;
+        match (&mut self.current, report.was) {
+            (None, Some(was)) => self.infer(since.unwrap_or(at), was),
+            (Some(current), _) if current.is_first && !current.start_is_known => {
+                current.start = current.start.min(since.unwrap_or(at));
+            }
+            _ => {}
+        }
+    }
+
+    fn change(&mut self, at: Millis, verdict: Verdict, report: &SliceReport, transitions: &[Transition<'_>]) {
+        let is_first = self.current.is_none() && self.known_at == 0;
+        let previous = self.verdict();
+        if let Some(current) = self.current.as_mut().filter(|current| current.verdict.state == verdict.state)
+        {
+            let narrow_since =
+                self.narrowed.map(|(_, since)| since).or(current.verdict.family.map(|_| current.start));
+            match narrow_since {
+                None => return self.narrowed = Some((verdict, at)),
+                Some(since) if verdict.family.is_none() && at - since < MAX_FAMILY_DELAY => {
+                    return (current.verdict, self.narrowed) = (verdict, None);
+                }
+                Some(_) => {}
+            }
+        }
+        self.end(
+            at,
+            if verdict.state == ServiceState::Deleted { Ending::Deleted } else { Ending::Recovered },
+        );
+        self.current =
+            Some(Stretch { is_first, ..Stretch::begin(at, previous, verdict, report, transitions) });
+    }
+
+    /// Applies the line about the Service's deletion.
+    pub(super) fn delete(&mut self, at: Millis, report: &SliceReport) {
+        let deleted = ServiceState::Deleted.into();
+        if !self.is_deleted() || self.is_in_doubt {
+            self.check_continuity(at, deleted, report);
+            let start = self
+                .current
+                .take_if(|current| current.only_lost_its_slices && at - current.start <= MAX_DELETION_DELAY)
+                .map_or(at, |current| current.start);
+            self.end(at, Ending::Deleted);
+            self.current = Some(Stretch { start_is_known: true, ..Stretch::inferred(deleted, start) });
+        }
+        (self.is_stated, self.known_at, self.version) = (report.state.is_some(), at, Default::default());
+    }
+
+    /// Ends the last stretch at the end of the log. `is_confirmed` is whether the current slices prove that it continued.
+    pub(super) fn finish(&mut self, end: Millis, is_confirmed: bool) {
+        if self.is_in_doubt && !is_confirmed {
+            self.end(self.known_at, Ending::Unknown);
+        }
+        self.end(end, Ending::Ongoing);
+    }
+
+    pub(super) fn end(&mut self, at: Millis, ending: Ending) {
+        let narrowed = self.narrowed.take();
+        let Some(mut stretch) = self.current.take() else { return };
+        let is_separate =
+            |(_, since): &(Verdict, Millis)| at - since >= MAX_FAMILY_DELAY || ending != Ending::Recovered;
+        if let Some((verdict, since)) = narrowed.filter(is_separate) {
+            let rest = stretch.split_off(verdict, since);
+            self.ended.push(std::mem::replace(&mut stretch, rest));
+        }
+        (stretch.end, stretch.ending) = (at.max(stretch.start), ending);
+        self.known_at = stretch.end;
+        self.ended.push(stretch);
+    }
+}
