@@ -40,7 +40,7 @@ fn roll_out(sim: &mut Sim, replicas: u8, surge: usize, mut check: impl FnMut(&Si
         |sim, number| sim.set_ready(&name(OLD, number), false),
         |sim, number| sim.remove_pod(&name(OLD, number)),
     ];
-    for wave in Vec::from_iter(0..replicas).chunks(surge) {
+    for wave in (0..replicas).collect::<Vec<_>>().chunks(surge) {
         for step in steps {
             for number in wave {
                 step(sim, *number);
@@ -101,7 +101,7 @@ fn a_rollout_needs_no_new_slice_while_the_old_ones_have_room(#[case] forbid_crea
     let mut sim = deployment(120, 100);
     forbid_creates(&mut sim);
     roll_out(&mut sim, 120, 12, |sim| {
-        assert_eq!(sim.published_endpoints("web"), sim.expected_endpoints("web"))
+        assert_eq!(sim.published_endpoints("web"), sim.expected_endpoints("web"));
     });
 }
 
