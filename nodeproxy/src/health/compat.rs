@@ -9,7 +9,7 @@ use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use super::{BindError, Health, Routes, Server};
+use super::{BindError, Health, Routes, Server, listen::serve};
 use crate::config::Backend;
 
 /// Servers that have not started yet.
@@ -30,8 +30,7 @@ impl Servers {
     pub async fn serve(self, health: Health, metrics: Arc<Mutex<Registry>>, shutdown: CancellationToken) {
         let routes = Routes::new(health, metrics, Backend::default(), None);
         let ports = self.0.into_iter().zip([routes.health, routes.metrics]);
-        let servers =
-            ports.filter_map(|(listener, router)| Some(axum::serve(listener?, router).into_future()));
+        let servers = ports.filter_map(|(listener, router)| Some(serve(listener?, router)));
         shutdown.run_until_cancelled(futures::future::join_all(servers)).await;
     }
 }

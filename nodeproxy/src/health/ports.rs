@@ -21,7 +21,7 @@ use service_api::address::Family;
 use tokio::{runtime::Handle, task::JoinHandle};
 
 use super::{
-    listen::{dual_stack, single_stack},
+    listen::{dual_stack, serve, single_stack},
     state::Health,
 };
 use crate::endpoint::ServiceKey;
@@ -192,11 +192,7 @@ impl HealthPorts {
             PortState { service: service.clone(), count: Arc::clone(&count), health: self.health.clone() };
         // Load balancers use different paths, so every path gets the same response.
         let router = Router::new().fallback(respond).with_state(state);
-        let task = tokio::spawn(async move {
-            if let Err(error) = axum::serve(socket, router).await {
-                tracing::warn!(%error, %address, "a health check node port stopped serving");
-            }
-        });
+        let task = tokio::spawn(serve(socket, router));
         Ok(Listener { count, task, is_dual_stack })
     }
 }
@@ -256,6 +252,8 @@ mod tests {
     async fn get(port: u16) -> String {
         let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
         stream.write_all(b"GET /any HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await.unwrap();
+        // Some clients, such as netcat, close their side before the response arrives.
+        stream.shutdown().await.unwrap();
         let mut response = String::new();
         stream.read_to_string(&mut response).await.unwrap();
         response

@@ -1,16 +1,18 @@
-//! The paths of the health, metrics and probe servers.
+//! The paths of the health, metrics and probe servers. As in kube-proxy, each path accepts every method. HAProxy's health checks, for
+//! example, use `OPTIONS`.
 
 use std::sync::Arc;
 
 use axum::{
     Json, Router,
-    extract::State,
-    http::{StatusCode, header},
-    middleware::map_response,
+    extract::{Request, State},
+    http::{Method, StatusCode, header},
+    middleware::{Next, from_fn, map_response},
     response::{IntoResponse, Response},
-    routing::{MethodRouter, get},
+    routing::{MethodRouter, any},
 };
 use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
 use prometheus_client::{
     metrics::{counter::Counter, family::Family},
     registry::Registry,
@@ -42,23 +44,48 @@ impl Routes {
         let [healthz, livez] = [("healthz", true), ("livez", false)].map(|(name, check_node_eligibility)| {
             health_check_route(name, check_node_eligibility, &mut registry.lock())
         });
-        let common_routes = Router::new().route("/livez", livez).route("/readyz", get(ready));
-        let scrapes = Router::new().route("/metrics", get(scrape)).with_state(registry);
-        let probes = common_routes.clone().route("/startupz", get(started)).with_state(health.clone());
-        let mut metrics =
-            scrapes.clone().route("/healthz", get("ok")).route("/proxyMode", get(backend.as_str()));
+        let common_routes = Router::new().route("/livez", livez).route("/readyz", any(ready));
+        let scrapes = Router::new().route("/metrics", any(scrape)).with_state(registry);
+        let probes = common_routes.clone().route("/startupz", any(started)).with_state(health.clone());
+        let mut metrics = scrapes
+            .clone()
+            .route("/healthz", any("ok"))
+            .route("/healthz/ping", any("ok"))
+            .route("/proxyMode", any(backend.as_str()));
         if let Some(configuration) = configuration {
-            metrics = metrics.route("/configz", get(Json(json!({"kubeproxy.config.k8s.io": configuration}))));
+            metrics = metrics.route("/configz", any(Json(json!({"kubeproxy.config.k8s.io": configuration}))));
         }
         let [health, metrics, probes] =
             [common_routes.route("/healthz", healthz).with_state(health), metrics, probes.merge(scrapes)]
                 .map(|router| {
+                    // A layer runs after its router has chosen the route, so the path is normalized in an outer router.
+                    let router = Router::new().fallback_service(router).layer(from_fn(normalize_path));
                     router.layer(map_response(async |response: Response| {
                         ([(header::SERVER, IDENTITY)], response)
                     }))
                 });
         Self { health, metrics, probes }
     }
+}
+
+/// Accepts the request targets that Go's HTTP server accepts: `*` for `OPTIONS`, and paths with escapes or redundant segments.
+async fn normalize_path(mut request: Request, next: Next) -> Response {
+    let path = percent_decode_str(request.uri().path()).decode_utf8_lossy();
+    if request.method() == Method::OPTIONS && path == "*" {
+        return StatusCode::OK.into_response();
+    }
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => _ = segments.pop(),
+            _ => segments.push(segment),
+        }
+    }
+    if let Ok(uri) = format!("/{}", segments.join("/")).parse() {
+        *request.uri_mut() = uri;
+    }
+    next.run(request).await
 }
 
 fn health_check_route(
@@ -68,7 +95,7 @@ fn health_check_route(
 ) -> MethodRouter<Health> {
     let responses = Family::<[(&str, u16); 1], Counter>::default();
     registry.register(format!("kubeproxy_proxy_{name}"), format!("Responses of /{name}"), responses.clone());
-    get(move |State(health): State<Health>| async move {
+    any(move |State(health): State<Health>| async move {
         let body = health.show(check_node_eligibility);
         let status = if body.healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         responses.get_or_create(&[("code", status.as_u16())]).inc();

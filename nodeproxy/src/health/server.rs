@@ -6,7 +6,7 @@ use axum::Router;
 use tokio::{net::TcpListener, runtime::Handle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::listen::dual_stack;
+use super::listen::{dual_stack, serve};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -77,13 +77,7 @@ impl Server {
     fn serve(&mut self, listener: impl Future<Output = TcpListener> + Send + 'static) {
         let (stop, router) = (CancellationToken::new(), self.router.clone());
         self.running = Some(stop.clone().drop_guard());
-        self.runtime.spawn(async move {
-            let Some(listener) = stop.run_until_cancelled(listener).await else { return };
-            if let Err(error) =
-                axum::serve(listener, router).with_graceful_shutdown(stop.cancelled_owned()).await
-            {
-                tracing::warn!(%error, "the health or metrics server stopped");
-            }
-        });
+        self.runtime
+            .spawn(stop.run_until_cancelled_owned(async move { serve(listener.await, router).await }));
     }
 }

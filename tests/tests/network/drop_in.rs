@@ -11,9 +11,47 @@ use rstest::rstest;
 use service_tests::{cli::user::has, eventually::eventually, measure::series, require};
 
 use crate::node::{
-    BINARY, CLUSTER_IP, METRICS, NODE_PORT, Node, OBJECTS, connect, from_client, get, in_namespace, sh,
-    until, until_logged, until_status,
+    BINARY, CLUSTER_IP, METRICS, NODE_PORT, Node, OBJECTS, connect, exchange, from_client, get, in_namespace,
+    sh, until, until_logged, until_status,
 };
+
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn the_health_ports_accept_the_methods_and_paths_that_kube_proxy_accepts() {
+    const PATHS: &str = "* / /healthz /livez /healthz?verbose /healthz/ping /metrics /proxyMode /configz /other \
+        //healthz /other/.././livez /%68ealthz http://n1/healthz";
+    let node = Node::start().await;
+    let spec =
+        r#"{"spec":{"type":"LoadBalancer","externalTrafficPolicy":"Local","healthCheckNodePort":30100}}"#;
+    node.lab.ok(&format!("patch service web -p {spec}")).await;
+    node.configure("mode: nftables", "");
+    let ports = ["127.0.0.1:10256", "127.0.0.1:10249", "192.0.2.1:30100"];
+    let until_healthy = async || {
+        for port in ports {
+            until_status(&format!("{port}/healthz"), "200").await;
+        }
+    };
+    // Load balancers count a redirect as a success by default.
+    let is_accepted = |(port, line): &(&str, String)| {
+        let response = exchange(port, &format!("{line} HTTP/1.0\r\n\r\n"), 2).unwrap();
+        response.split(' ').nth(1).unwrap().starts_with(['2', '3'])
+    };
+    let lines = ["GET", "HEAD", "OPTIONS", "POST", "PUT", "TRACE", "CHECK"]
+        .map(|method| PATHS.split(' ').map(move |path| format!("{method} {path}")));
+    let mut requests: Vec<_> =
+        lines.into_iter().flatten().flat_map(|line| ports.map(|port| (port, line.clone()))).collect();
+
+    let upstream = node.start_kube_proxy().await;
+    until_healthy().await;
+    requests.retain(is_accepted);
+    assert!(requests.contains(&(ports[0], "OPTIONS /healthz".to_owned())));
+    upstream.terminate().await.unwrap();
+    let _ours = node.start_our_proxy("").await;
+    until_healthy().await;
+    requests.retain(|request| !is_accepted(request));
+    assert_eq!(requests, []);
+    assert!(get("127.0.0.1:10256/other").ends_with("404"));
+}
 
 #[rstest]
 #[case::kubeadm("mode: ''", "")]
