@@ -229,10 +229,18 @@ impl Scenario {
                 !reached.is_empty(),
                 "seed {seed}: condition with {node}"
             );
-            if !reached.is_empty() {
-                let state = inputs.local_endpoints.as_ref().unwrap()[&id];
-                assert_eq!(state == EndpointState::Ready, !ready.is_empty(), "seed {seed}: rank of {node}");
-            }
+            let state = inputs.local_endpoints.as_ref().unwrap().get(&id);
+            assert_eq!(
+                state == Some(&EndpointState::Ready),
+                !ready.is_empty(),
+                "seed {seed}: rank of {node}"
+            );
+            // Any endpoint may have established connections, whatever its ports and conditions.
+            let has_endpoint = (self.slices.iter())
+                .filter(|slice| (slice["addressType"] == "IPv4") == ip.is_ipv4())
+                .flat_map(|slice| slice["endpoints"].as_array().unwrap())
+                .any(|endpoint| endpoint["nodeName"] == node);
+            assert_eq!(state.is_some(), has_endpoint, "seed {seed}: forwarding to {node}");
         }
         if let Some(most) = port_counts.values().max() {
             let expected: BTreeMap<_, _> =

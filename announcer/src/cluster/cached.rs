@@ -64,15 +64,13 @@ impl CachedService {
         slices: impl Iterator<Item = &'a CachedSlice>,
         address: IpAddr,
     ) -> ServiceInputs<'a> {
-        let slices: Vec<_> =
-            slices.filter(|slice| self.is_local && slice.is_ipv4 == address.is_ipv4()).collect();
         let ports_in = |slice: &'a CachedSlice| slice.ports.iter().filter(|port| self.ports.contains(port));
-        // Just after a port was renamed, no slice has it. Giving up the address then would break established connections.
-        let are_outdated = slices.iter().all(|slice| ports_in(slice).next().is_none());
         let mut best = BTreeMap::new();
         let mut served_ports: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-        for slice in slices.into_iter().filter(|slice| are_outdated || ports_in(slice).next().is_some()) {
+        for slice in slices.filter(|slice| self.is_local && slice.is_ipv4 == address.is_ipv4()) {
+            let lacks_ports = ports_in(slice).next().is_none();
             for &(node, state) in &slice.endpoints {
+                let state = if lacks_ports && state.serves() { EndpointState::LacksPorts } else { state };
                 let best_so_far = best.entry(node).or_insert(state);
                 *best_so_far = state.max(*best_so_far);
                 for port in ports_in(slice).filter(|_| state.serves()) {
@@ -156,7 +154,7 @@ const fn is_unicast(address: IpAddr) -> bool {
     !(address.is_unspecified() || address.is_multicast() || address.is_loopback())
 }
 
-/// Returns `None` for a slice that gets no traffic, such as that of the pods that lack a named target port.
+/// Returns `None` for a slice that belongs to no Service or has no IP addresses.
 pub(super) fn to_cached_slice(slice: EndpointSlice) -> Option<CachedSlice> {
     let service = slice.metadata.labels?.remove(SERVICE_NAME_LABEL)?;
     let is_ipv4 = match &*slice.address_type {
@@ -178,7 +176,6 @@ pub(super) fn to_cached_slice(slice: EndpointSlice) -> Option<CachedSlice> {
     endpoints.dedup();
     let service = ObjectName::new(slice.metadata.namespace.unwrap_or_default(), service);
     let numbered = slice.ports.iter().flatten().filter(|port| port.port.is_some());
-    let ports: Vec<_> =
-        numbered.map(|port| port_key(port.name.as_deref(), port.protocol.as_deref())).collect();
-    (!ports.is_empty()).then_some(CachedSlice { service, is_ipv4, ports, endpoints })
+    let ports = numbered.map(|port| port_key(port.name.as_deref(), port.protocol.as_deref())).collect();
+    Some(CachedSlice { service, is_ipv4, ports, endpoints })
 }

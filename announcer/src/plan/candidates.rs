@@ -28,14 +28,18 @@ pub(crate) struct CachedNode {
 pub(crate) enum EndpointState {
     /// The endpoint gets no new connections, but may still have established connections.
     NotServing,
+    /// The pod serves, but none of the Service's ports leads to it, as after a port or a target port was renamed. Its established
+    /// connections still work.
+    LacksPorts,
     /// The endpoint is terminating, but still serving.
     Terminating,
     Ready,
 }
 
 impl EndpointState {
+    /// Whether the endpoint can get new connections.
     pub(crate) fn serves(self) -> bool {
-        self != Self::NotServing
+        self > Self::LacksPorts
     }
 }
 
@@ -97,6 +101,9 @@ pub(crate) fn find_candidates<'a>(
     if applicable.is_empty() {
         return Err(Obstacle::NoAdvertisement);
     }
+    let endpoints_on = |node: NodeId| {
+        services.iter().filter_map(move |service| service.local_endpoints.as_ref()?.get(&node))
+    };
     let mut interfaces = AllowedInterfaces::default();
     let mut selected = Vec::new();
     let mut unready_nodes = BTreeSet::new();
@@ -118,8 +125,7 @@ pub(crate) fn find_candidates<'a>(
             }
         }
         let Some(weight) = weight else { continue };
-        let endpoints = services.iter().filter_map(|service| service.local_endpoints.as_ref()?.get(&node.id));
-        let endpoints = endpoints.filter(|endpoint| endpoint.serves());
+        let endpoints = endpoints_on(node.id).filter(|endpoint| endpoint.serves());
         let ready = endpoints.clone().filter(|endpoint| **endpoint == EndpointState::Ready).count();
         let placement = Placement {
             is_node_ready: node.is_ready,
@@ -135,11 +141,17 @@ pub(crate) fn find_candidates<'a>(
     // announced even if one of its Services has no endpoints.
     let most_served = selected.iter().map(|(served, _)| *served).max().ok_or(Obstacle::NoEligibleNode)?;
     if most_served == 0 && services.iter().all(|service| service.local_endpoints.is_some()) {
-        let is_on_ineligible_node = services
-            .iter()
-            .flat_map(|service| &service.local_endpoints)
-            .any(|by_node| by_node.values().any(|endpoint| endpoint.serves()));
-        return Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node });
+        // A pod that only lacks the ports keeps the address announced for its established connections. Every node with an endpoint is
+        // then a candidate, because a move away from an unready pod would gain nothing.
+        selected.retain(|(_, candidate)| endpoints_on(candidate.node).next().is_some());
+        let mut endpoints = selected.iter().flat_map(|(_, candidate)| endpoints_on(candidate.node));
+        if !endpoints.any(|endpoint| *endpoint == EndpointState::LacksPorts) {
+            let is_on_ineligible_node = services
+                .iter()
+                .flat_map(|service| &service.local_endpoints)
+                .any(|by_node| by_node.values().any(|endpoint| endpoint.serves()));
+            return Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node });
+        }
     }
     let mut candidates: Vec<_> = selected
         .into_iter()

@@ -37,7 +37,7 @@ pub(crate) struct AddressState<'a> {
     pub(crate) election_result: &'a ElectionResult,
     /// The advertisements of the address's pool, or `None` if that pool is no longer known.
     pub(crate) advertisements: Option<&'a [Advertisement]>,
-    /// Whether the holder cannot serve this Service. It is then a candidate because it serves other Services or ports.
+    /// Whether the holder cannot serve this Service. It is then a candidate because it serves other Services, or no node can serve any.
     pub(crate) holder_lacks_endpoint: bool,
 }
 
@@ -127,7 +127,7 @@ fn describe(state: &AddressState<'_>, writer: &WritingProcess<'_>) -> Option<(&'
         (None, ElectionResult::Held { .. } | ElectionResult::HeldBy(..)) if state.holder_lacks_endpoint => {
             let message = format!(
                 "{address} is announced, but externalTrafficPolicy is Local, and this Service has no serving endpoint on the announcing \
-                 node. Either another Service shares the address, or the EndpointSlices have none of this Service's ports"
+                 node. Either another Service shares the address, or the endpoints there have none of this Service's ports"
             );
             return Some(("NoLocalEndpoint", message));
         }

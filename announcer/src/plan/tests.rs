@@ -48,7 +48,7 @@ fn advertisements(specs: &[Value]) -> Vec<Advertisement> {
 
 #[test]
 fn the_local_policy_selects_the_nodes_that_serve_the_most_services_and_prefers_ready_endpoints() {
-    use EndpointState::{Ready, Terminating};
+    use EndpointState::{LacksPorts, NotServing, Ready, Terminating};
     let candidates_for =
         |services: &[Option<&[(u64, EndpointState)]>]| candidates(services, &[Advertisement::default()]);
     assert_eq!(candidates_for(&[Some(&[(0, Terminating), (1, Ready)])]), Ok(vec![1, 0]));
@@ -63,6 +63,11 @@ fn the_local_policy_selects_the_nodes_that_serve_the_most_services_and_prefers_r
         Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node: true })
     );
     assert_eq!(candidates_for(&[Some(&[])]), Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node: false }));
+    assert_eq!(candidates_for(&[Some(&[(0, LacksPorts), (1, Terminating)])]), Ok(vec![1]));
+    assert_eq!(candidates_for(&[Some(&[(0, LacksPorts)]), Some(&[(1, Ready)])]), Ok(vec![1]));
+    assert_eq!(candidates_for(&[Some(&[(0, LacksPorts), (7, Ready)])]), Ok(vec![0]));
+    assert_eq!(candidates_for(&[Some(&[(0, LacksPorts), (1, NotServing)])]).map(|all| all.len()), Ok(2));
+    assert!(candidates_for(&[Some(&[(0, NotServing), (7, LacksPorts)])]).is_err());
     assert_eq!(candidates_for(&[Some(&[]), None]).map(|all| all.len()), Ok(3));
 }
 

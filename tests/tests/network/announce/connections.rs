@@ -2,15 +2,16 @@
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use rstest::rstest;
-use serde_json::json;
+use serde_json::{Value, json};
 use service_tests::{eventually::eventually, require};
 
 use super::lan::{V4, V6, sole_responder};
-use super::site::{Server, Site, until_metric};
+use super::site::{SLICES, Server, Site, until_metric};
 use crate::node::{BINARY, in_namespace, sh, until};
 
 const CONNECTIONS_PER_ADDRESS: usize = 50;
@@ -131,6 +132,50 @@ async fn connections_survive_a_rollout_and_a_cordon(#[case] server: Server, #[ca
     assert_eq!(tables(), 2);
     site.announcers.remove("n2").unwrap().kill().await.unwrap();
     until("the removal of the rules after a crash", || tables() == 0).await;
+}
+
+/// After a target port was renamed, the old pod is in a slice without that port.
+#[rstest]
+#[case::our_proxy(false, json!([]))]
+#[case::kube_proxy(true, json!([{"name": "other", "port": 8080}]))]
+#[tokio::test]
+#[ignore = "needs root, kube-proxy and network tools"]
+async fn connections_survive_a_renamed_target_port(#[case] is_kube_proxy: bool, #[case] ports: Value) {
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    site.has_net_admin = true;
+    start_proxies(&mut site, is_kube_proxy);
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": [format!("{V4}/32"), format!("{V6}/128")]})).await;
+    ["n1", "n2"].into_iter().for_each(serve_lines);
+    site.set_endpoints("web", &[("n1", "ready")]).await;
+    let spec = json!({"ipFamilyPolicy": "RequireDualStack", "externalTrafficPolicy": "Local", "ports": [{"port": PORT}]});
+    site.create_service("web", json!({"spec": spec})).await;
+    let streams = Arc::new([connect("client", V4, "n1").await, connect("client", V6, "n1").await]);
+    let assert_connected = async || {
+        sh("ip -n client neighbour flush all");
+        let streams = Arc::clone(&streams);
+        let check =
+            move || streams.iter().for_each(|stream| assert_eq!(round_trip(stream, 1).unwrap(), "n1"));
+        tokio::task::spawn_blocking(check).await.unwrap();
+    };
+
+    for (family, address) in [("IPv4", "192.0.2.11"), ("IPv6", "fd00:1::11")] {
+        let slice = json!({"metadata": {"generateName": "old-", "labels": {"kubernetes.io/service-name": "web"}},
+            "addressType": family, "ports": ports, "endpoints": [{"addresses": [address], "nodeName": "n1"}]});
+        site.send("POST", SLICES, slice).await;
+    }
+    site.set_endpoints("web", &[]).await;
+    eventually("no endpoint in either family", async || {
+        (site.condition("web").await.matches("externalTrafficPolicy is Local").count() == 2).then_some(())
+    })
+    .await;
+    assert_connected().await;
+
+    site.set_endpoints("web", &[("n2", "ready")]).await;
+    for address in LOCAL {
+        connect("client", address, "n2").await;
+    }
+    assert_connected().await;
 }
 
 /// A wrapper for `iptables-restore` that pauses for a second between kube-proxy's `filter` table and its `nat` table.

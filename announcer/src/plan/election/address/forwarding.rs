@@ -189,7 +189,7 @@ impl AddressElection {
                     HopState::ReturnsPacket => targets.push((node, hop)),
                     // Without a serving endpoint, the node's proxy would drop an unknown packet, and the client would get no reset.
                     HopState::KeepsPacket
-                        if self.best_endpoint_on(node) > Some(EndpointState::NotServing) =>
+                        if self.best_endpoint_on(node).is_some_and(EndpointState::serves) =>
                     {
                         non_returning_target = Some((node, hop));
                     }
