@@ -370,6 +370,12 @@ eps-slice-owner-removed-by-hand:
     - {op: replace, path: /writes, value: {endpointslices: {create: 1, delete: 1}}}
   9: [*slice-updated]
 
+# L26: the 404 names the resource and the version in which it is served.
+get-not-found:
+  6:
+    - extend: /expect/body/message
+    - {op: replace, path: /expect/body/details, value: {group: discovery.k8s.io, kind: endpointslices}}
+
 # C31: the label is removed immediately.
 eps-slice-reserved-label-by-hand:
   7:

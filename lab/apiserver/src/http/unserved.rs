@@ -59,9 +59,7 @@ pub(crate) fn unserved_error(registry: &Registry, method: &Method, parsed_path: 
             && resources.split_whitespace().any(|resource| resource == parsed_path.resource)
     });
     let other_versions = other_versions(registry, parsed_path);
-    // A read of EndpointSlices must get exactly upstream's response, which the conformance cases record.
-    let reads_slices = *method == Method::GET && parsed_path.resource == "endpointslices";
-    if reads_slices || (!is_listed && other_versions.is_empty()) {
+    if !is_listed && other_versions.is_empty() {
         return status::no_such_resource().into();
     }
     let collection = parsed_path.name.is_empty();

@@ -58,10 +58,10 @@ async fn discovery_paths_accept_a_trailing_slash(#[case] path: &str, #[case] cod
 )]
 #[case::removed_version(
     "GET",
-    "/apis/batch/v1beta1/cronjobs",
+    "/apis/discovery.k8s.io/v1beta1/endpointslices",
     404,
     "NotFound",
-    "the server could not find the requested resource: the lab serves cronjobs.batch only as batch/v1"
+    "the server could not find the requested resource: the lab serves endpointslices.discovery.k8s.io only as discovery.k8s.io/v1"
 )]
 #[case::no_namespace(
     "GET",
