@@ -14,12 +14,10 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use service_allocators::plan::Source as _;
 use service_allocators::pools::{Chooser, Kind as ValueKind, Pools, Value};
-use service_allocators::ranges::Objects;
+use service_allocators::ranges::{Inventory, Objects, ReportOptions};
 use service_allocators::{
-    Allocations, ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing, Protocols, RangeState,
-    ServiceKey, ServicePrefix,
+    Allocations, ClusterFamilies, Family, NodePortRange, PortLedger, RangeState, ServicePrefix,
 };
-use service_api::crds::nodeport::port_of;
 use service_api::crds::{Fallback, Role, ServicePool};
 use service_api::service::{ports, spec_of};
 
@@ -74,16 +72,14 @@ impl Usage {
 /// Returns the usage of the ranges and ServicePools in `objects`, except for those that have no allocatable values.
 #[must_use]
 pub fn usage_of(objects: &Objects, server_ports: NodePortRange, now: i64) -> Vec<Usage> {
-    let ports = PortLedger::effective(server_ports, &objects.port_ranges, PortSharing::WithinService);
-    let mut allocations = empty_ranges(&objects.cidrs, ports);
-    let names = objects.addresses.iter().flatten().filter_map(|address| address.metadata.name.as_ref());
-    for address in names.filter_map(|name| name.parse().ok()) {
-        allocations.addresses.insert(address);
-    }
-    for service in &objects.services {
-        allocations.insert_existing(service);
-    }
-    Capacity::new(allocations, &objects.cidrs, &objects.pools, now).usage
+    let options = ReportOptions { node_ports: server_ports, ..ReportOptions::default() };
+    usage_in(objects, Inventory::new(objects, &[], &options).allocations(), now)
+}
+
+/// Like [`usage_of`], for a caller that has already found the allocated values.
+#[must_use]
+pub fn usage_in(objects: &Objects, allocations: &Allocations, now: i64) -> Vec<Usage> {
+    Capacity::new(allocations.clone(), &objects.cidrs, &objects.pools, now).usage
 }
 
 /// The ranges of a cluster, with nothing allocated.
@@ -116,12 +112,7 @@ impl Capacity {
         for address in snapshot.addresses.keys() {
             allocations.addresses.insert(*address);
         }
-        for (name, record) in &snapshot.node_ports {
-            let Some(port) = port_of(name) else { continue };
-            let parent = &record.spec.parent_ref;
-            let holder = ServiceKey::new(parent.namespace.clone(), parent.name.clone());
-            allocations.ports.hold(port, &holder, Protocols::TCP);
-        }
+        allocations.ports.insert_objects(snapshot.node_ports.values());
         for (_, service) in snapshot.accepted_services() {
             allocations.insert_existing(service);
         }
@@ -129,11 +120,7 @@ impl Capacity {
     }
 
     fn new(allocations: Allocations, cidrs: &[ServiceCIDR], pool_objects: &[ServicePool], now: i64) -> Self {
-        let mut pools = Pools::new(pool_objects);
-        pools.adopt(&Pools::default(), &allocations);
-        for object in pool_objects {
-            pools.restore(object, &allocations);
-        }
+        let pools = Pools::restored(pool_objects, &allocations);
         let ranges = ranges(&allocations, cidrs);
         let mut usage: Vec<Usage> = ranges.iter().map(|range| range.usage(&ranges)).collect();
         usage.extend(pool_objects.iter().flat_map(|object| pool_usage(object, &pools, &allocations, now)));

@@ -94,7 +94,7 @@ codes! {
     PoolFallback: "Enlarge the ServicePool if it is full, or set fallback: Forbidden.",
     PoolInvalid: "Correct the field. Addresses are a list of CIDRs, or of ranges written as first-last.",
     PoolNotReady: "Correct the ServicePool, or add a ServiceCIDR or NodePortRange that contains the pool's addresses or ports.",
-    PoolOverlaps: "Remove the common addresses from the pool.",
+    PoolOverlaps: "Remove the common addresses or ports from the pool.",
     AddressNotAssigned: "Correct the Service's request or the pool. `ranges` lists the pools and their free addresses.",
     AddressNotAnnounced: "Remove the cause that the message names. No other host may use the address. The pool or its L2Advertisement must select a node that is on the address's network and runs the announcer.",
     AddressDisputed: "Correct the Service's request or the pool. The Service keeps its address meanwhile.",

@@ -3,14 +3,13 @@
 //! A range has two bands: the upper band is used for automatic allocation, and the lower band is kept for explicit requests until the upper
 //! band is full.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::jiff::Timestamp;
 use service_allocators::load_balancer::ingress;
 use service_allocators::pools::{Band, Origin as Placement, Policy, Pools, Scope, Value};
-use service_allocators::{Allocations, NodePortRange, ServicePrefix};
-use service_api::crds::servicepool::Reservation;
+use service_allocators::{Allocations, NodePortRange, ServiceKey, ServicePrefix};
 use service_api::crds::{Role, nodeport};
 use service_api::service::{cluster_ips, ports, spec_of};
 
@@ -27,8 +26,6 @@ pub(super) struct Origins<'a> {
     /// The ranges, with nothing allocated.
     pub(super) ledger: Allocations,
     server_range: Option<NodePortRange>,
-    /// The reservations that have not expired.
-    pub(super) reservations: BTreeMap<Value, &'a Reservation>,
 }
 
 /// Where an address or a node port lies among the ranges.
@@ -46,7 +43,6 @@ impl<'a> Origins<'a> {
             pools: Pools::new(&snapshot.pools),
             ledger: empty_ranges(&snapshot.cidrs, snapshot.port_ledger()),
             server_range: snapshot.server_port_range(),
-            reservations: current_reservations(snapshot),
         }
     }
 
@@ -192,7 +188,7 @@ impl<'a> Origins<'a> {
         };
         // If no Service has the value, its reservation is reported as the main result instead of being appended here.
         let reservation = owner
-            .and(self.reservations.get(&value))
+            .and(self.pools.reservation_of(value, self.snapshot.now))
             .map(|reservation| format!("; {}", describe_reservation(reservation)));
         let message =
             position_text + &reservation.unwrap_or_default() + &self.describe_record(ledger.as_ref(), value);
@@ -316,21 +312,11 @@ fn band_name(placement: &Placement) -> &'static str {
     if is_lower { "Lower" } else { "Upper" }
 }
 
-fn current_reservations(snapshot: &Snapshot) -> BTreeMap<Value, &Reservation> {
-    let mut current = BTreeMap::new();
-    for reservation in snapshot.pools.iter().flat_map(|pool| &pool.spec.reservations) {
-        let text = reservation.address.clone().or(reservation.node_port.map(|port| port.to_string()));
-        if let Some(value) = text.and_then(|text| Value::parse(&text))
-            && reservation.until.as_ref().is_none_or(|until| until.0.as_second() > snapshot.now)
-        {
-            current.entry(value).or_insert(reservation);
-        }
-    }
-    current
-}
-
 /// Describes a reservation, as in `reserved for Service shop/till`. The expiry time is appended if the reservation expires.
-pub(super) fn describe_reservation(reservation: &Reservation) -> String {
-    let until = reservation.until.as_ref().map(|until| format!(" until {}", until.0)).unwrap_or_default();
-    format!("reserved for Service {}/{}{until}", reservation.namespace, reservation.name)
+pub(super) fn describe_reservation((owner, until): (&ServiceKey, Option<i64>)) -> String {
+    let until = until.and_then(|second| Timestamp::from_second(second).ok());
+    format!(
+        "reserved for Service {owner}{}",
+        until.map(|until| format!(" until {until}")).unwrap_or_default()
+    )
 }

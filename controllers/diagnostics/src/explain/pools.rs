@@ -1,7 +1,6 @@
 //! Reads load balancer pools and MetalLB advertisements into the types that the load balancer controller uses, and reports their usage.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Namespace, Service};
 use k8s_openapi::api::networking::v1::ServiceCIDR;
@@ -9,7 +8,7 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Error, Value, json};
 use service_allocators::load_balancer::{
-    Exclusion, LoadBalancers, Pool, PoolKind, ingress, is_load_balancer, is_served,
+    Exclusion, LoadBalancers, Pool, ingress, is_load_balancer, is_served,
 };
 use service_api::crds::metallb::{self, IPAddressPool, L2Advertisement};
 use service_api::crds::{self, Fill, LoadBalancerPool};
@@ -172,34 +171,20 @@ impl PoolObjects {
         }
         let reports = allocator.pools().map(|pool| {
             let usage = allocator.usage(pool.kind, &pool.name, now).unwrap_or_default();
-            let reserved = self.unused_reservations(pool, &allocator, now);
-            let cooling = usage.cooling_down.iter().filter_map(|entry| entry.value.parse::<IpAddr>().ok());
-            let cooling_down = cooling
-                .filter(|address| !reserved.contains(address) && allocator.holders(*address).next().is_none())
-                .count();
+            let (v4, v6) = (usage.withheld_v4, usage.withheld_v6);
+            let count = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
             PoolReport {
                 kind: format!("{:?}", pool.kind),
                 name: pool.name.clone(),
                 addresses: pool.ranges.iter().map(ToString::to_string).collect(),
                 v4: usage.v4,
                 v6: usage.v6,
-                reserved: reserved.len(),
-                cooling_down,
+                reserved: count(v4.reserved + v6.reserved),
+                cooling_down: count(v4.cooling + v6.cooling),
                 faults: usage.faults.into_iter().map(|fault| fault.message).collect(),
             }
         });
         reports.collect()
-    }
-
-    fn unused_reservations(&self, pool: &Pool, allocator: &LoadBalancers, now: i64) -> BTreeSet<IpAddr> {
-        let object =
-            self.load_balancer_pools.get(&pool.name).filter(|_| pool.kind == PoolKind::LoadBalancerPool);
-        let reservations = object.into_iter().flat_map(|pool| &pool.spec.reservations);
-        reservations
-            .filter(|reservation| reservation.until.as_ref().is_none_or(|until| until.0.as_second() > now))
-            .filter_map(|reservation| reservation.address.parse().ok())
-            .filter(|address| pool.contains(*address) && allocator.holders(*address).next().is_none())
-            .collect()
     }
 }
 

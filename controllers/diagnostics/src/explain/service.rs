@@ -257,8 +257,7 @@ fn histories<'a>(
 
 /// The Events of an object, the latest first.
 pub(super) fn events(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<EventFacts> {
-    let mut events =
-        snapshot.events.get(&(namespace.to_owned(), name.to_owned())).cloned().unwrap_or_default();
+    let mut events = snapshot.events_of(&(namespace.to_owned(), name.to_owned()));
     events.sort_by(|a, b| b.time.cmp(&a.time));
     events.truncate(MAX_SHOWN);
     events

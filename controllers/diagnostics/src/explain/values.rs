@@ -5,12 +5,13 @@
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
-use service_allocators::NodePortRange;
 use service_allocators::load_balancer::ingress;
-use service_allocators::pools::Value;
+use service_allocators::pools::{Pools, Value};
 use service_allocators::ranges::{self, Objects, ReportOptions};
+use service_allocators::{NodePortRange, ServiceKey};
 use service_api::crds::Role;
 use service_api::service::{ports, spec_of};
+use service_controllers_allocation::ledger::Record;
 
 use super::Settings;
 use super::capacity::{Capacity, Usage};
@@ -21,7 +22,7 @@ use super::origin::{Origins, describe_reservation};
 use super::report::others::{
     AddressExplanation, CidrExplanation, CidrPart, Holding, NodePortExplanation, PORT_RANGE,
 };
-use super::report::{API_VERSION, Many, Origin, Unknown};
+use super::report::{API_VERSION, LedgerFacts, Many, Origin, Unknown};
 use super::service::{changes, events, unknown};
 use super::snapshot::Snapshot;
 use crate::servicecidr::plan::{self, GRACE, Hold, Range};
@@ -149,29 +150,23 @@ fn pool_restriction(
     origin: &Origin,
     value: Value,
 ) -> Option<(Holding, String, String)> {
-    let unavailable = |why: String, owner: &str| {
-        let advice = if owner.is_empty() { "No Service".to_owned() } else { format!("Only Service {owner}") };
+    let unavailable = |why: String, owner: Option<&ServiceKey>| {
+        let advice = owner.map_or_else(|| "No Service".to_owned(), |owner| format!("Only Service {owner}"));
         Some((
             Holding::Unavailable,
             format!("{why}; {}", origin.message),
             format!("{advice} can request it now."),
         ))
     };
-    if let Some(reservation) = origins.reservations.get(&value) {
-        let owner = format!("{}/{}", reservation.namespace, reservation.name);
-        return unavailable(describe_reservation(reservation), &owner);
+    let pools = Pools::restored(&snapshot.pools, &origins.ledger);
+    if let Some(reservation) = pools.reservation_of(value, snapshot.now) {
+        return unavailable(describe_reservation(reservation), Some(reservation.0));
+    }
+    if let Some((seconds_left, owner)) = pools.cool_down_of(value, snapshot.now) {
+        return unavailable(format!("cooling down for another {seconds_left} s"), owner);
     }
     let pool =
         snapshot.pools.iter().find(|pool| origin.pool.is_some() && pool.metadata.name == origin.pool)?;
-    let mut cooling = pool.status.iter().flat_map(|status| &status.cooling_down);
-    if let Some(released) = cooling.find(|released| Value::parse(&released.value) == Some(value))
-        && let seconds_left @ 1.. =
-            released.since.saturating_add(pool.spec.cool_down_seconds).saturating_sub(snapshot.now)
-        // Like the allocator, ignore a release time that is far in the future. It was recorded before the clock was set back.
-        && released.since <= snapshot.now.saturating_add(pool.spec.cool_down_seconds)
-    {
-        return unavailable(format!("cooling down for another {seconds_left} s"), &released.service);
-    }
     let name = origin.pool.as_deref().filter(|_| pool.spec.exclusive)?;
     Some((
         Holding::Free,
@@ -250,7 +245,17 @@ fn allocation_state(
         None => advice_for(service),
     };
     let recorded = origin.ledger.as_ref();
+    let stored = recorded.and_then(|facts| stored_record(snapshot, facts));
+    let is_set_aside = stored.as_ref().is_some_and(|record| record.parent.is_none());
+    // The audit leaves the objects that users create alone.
+    let repair =
+        if stored.is_some_and(|record| record.managed) { ", or let the audit repair it" } else { "" };
     match (holders, recorded) {
+        ([], Some(record)) if is_set_aside => (
+            Holding::Held,
+            format!("set aside for an object that is not a Service; {}", origin.message),
+            format!("If {} no longer needs it, delete {object} {}.", record.holder, record.name),
+        ),
         ([], None) => (Holding::Free, format!("not used by any Service; {}", origin.message), String::new()),
         ([], Some(record)) if !snapshot.knows(Kind::Service) => (
             Holding::Held,
@@ -263,7 +268,7 @@ fn allocation_state(
                 "{object} {} assigns it to {}, which does not use it; {}",
                 record.name, record.holder, origin.message
             ),
-            format!("To free it, delete {object} {}, or let the audit repair it.", record.name),
+            format!("To free it, delete {object} {}{repair}.", record.name),
         ),
         ([holder], Some(record)) if record.holder == format!("services/{holder}") => {
             (Holding::Held, format!("a {value} of Service {holder}; {}", origin.message), advice_for(holder))
@@ -292,6 +297,14 @@ fn allocation_state(
                     .map_or("one Service", String::as_str)
             ),
         ),
+    }
+}
+
+/// The IPAddress or NodePort that `facts` describes, as the audit reads it.
+fn stored_record(snapshot: &Snapshot, facts: &LedgerFacts) -> Option<Record> {
+    match facts.name.parse() {
+        Ok(ip) => snapshot.addresses.get(&ip).map(Record::of_address),
+        Err(_) => snapshot.node_ports.get(&facts.name).map(Record::of_port),
     }
 }
 

@@ -26,6 +26,7 @@ pub(super) struct PodSpecDetail {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct HistoryWire {
+    pub uid: String,
     pub creation_timestamp: Option<String>,
     #[serde(deserialize_with = "list")]
     pub managed_fields: Vec<ManagerWire>,

@@ -82,10 +82,10 @@ impl Admission {
             let _ = tracker.ledger.addresses.set_range("kubernetes", &assumed, RangeState::Ready);
         }
         // Build all pools at once. Calling `set_pool` for each pool would rebuild all pools every time.
-        tracker.pools = Pools::new(&snapshot.pools);
-        tracker.pools.adopt(&Pools::default(), &tracker.ledger);
-        for pool in snapshot.pools.iter().filter(|pool| pool.status.is_some()) {
-            tracker.pools.restore(pool, &tracker.ledger);
+        tracker.pools = Pools::restored(&snapshot.pools, &tracker.ledger);
+        // The NodePorts of Services are left out, because a manifest can release their ports.
+        for port in snapshot.node_ports.values().filter(|port| !port.spec.parent_ref.is_service()) {
+            tracker.set_port(port, now);
         }
         for address in snapshot.addresses.keys() {
             tracker.set_address(&address.to_string(), now);

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use kube::{Client, Resource, ResourceExt as _};
 use service_allocators::ranges::Objects;
-use service_api::crds::{self, NodePortRange, ServicePool};
+use service_api::crds::{self, NodePort, NodePortRange, ServicePool};
 use service_client::source::{DumpError, FetchError, Fetched, Item, Query, fetch, printable};
 use service_controllers::explain::pools::{self, PoolObjects};
 use service_controllers::input::misspelled_custom_kind;
@@ -29,6 +29,7 @@ pub enum ListError {
 #[derive(Debug, Default)]
 pub(super) struct Input {
     pub(super) objects: Objects,
+    pub(super) node_ports: Vec<NodePort>,
     pub(super) pools: PoolObjects,
     pub(super) namespaces: Vec<Namespace>,
     /// Whether the input shows which Services exist. An empty list of Services counts.
@@ -49,6 +50,7 @@ pub(super) async fn from_server(client: &Client) -> Result<Input, ListError> {
         ("ServiceCIDR", Query::all::<ServiceCIDR>()),
         ("IPAddress", Query::all::<IPAddress>()),
         ("Node", Query::all::<Node>()),
+        ("NodePort", Query::all::<NodePort>()),
         ("NodePortRange", Query::all::<NodePortRange>()),
         ("ServicePool", Query::all::<ServicePool>()),
         ("Namespace", Query::all::<Namespace>()),
@@ -64,7 +66,9 @@ pub(super) async fn from_server(client: &Client) -> Result<Input, ListError> {
             Fetched::Whole => listed.push(kind),
             Fetched::NotFound => {}
             // These kinds are needed only for additional checks.
-            Fetched::Refused(message) if matches!(kind, "Node" | "Namespace") => input.notes.push(message),
+            Fetched::Refused(message) if matches!(kind, "Node" | "NodePort" | "Namespace") => {
+                input.notes.push(message)
+            }
             Fetched::Refused(message) => return Err(ListError::Denied(message)),
         }
     }
@@ -93,6 +97,10 @@ impl Input {
             ("networking.k8s.io", "IPAddress") => {
                 objects.addresses.get_or_insert_default().push(from_slice(item.json)?);
             }
+            (crds::GROUP, "NodePort") => match from_slice(item.json) {
+                Ok(port) => self.node_ports.push(port),
+                Err(error) => self.notes.push(format!("an invalid NodePort is left out: {error}")),
+            },
             (crds::GROUP, "NodePortRange") => objects.port_ranges.push(from_slice(item.json)?),
             (crds::GROUP, "ServicePool") => objects.pools.push(from_slice(item.json)?),
             (group, kind) if PoolObjects::reads(group, kind) => {

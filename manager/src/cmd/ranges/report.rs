@@ -5,7 +5,7 @@
 
 use jiff::Timestamp;
 use serde::Serialize;
-use service_allocators::ranges::{self, BandUsage, Objects, Report, ReportOptions, TruncatedList};
+use service_allocators::ranges::{BandUsage, Inventory, Report, ReportOptions, TruncatedList};
 use service_controllers::explain::capacity::{self, Usage};
 use service_controllers::explain::pools::PoolReport;
 
@@ -42,13 +42,8 @@ pub(super) struct PoolValues {
 
 /// Subtracts the values that are reserved or cooling down from the pools' free values. Returns the resulting counts for each pool and type
 /// of value.
-fn split_free_values(
-    report: &mut Report,
-    objects: &Objects,
-    options: &ReportOptions,
-    now: Timestamp,
-) -> Vec<PoolValues> {
-    let mut availability = ranges::availability(objects, options, now.as_second());
+fn split_free_values(report: &mut Report, inventory: &Inventory<'_>, now: Timestamp) -> Vec<PoolValues> {
+    let mut availability = inventory.availability(now.as_second());
     let mut rows = Vec::new();
     for pool in &mut report.pools {
         for (kind, values) in availability.remove(&pool.name).unwrap_or_default() {
@@ -82,13 +77,14 @@ pub(super) struct Violation {
 
 impl FullReport {
     pub(super) fn of(input: Input, options: &ReportOptions, now: Timestamp) -> Self {
-        let Input { objects, pools, namespaces, knows_services, notes } = input;
-        let mut report = ranges::report(&objects, options);
+        let Input { objects, node_ports, pools, namespaces, knows_services, notes } = input;
+        let inventory = Inventory::new(&objects, &node_ports, options);
+        let mut report = inventory.report();
         report.notes.splice(0..0, notes);
-        let pool_values = split_free_values(&mut report, &objects, options, now);
-        let mut full = capacity::usage_of(&objects, options.node_ports, now.as_second());
+        let pool_values = split_free_values(&mut report, &inventory, now);
+        let mut full = capacity::usage_in(&objects, inventory.allocations(), now.as_second());
         full.retain(|usage| usage.free == 0);
-        let mut found = ranges::violations(&objects, options, &namespaces, now.as_second());
+        let mut found = inventory.violations(&namespaces, now.as_second());
         found.sort_by_key(|(_, violation)| violation.is_fallback());
         let first = found.iter().take(options.shown).map(|(service, violation)| Violation {
             service: service.to_string(),

@@ -9,6 +9,7 @@ use super::{
     CIDR, DEPLOYMENT, ENDPOINTS, POD, SELECTOR, SERVICE, STORED_SERVICE, assert_first, input, report,
 };
 use crate::check::Diagnostic;
+use crate::explain::report::others::Holding;
 use crate::explain::{self, Kind, Settings, Subject, range};
 
 // A string of the form `from => to` is a text replacement, which `edited` applies to the test objects.
@@ -171,6 +172,87 @@ fn a_full_range_is_reported_by_check_and_explain(#[case] ranges: String, #[case]
         Some(found) => assert!(explained.contains(&found.message), "{explained}"),
         None => assert_eq!(explained, "Ready for allocation."),
     }
+}
+
+const SET_ASIDE: &str = "parentRef: {group: apps, resource: statefulsets, namespace: a, name: b}";
+
+#[rstest]
+#[case::set_aside(SET_ASIDE, Holding::Held)]
+#[case::other_group(
+    "parentRef: {group: serving.knative.dev, resource: services, namespace: a, name: b}",
+    Holding::Held
+)]
+#[case::missing_service("parentRef: {resource: services, namespace: a, name: b}", Holding::Orphaned)]
+fn a_value_that_a_user_has_allocated_is_not_left_to_the_audit(
+    #[case] parent: &str,
+    #[case] expected: Holding,
+) {
+    let port = custom_resource("NodePort", "32100", &format!("{{protocols: [TCP], {parent}}}"));
+    let address = stored_object("networking.k8s.io/v1", "IPAddress", "10.96.0.7", &format!("{{{parent}}}"));
+    let snapshot = input(Subject::All, &[STORED_SERVICE, CIDR, &port, &address].join("\n"), "").finish(0);
+    let (port, address) =
+        (explain::node_port(&snapshot, 32100), explain::address(&snapshot, [10, 96, 0, 7].into()));
+    for (holding, advice) in [(port.holding, port.frees), (address.holding, address.frees)] {
+        assert!(holding == expected && !advice.contains("audit"), "{holding:?}: {advice}");
+    }
+}
+
+#[test]
+fn a_manifest_cannot_request_a_port_that_is_set_aside() {
+    let port = custom_resource("NodePort", "32100", &format!("{{protocols: [TCP], {SET_ASIDE}}}"));
+    let service =
+        edited(&[SERVICE], &["spec: { => spec: {type: NodePort, ", "port: 80 => port: 80, nodePort: 32100"]);
+    assert_first(&[POD, &port].join("\n"), &service, "Problem Rejected: already allocated");
+}
+
+#[rstest]
+#[case::reserved(30081, "reserved for Service a/c")]
+#[case::cooling(30082, "cooling down for another 60 s")]
+#[case::reserved_outside_the_pool(30090, "not used by any Service")]
+fn a_port_is_explained_by_every_pool_that_lists_it(#[case] port: u16, #[case] expected: &str) {
+    let spec = "{nodePorts: [{firstPort: 30080, lastPort: 30083}], coolDownSeconds: 60, \
+        reservations: [{nodePort: 30081, namespace: a, name: c}, {nodePort: 30090, namespace: a, name: c}]}, \
+        status: {coolingDown: [{value: '30082', service: a/d, since: 0}]}";
+    let pools = custom_resource("ServicePool", "outer", spec)
+        + &pool("nodePorts: [{firstPort: 30081, lastPort: 30082}]", "Allowed");
+    let snapshot = input(Subject::All, &[STORED_SERVICE, &pools].join("\n"), "").finish(0);
+    let message = explain::node_port(&snapshot, port).message;
+    assert!(message.starts_with(expected), "{message}");
+}
+
+#[rstest]
+#[case(0, "Note PoolOverlaps: 30080 belongs to ServicePool gold")]
+#[case(-1, "")]
+fn an_overlap_that_only_the_names_decide_is_reported(#[case] priority: i32, #[case] expected: &str) {
+    let spec = format!("{{nodePorts: [{{firstPort: 30080, lastPort: 30089}}], priority: {priority}}}");
+    let pools = custom_resource("ServicePool", "south", &spec)
+        + &pool("nodePorts: [{firstPort: 30070, lastPort: 30080}]", "Allowed");
+    assert_first(&[STORED_SERVICE, POD, &pools].join("\n"), "", expected);
+}
+
+#[rstest]
+#[case::own("s", "Note WarningEvent: PortExcluded")]
+#[case::unknown("''", "Note WarningEvent: PortExcluded")]
+#[case::predecessor("earlier", "")]
+fn a_service_has_only_its_own_events(#[case] uid: &str, #[case] expected: &str) {
+    let event = event("PortExcluded").replace("name: web", &format!("name: web, uid: {uid}"));
+    let objects = [&event, STORED_SERVICE, POD].join("\n");
+    assert_first(&objects, "", expected);
+    let snapshot = input(Subject::All, &objects, "").finish(0);
+    let explained = explain::of_service(&snapshot, "default", "web", &Settings::default()).unwrap();
+    assert_eq!(explained.events.is_empty(), expected.is_empty());
+}
+
+#[rstest]
+#[case::own("p", 1)]
+#[case::static_pod("f1e2d3c4b5a69788f1e2d3c4b5a69788", 1)]
+#[case::predecessor("earlier", 0)]
+fn a_pod_has_only_its_own_events(#[case] uid: &str, #[case] expected: usize) {
+    let event = event("BackOff").replace("Service", "Pod").replace("web", &format!("web-5d-x, uid: {uid}"));
+    let subject = Subject::Pod { namespace: "default".into(), name: "web-5d-x".into() };
+    let snapshot = input(subject, &[&event, POD].join("\n"), "").finish(0);
+    let explained = explain::of_pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap();
+    assert_eq!(explained.events.len(), expected);
 }
 
 #[test]

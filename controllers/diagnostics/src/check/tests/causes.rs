@@ -174,7 +174,7 @@ fn a_wrong_probe_port_is_reported_before_the_unready_pods() {
 #[case::out_of_memory(&["exitCode: 0 => exitCode: 137, reason: OOMKilled"], "last warning")]
 #[case::image_is_gone(&["CrashLoopBackOff => ImagePullBackOff"], "last warning")]
 #[case::other_container(&["{main} => {sidecar}"], "last warning")]
-#[case::earlier_pod(&["uid: p, fieldPath => uid: q, fieldPath"], "last warning")]
+#[case::earlier_pod(&["uid: p, fieldPath => uid: q, fieldPath"], "exit code 0).")]
 fn the_probe_that_kills_a_container_is_named(#[case] edits: &[&str], #[case] expected: &str) {
     let pod = POD.replace(
         "'True'}]",

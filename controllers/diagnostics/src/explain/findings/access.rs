@@ -87,7 +87,7 @@ fn is_superseded(case: &Case<'_, '_>, reason: &str) -> bool {
 }
 
 fn load_balancer(case: &Case<'_, '_>) -> Option<Finding> {
-    let event = case.snapshot.warnings.get(&ObjectId::service(case.key));
+    let event = case.snapshot.last_warning(&ObjectId::service(case.key));
     let event = event.filter(|event| !is_superseded(case, &event.reason));
     let event =
         event.map(|event| format!("Last warning, at {}: {}: {}", event.time, event.reason, event.message));

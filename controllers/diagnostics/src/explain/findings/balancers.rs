@@ -240,7 +240,7 @@ impl<'a> Balancers<'a> {
     /// Such an announcer leaves the condition Announced true, and repeats the condition's message in a warning Event. The condition's
     /// message changes when the fault ends, so an Event that has the same message is still current.
     fn check_degraded_announcer(&self, key: &Key, message: &str) -> Option<Finding> {
-        let event = self.snapshot.warnings.get(&ObjectId::service(key))?;
+        let event = self.snapshot.last_warning(&ObjectId::service(key))?;
         (event.message == message).then(|| {
             Code::AddressNotAnnounced.warning(format!(
                 "The condition Announced is true, but clients may get no response: {message}."

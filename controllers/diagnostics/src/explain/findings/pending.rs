@@ -53,7 +53,7 @@ fn knows_usage(case: &Case<'_, '_>, value: MissingValue<'_>) -> bool {
 
 /// The shortage that the allocator has reported, if the Service's last warning Event says that a range is full.
 fn reported_shortage(case: &Case<'_, '_>) -> Option<Shortage> {
-    let event = case.snapshot.warnings.get(&ObjectId::service(case.key))?;
+    let event = case.snapshot.last_warning(&ObjectId::service(case.key))?;
     let fix = match event.reason.as_str() {
         "ServiceCIDRFull" => Fix::AddServiceCidr,
         "PortRangeFull" => Fix::AddNodePorts,

@@ -66,7 +66,7 @@ fn cause(case: &Case<'_, '_>, pod: &PodVerdict) -> String {
     if let Some(probe) = case.snapshot.killing_probe(&case.key.0, &pod.name) {
         return format!("{from_status}; {probe}");
     }
-    match case.snapshot.warnings.get(&id).filter(|event| !pod.message.contains(&event.message)) {
+    match case.snapshot.last_warning(&id).filter(|event| !pod.message.contains(&event.message)) {
         Some(event) => {
             format!("{from_status}; last warning: {}", event.message.trim_end().trim_end_matches('.'))
         }

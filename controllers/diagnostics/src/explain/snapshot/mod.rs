@@ -3,6 +3,7 @@
 //! A snapshot keeps the same index of objects as the controllers do. It keeps further details only for the subject, which is the object or
 //! set of objects being explained. This module neither fetches the objects nor diagnoses them.
 
+mod events;
 mod evidence;
 mod health;
 mod pods;
@@ -19,6 +20,7 @@ use service_api::crds::{NodePort, NodePortRange, ServicePool};
 use service_api::labels::Selector;
 use service_api::service::{cluster_ips, fill_cluster_ips, ports, spec_of};
 
+use self::events::ObjectEvent;
 pub(crate) use self::evidence::is_redacted;
 pub(crate) use self::pods::declared_ports;
 use super::claims;
@@ -141,9 +143,9 @@ pub struct Snapshot {
     /// The change histories. The key is `(explained object, "Kind name" of the changed object)`. The two objects can differ: for example, a
     /// Service's explanation shows the changes of its slices.
     pub(super) histories: BTreeMap<(HistoryKey, String), HistoryWire>,
-    pub(super) events: BTreeMap<HistoryKey, Vec<EventFacts>>,
-    /// The latest warning Event of each pod, and of each Service or its Endpoints.
-    pub(super) warnings: BTreeMap<ObjectId, EventFacts>,
+    events: BTreeMap<HistoryKey, Vec<ObjectEvent>>,
+    /// The warning Events of each pod, and of each Service or its Endpoints.
+    warnings: BTreeMap<ObjectId, Vec<ObjectEvent>>,
     /// The failed liveness and startup probes, by the pod's namespace and name.
     probe_failures: BTreeMap<(String, String), Vec<ProbeFailure>>,
     /// The names of the slices in `foreign`, by Service.
@@ -165,7 +167,7 @@ pub struct Snapshot {
     deferred: Option<Vec<(Text, Pod, Labels)>>,
     pub(crate) cidrs: Vec<ServiceCIDR>,
     pub(crate) addresses: BTreeMap<IpAddr, IPAddress>,
-    pub(super) node_ports: BTreeMap<String, NodePort>,
+    pub(crate) node_ports: BTreeMap<String, NodePort>,
     pub(crate) port_ranges: Vec<NodePortRange>,
     pub(crate) pools: Vec<ServicePool>,
     pool_names: BTreeSet<Option<String>>,
@@ -474,24 +476,24 @@ impl Snapshot {
                 .push(failure);
         }
         let key = (if kind == "ServiceCIDR" { String::new() } else { object.namespace }, object.name);
+        let event = ObjectEvent { kind: object.kind.clone(), uid: object.uid.as_str().into(), facts: event };
         if object.kind == "EndpointSlice" {
             let event =
-                health::SliceEvent { name: event_name, slice_uid: object.uid, details: event.clone() };
+                health::SliceEvent { name: event_name, slice_uid: object.uid, details: event.facts.clone() };
             self.health.events.entry(key.clone()).or_default().push(event);
         }
         let is_kind = object.kind == kind || (kind == "Service" && object.kind == "Endpoints");
         if is_kind && name.is_none_or(|name| key.1 == *name) {
             self.events.entry(key.clone()).or_default().push(event.clone());
         }
-        if event.r#type == "Warning" && matches!(object.kind.as_str(), "Service" | "Endpoints" | "Pod") {
+        if event.facts.r#type == "Warning" && matches!(object.kind.as_str(), "Service" | "Endpoints" | "Pod")
+        {
             let id = if object.kind == "Pod" {
                 ObjectId { kind: object.kind, key }
             } else {
                 ObjectId::service(&key)
             };
-            if self.warnings.get(&id).is_none_or(|existing| existing.time <= event.time) {
-                self.warnings.insert(id, event);
-            }
+            self.warnings.entry(id).or_default().push(event);
         }
         Ok(())
     }

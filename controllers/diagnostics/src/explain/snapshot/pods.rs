@@ -190,8 +190,9 @@ impl Snapshot {
         let explains_pods =
             matches!(self.subject, Subject::Pod { .. } | Subject::Selected { kind: Kind::Pod, .. });
         let events = self.events.values_mut().flatten().filter(|_| explains_pods);
-        let warnings = self.warnings.iter_mut().filter(|(id, _)| id.kind == "Pod").map(|(_, event)| event);
-        for event in events.chain(warnings) {
+        let warnings =
+            self.warnings.iter_mut().filter(|(id, _)| id.kind == "Pod").flat_map(|(_, events)| events);
+        for event in events.chain(warnings).map(|event| &mut event.facts) {
             event.message = format!("{} (see kubectl describe pod)", event.reason);
         }
         for failure in self.probe_failures.values_mut().flatten() {

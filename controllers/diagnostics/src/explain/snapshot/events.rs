@@ -1,0 +1,49 @@
+//! Matches Events with objects. A name outlives its object, so the Events of a predecessor are left out, as `kubectl describe` does.
+
+use super::{HistoryKey, Snapshot};
+use crate::explain::related::ObjectId;
+use crate::explain::report::EventFacts;
+use crate::text::Uid;
+
+/// An Event, with the kind and the UID of its object.
+#[derive(Clone, Debug)]
+pub(super) struct ObjectEvent {
+    pub(super) kind: String,
+    pub(super) uid: Uid,
+    pub(super) facts: EventFacts,
+}
+
+impl Snapshot {
+    /// The Events of the subject with this namespace and name.
+    pub(in crate::explain) fn events_of(&self, key: &HistoryKey) -> Vec<EventFacts> {
+        let events = self.events.get(key).into_iter().flatten();
+        events.filter(|event| self.is_current(key, event)).map(|event| event.facts.clone()).collect()
+    }
+
+    /// The latest warning Event of a pod, or of a Service or its Endpoints.
+    pub(in crate::explain) fn last_warning(&self, id: &ObjectId) -> Option<&EventFacts> {
+        let current = self.warnings.get(id)?.iter().filter(|event| self.is_current(&id.key, event));
+        current.map(|event| &event.facts).max_by_key(|facts| &facts.time)
+    }
+
+    /// Whether the Event is about the object that has this name now. That is assumed if either UID is unknown.
+    fn is_current(&self, key: &HistoryKey, event: &ObjectEvent) -> bool {
+        let uid = match event.kind.as_str() {
+            "Service" => {
+                self.services.get(key).and_then(|service| service.metadata.uid.as_deref()).map(Uid::from)
+            }
+            "Endpoints" => self
+                .index
+                .namespace(&key.0)
+                .and_then(|all| Some(all.endpoints.get(key.1.as_str())?.uid.clone())),
+            // The kubelet identifies a static pod by a hash of 32 digits, instead of by the UID of its mirror pod.
+            "Pod" if matches!(&event.uid, Uid::Other(hash) if hash.len() == 32) => None,
+            "Pod" => self.pods.get(key).map(|pod| pod.uid.as_str().into()),
+            kind => self
+                .histories
+                .get(&(key.clone(), format!("{kind} {}", key.1)))
+                .map(|history| history.uid.as_str().into()),
+        };
+        uid.is_none_or(|uid| uid == event.uid || uid == Uid::Absent || event.uid == Uid::Absent)
+    }
+}
