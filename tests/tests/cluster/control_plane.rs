@@ -4,6 +4,9 @@ use crate::harness::{Cluster, commands};
 
 const MANIFEST: &str = include_str!("../../../manifests/control-plane/static-pod.yaml");
 const KUBEADM_MANIFEST: &str = include_str!("../../../manifests/control-plane/static-pod-kubeadm.yaml");
+pub(crate) const INSTALLED_MANIFEST: &str = "/etc/kubernetes/manifests/service-controller-manager.yaml";
+pub(crate) const DELETE_ROLES: &str =
+    "kubectl delete --ignore-not-found -f manifests/control-plane/rbac.yaml";
 pub(crate) const LOG: &str = "kubectl -n kube-system logs -l component=service-controller-manager --tail=-1";
 const CREATE_SERVICE: &str = "kubectl create -f - <<END
 apiVersion: v1
@@ -29,11 +32,6 @@ pub(crate) fn start_static_pod(cluster: &Cluster) {
     install(cluster, "The static pod", "static-pod-kubeadm.yaml", KUBEADM_MANIFEST);
 }
 
-pub(crate) fn remove_static_pod(cluster: &Cluster) {
-    cluster.on_node("n1", "rm /etc/kubernetes/manifests/service-controller-manager.yaml");
-    cluster.sh("kubectl delete -f manifests/control-plane/rbac.yaml");
-}
-
 /// Needs a cluster in which no other endpoint controllers run.
 pub(crate) fn the_static_pod_publishes_endpoints(cluster: &Cluster) {
     start_static_pod(cluster);
@@ -53,5 +51,6 @@ pub(crate) fn the_static_pod_publishes_endpoints(cluster: &Cluster) {
     assert_eq!(access, "640\nno");
 
     cluster.sh("kubectl -n kube-system delete service static-pods");
-    remove_static_pod(cluster);
+    cluster.on_node("n1", &format!("rm {INSTALLED_MANIFEST}"));
+    cluster.sh(DELETE_ROLES);
 }

@@ -98,6 +98,12 @@ impl Cluster {
         run_successfully(self.command(&["exec", "sh", "-ec", script]).env("NODE", node))
     }
 
+    /// Runs a script on a node, and returns whether it succeeded and everything it printed.
+    pub(crate) fn try_on_node(&self, node: &str, script: &str) -> (bool, String) {
+        let output = self.command(&["exec", "sh", "-ec", script]).env("NODE", node).output().unwrap();
+        (output.status.success(), printed(&output))
+    }
+
     /// Runs a script as the cluster's administrator and returns its standard output.
     pub(crate) fn sh(&self, script: &str) -> String {
         self.log(script);
@@ -238,18 +244,24 @@ impl Traffic<'_> {
 
 /// Returns the shell commands in one section of a documentation page. The section starts at `heading` and ends at the next heading.
 pub(crate) fn commands(page: &str, heading: &str) -> String {
+    blocks(page, heading).concat()
+}
+
+/// Like [`commands`], but returns each code block separately.
+pub(crate) fn blocks(page: &str, heading: &str) -> Vec<String> {
     let page = guide::page(page);
     let section = page.split_once(&format!("## {heading}\n")).expect(heading).1.split("\n##").next().unwrap();
-    let script: String = section.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();
-    assert!(!script.is_empty(), "{heading} has no commands");
-    script
+    let blocks: Vec<String> =
+        section.split("```").filter_map(|block| block.strip_prefix("sh\n")).map(Into::into).collect();
+    assert!(!blocks.is_empty(), "{heading} has no commands");
+    blocks
 }
 
 fn printed(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-fn run_successfully(command: &mut Command) -> String {
+pub(crate) fn run_successfully(command: &mut Command) -> String {
     let output = command.output().unwrap();
     assert!(output.status.success(), "{command:?}: {}\n{}", output.status, printed(&output));
     String::from_utf8_lossy(&output.stdout).trim().to_owned()

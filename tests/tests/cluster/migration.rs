@@ -1,15 +1,19 @@
 //! Tests the migration of a stock kubeadm cluster to our components under traffic, as the guide `docs/on-a-cluster.md` describes it. Also
-//! tests the rollback, and the components that users try out before they migrate.
+//! tests the rollback, and the components that users try out before they migrate. Each step of the move and of the move back runs twice.
+
+use std::process::Command;
 
 use crate::{
     control_plane,
-    harness::{Cluster, commands},
+    harness::{Cluster, blocks, commands, run_successfully},
     load_balancer,
     upgrade::{self, PROXY_SELECTOR, UPGRADE},
     verify,
 };
 
 const GUIDE: &str = "on-a-cluster.md";
+const DISABLE: &str = "3. Disable upstream's endpoint controllers";
+const ENABLE: &str = "1. Enable upstream's endpoint controllers";
 const NODES: [&str; 2] = ["n1", "n2"];
 const SECOND_ADDRESS: &str = "198.51.100.112";
 const STOCK_CONTROLLERS: &str = "*,bootstrapsigner,tokencleaner";
@@ -56,6 +60,30 @@ fn traffic_survives_single_components_and_a_failed_installation() {
     traffic.assert_no_failures();
 
     runs_from_kustomize_and_cleans_up(&cluster);
+}
+
+#[test]
+fn the_edits_of_the_controllers_flag_can_be_repeated() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("manifests")).unwrap();
+    let file = dir.path().join("manifests/kube-controller-manager.yaml");
+    let manifest = |flags: &str| format!("    - --controllers={STOCK_CONTROLLERS}{flags}\n    - --v=0\n");
+    let disabled = format!(",{DISABLED_CONTROLLERS}");
+    for initial in ["", &disabled, &disabled.repeat(2), ",-endpointslicemirroring,-endpoint,-endpointslice"] {
+        for (heading, expected) in [(DISABLE, &*disabled), (ENABLE, "")] {
+            std::fs::write(&file, manifest(initial)).unwrap();
+            let script = blocks(GUIDE, heading)[0].replace("/etc/kubernetes", ".");
+            for _ in 0..2 {
+                run_successfully(Command::new("sh").args(["-ec", &script]).current_dir(&dir));
+                assert_eq!(std::fs::read_to_string(&file).unwrap(), manifest(expected), "from {initial:?}");
+            }
+        }
+    }
+}
+
+fn run_twice(cluster: &Cluster, heading: &str) {
+    cluster.run_guide_section(heading);
+    cluster.run_guide_section(heading);
 }
 
 fn serves_web_with_kube_proxy(cluster: &Cluster) {
@@ -152,14 +180,15 @@ fn fails_and_rolls_back_in_another_namespace(cluster: &Cluster) {
 fn migrates(cluster: &Cluster) {
     // Give this timeout a value other than kube-proxy's, as on a node where kube-proxy never ran.
     cluster.on_node("n2", "echo 60 >/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait");
-    cluster.run_guide_section("1. Install the chart");
+    run_twice(cluster, "1. Install the chart");
     await_waiting_proxies(cluster, "kube-system");
-    cluster.run_guide_section("2. Stop kube-proxy");
+    run_twice(cluster, "2. Stop kube-proxy");
 
+    control_plane::start_static_pod(cluster);
     control_plane::start_static_pod(cluster);
     let log = cluster.until(control_plane::LOG, DISABLED_CONTROLLERS);
     assert_eq!(log.matches("kube-controller-manager still runs").count(), 1, "{log}");
-    cluster.on_node("n1", &commands(GUIDE, "3. Disable upstream's endpoint controllers"));
+    cluster.on_node("n1", &commands(GUIDE, DISABLE).repeat(2));
     await_controller_manager(cluster, &format!(",{DISABLED_CONTROLLERS}"));
     let report = cluster.sh("service-controller-manager verify --steps=components,slice-writer -o json");
     assert!(report.contains("1 of 1 static pods ready"), "{report}");
@@ -197,9 +226,17 @@ fn survives_a_reboot(cluster: &Cluster) {
 
 fn reverts_the_migration(cluster: &Cluster) {
     let traffic = cluster.start_traffic();
-    cluster.on_node("n1", &commands(GUIDE, "1. Enable upstream's endpoint controllers"));
+    let [enable, remove_ours] = blocks(GUIDE, ENABLE).try_into().unwrap();
+    let has_static_pod = || cluster.try_on_node("n1", &format!("ls {}", control_plane::INSTALLED_MANIFEST)).0;
+    let (succeeded, output) = cluster.try_on_node("n1", &remove_ours);
+    assert!(!succeeded && has_static_pod(), "upstream's controllers are still disabled: {output}");
+    for _ in 0..2 {
+        cluster.on_node("n1", &enable);
+        cluster.retry("upstream's controllers", || cluster.try_on_node("n1", &remove_ours));
+        assert!(!has_static_pod());
+        cluster.sh(control_plane::DELETE_ROLES);
+    }
     await_controller_manager(cluster, "");
-    control_plane::remove_static_pod(cluster);
     assert_eq!(traffic.failures(), [""; 0]);
 
     // kube-proxy deletes our nftables table when it starts, so up to two requests may fail:
@@ -207,14 +244,13 @@ fn reverts_the_migration(cluster: &Cluster) {
     // 1. The request that is in flight. Either conntrack records the request's SYN without NAT, or the node is left without any NAT chain.
     //    The failure appears only after the table has been restored.
     // 2. A later request that happens to reuse the same source port, because the SYN's conntrack entry stays for two minutes.
-    cluster.run_guide_section("2. Start kube-proxy");
+    run_twice(cluster, "2. Start kube-proxy");
     let lost = traffic.stop();
     assert!(lost.len() <= 2, "{lost:#?}");
 
     // The new client has another address, so the stale conntrack entry cannot match its requests.
     let traffic = cluster.start_traffic();
-    cluster.run_guide_section("3. Uninstall the chart");
-    cluster.sh("kubectl -n kube-system rollout status daemonset/kube-proxy");
+    run_twice(cluster, "3. Uninstall the chart");
     assert_eq!(cluster.sh(&format!("kubectl -n kube-system get pods {PROXY_SELECTOR} -o name")), "");
     assert_kube_proxy_serves(cluster);
     assert_eq!(traffic.failures(), [""; 0]);
