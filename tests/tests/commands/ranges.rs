@@ -1,4 +1,4 @@
-//! Tests that `ranges` gives the same result for an API server and for a dump of it.
+//! Tests what `ranges` counts, and that it gives the same result for an API server and for a dump of it.
 
 use serde_json::{Value, json};
 use service_tests::servers::{
@@ -24,6 +24,29 @@ fn used_and_blocking_counts(report: &Value) -> [u64; 2] {
     let all = report["serviceCIDRs"].as_array().unwrap();
     let cidr = all.iter().find(|cidr| cidr["name"] == "kubernetes").unwrap();
     [&cidr["lower"]["used"], &cidr["blockers"]["count"]].map(|count| count.as_u64().unwrap())
+}
+
+#[tokio::test]
+async fn ranges_counts_the_ports_that_are_set_aside() {
+    let server = ApiServer::start(BINARY).await.unwrap();
+    let parent = json!({"group": "apps", "resource": "statefulsets", "namespace": "a", "name": "b"});
+    let port = json!({"parentRef": parent, "protocols": ["TCP"]});
+    let pool = json!({"nodePorts": [{"firstPort": 30070, "lastPort": 30071}]});
+    for (kind, name, spec) in
+        [("NodePort", "30070", &port), ("NodePort", "30071", &port), ("ServicePool", "tiny", &pool)]
+    {
+        let object = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
+        server.send("POST", &format!("{OWN}/{}s", kind.to_lowercase()), &object).await.unwrap();
+    }
+    let kubeconfig = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&kubeconfig, server.kubeconfig()).unwrap();
+    let report = report(&["--kubeconfig", kubeconfig.path().to_str().unwrap()]).await;
+    assert_eq!((&report["poolValues"][0]["free"], &report["full"][0]["name"]), (&json!(0), &json!("tiny")));
+    assert_eq!(
+        report["nodePortRanges"][0]["blockers"]["first"][0],
+        json!({"kind": "apps/statefulsets", "name": "a/b", "value": "30070"})
+    );
+    server.stop().await.unwrap();
 }
 
 #[tokio::test]

@@ -83,6 +83,12 @@ async fn overlapping_and_out_of_range_pools_report_a_condition() {
             "Faulty",
             "10.96.0.144/28 is entirely within ServicePool a",
         ),
+        (
+            "b2",
+            &json!({"addresses": ["10.96.0.128/26"]}),
+            "InUse",
+            "10.96.0.128-10.96.0.159 belongs to ServicePool a",
+        ),
         ("c", &outside, "OutsideOfRanges", "198.18.99.0/28 is in no ServiceCIDR"),
         ("d", &partly_outside, "OutsideOfRanges", "21000-21009 is in no usable node port range"),
     ] {

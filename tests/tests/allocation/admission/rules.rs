@@ -25,6 +25,7 @@ async fn pools_and_ranges_are_enforced_and_audited() {
     rejected_creates_do_not_use_up_a_pool(&cluster).await;
     new_namespaces_get_their_pool(&cluster).await;
     a_cleared_ca_bundle_is_restored(&cluster).await;
+    pools_keep_their_promises_when_pools_change(&cluster).await;
     team_pools_nest_in_a_cluster_pool(&cluster).await;
     dry_runs_pass_with_several_service_cidrs(&cluster).await;
     cluster.remove_replica().kill().await.unwrap();
@@ -228,6 +229,47 @@ async fn a_recreated_service_regains_its_ports_during_the_cool_down(cluster: &Cl
         assert_eq!(second["ports"][after]["nodePort"], first["ports"][before]["nodePort"], "{second}");
     }
     assert_eq!(second["healthCheckNodePort"], first["healthCheckNodePort"]);
+}
+
+async fn pools_keep_their_promises_when_pools_change(cluster: &Cluster) {
+    let client = &cluster.server.client;
+    let reservations = json!([{"nodePort": 32525, "namespace": "mail", "name": "smtp"}]);
+    cluster
+        .create_team_pool(
+            "mail",
+            json!({"priority": -1, "nodePorts": [span(32500, 32599)], "reservations": reservations}),
+        )
+        .await;
+    let carved = json!({"namespaceSelector": {"matchLabels": {"team": "carved"}}, "nodePorts": [span(32524, 32533)],
+        "exclusive": true, "coolDownSeconds": 3600});
+    cluster.create_team_pool("carved", carved.clone()).await;
+    cluster.wait_until_synced().await;
+    assert_eq!(port_of(&cluster.create("mail", "smtp", &node_port(0)).await), 32525);
+    cluster.wait_for_condition("servicepools/mail", "InUse").await;
+
+    // The pool is renamed during a cool-down, and a new replica learns of the cool-down from the new pool's status.
+    cluster.create("carved", "till", &node_port(32530)).await;
+    cluster.delete("carved", "till").await;
+    let is_cooling = |pool: &Value| pool["status"]["coolingDown"][0]["value"] == "32530";
+    cluster.server.until("the cool-down", &format!("{OWN}/servicepools/carved"), is_cooling).await.unwrap();
+    let renamed = create_object(client, "ServicePool", "renamed", carved).await;
+    remove(client, &format!("{OWN}/servicepools/carved")).await;
+    cluster.wait_until_synced().await;
+    cluster.assert_rejects("carved", "other", &node_port(32530), "reserve it for this Service").await;
+    cluster.server.until("the moved cool-down", &renamed, is_cooling).await.unwrap();
+    cluster.add_replica().await;
+    cluster.remove_replica().kill().await.unwrap();
+    cluster.wait_until_synced().await;
+    assert_eq!(port_of(&cluster.create("carved", "till", &node_port(0)).await), 32530);
+
+    let public = json!({"priority": 10, "namespaceSelector": {"matchLabels": {"team": "carved"}}, "nodePorts": [span(32600, 32609)]});
+    create_object(client, "ServicePool", "public", public).await;
+    cluster.wait_until_synced().await;
+    let response = cluster.post("carved", "front", &node_port(32531)).await;
+    assert!(
+        response.code == 201 && response.warnings().concat().contains("outside of ServicePool public"),
+        "{response:?}"
+    );
 }
 
 async fn dry_runs_pass_with_several_service_cidrs(cluster: &Cluster) {
