@@ -1,16 +1,18 @@
 //! Checks that our slice writes do not harm the programs that read EndpointSlices ("readers"), such as kube-proxy and Linkerd. A reader is
 //! harmed if it ends up with wrong endpoints, or briefly has no endpoints. The test uses models of the readers.
 //!
-//! A seed determines the order of rollouts, scaling, port changes and recreated pods. Twice during these changes, a new controller process
-//! takes over. Each seed runs with both controllers:
+//! A seed determines the order of rollouts, a canary, scaling, a lost Node, port changes and recreated pods. Twice during these changes, a
+//! new controller process takes over. Each seed runs with both controllers:
 //!
-//! - Our controller must harm no reader at all.
-//! - kube-controller-manager (upstream) validates the models. A model may report only harm that upstream's source code explains.
+//! - Our controller must harm no reader, except in the one way that follows from upstream's packing: `Symptom::Stranded`.
+//! - We cannot know every reader, so both controllers must also follow upstream's rules of packing whenever pods change one at a time.
+//! - kube-controller-manager (upstream) validates the models and the rules. A model may report only harm that upstream's source code explains.
 //!
 //! The two runs of a seed are not compared with each other. Upstream assigns endpoints to slices in random order, so the same seed may
 //! harm a reader in one run and not in the next.
 
 mod objects;
+mod packing;
 mod rules;
 mod script;
 mod trial;
@@ -28,14 +30,16 @@ use service_tests::servers::api_server::{ASSETS, ApiServer};
 use service_tests::servers::process::Process;
 use tokio::process::Command;
 
+use self::rules::{KUBERESOLVER, NGINX};
 use self::script::Change;
 use self::trial::{Harm, Symptom, Trial};
 use crate::faults::{BINARY, server};
 
-/// Both programs get these flags. With such small slices, a few pods fill several slices.
-const FLAGS: [&str; 7] = [
+/// With such small slices, a few pods fill several slices.
+const MAX_PER_SLICE: usize = 3;
+/// Both programs get these flags.
+const FLAGS: [&str; 6] = [
     "--controllers=endpointslice-controller,endpointslice-mirroring-controller",
-    "--max-endpoints-per-slice=3",
     "--kube-api-qps=1000",
     "--kube-api-burst=2000",
     "--leader-elect=false",
@@ -44,7 +48,7 @@ const FLAGS: [&str; 7] = [
 ];
 const CONCURRENT_SEEDS: usize = 16;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum Program {
     Upstream,
     Ours,
@@ -63,7 +67,8 @@ impl Program {
             }
         };
         std::fs::write(dir.join("kubeconfig"), server.kubeconfig()).unwrap();
-        command.args(FLAGS).arg("--kubeconfig").arg(dir.join("kubeconfig"));
+        command.args(FLAGS).arg(format!("--max-endpoints-per-slice={MAX_PER_SLICE}"));
+        command.arg("--kubeconfig").arg(dir.join("kubeconfig"));
         Process::start(command, &dir.join("log")).unwrap()
     }
 }
@@ -81,7 +86,9 @@ async fn run_seeds(server: &ApiServer, label: &str, program: Program, idle: Dura
         }
         stream::iter(&mut trials).for_each_concurrent(CONCURRENT_SEEDS, |trial| trial.prepare(index)).await;
         running = Some(program.start(server, dir.path()));
-        stream::iter(&mut trials).for_each_concurrent(CONCURRENT_SEEDS, |trial| trial.run(index)).await;
+        stream::iter(&mut trials)
+            .for_each_concurrent(CONCURRENT_SEEDS, |trial| trial.run(index, program))
+            .await;
     }
     // Wait for a fixed time, because no observable condition proves that a controller will not write again.
     tokio::time::sleep(idle).await;
@@ -99,16 +106,34 @@ async fn run_seeds(server: &ApiServer, label: &str, program: Program, idle: Dura
     harms
 }
 
-/// Whether this harm is expected from upstream. Upstream assigns endpoints to slices in random order, and also updates the slices in random
-/// order.
+/// Whether this harm is expected from both controllers. Only a change that takes pods away can strand a reader.
+fn follows_from_packing(harm: &Harm) -> bool {
+    harm.symptom == Symptom::Stranded
+        && !matches!(
+            harm.change,
+            Change::SecondPort | Change::TargetPort | Change::RemoveSelector | Change::Idle
+        )
+}
+
+/// Whether this harm is expected from upstream alone. Upstream assigns endpoints to slices in random order, and also updates the slices in
+/// random order.
 fn upstream_can_cause(harm: &Harm) -> bool {
+    // It also deletes slices that list ready endpoints, which misleads these two readers.
+    let is_misled = harm.symptom == Symptom::WrongBackends && matches!(harm.reader, KUBERESOLVER | NGINX);
     match harm.change {
         Change::SecondPort => matches!(harm.reader, "Linkerd" | "Cilium"),
-        Change::TargetPort => harm.reader == "Linkerd",
-        Change::ReuseNames => harm.at_takeover && harm.reader == "Linkerd",
-        Change::ReuseAddresses => harm.at_takeover && harm.reader == "Cilium",
-        Change::Rollout | Change::PortRollout => harm.symptom == Symptom::NoBackends,
-        Change::Scale | Change::ScaleFromZero | Change::RemoveSelector | Change::Idle => false,
+        Change::TargetPort => is_misled || harm.reader == "Linkerd",
+        Change::ReuseNames => is_misled || (harm.at_takeover && harm.reader == "Linkerd"),
+        Change::ReuseAddresses => is_misled || (harm.at_takeover && harm.reader == "Cilium"),
+        Change::Rollout | Change::PortRollout => {
+            (is_misled && harm.at_takeover) || harm.symptom == Symptom::NoBackends
+        }
+        Change::Scale | Change::ScaleFromZero | Change::LostNode => is_misled,
+        Change::GradualRollout
+        | Change::GradualScale
+        | Change::Canary
+        | Change::RemoveSelector
+        | Change::Idle => false,
     }
 }
 
@@ -122,7 +147,7 @@ async fn no_reader_loses_a_ready_pod(#[case] idle: Duration) {
     let upstream_harms = run_seeds(&server, "upstream", Program::Upstream, idle).await;
     let our_harms = run_seeds(&server, "ours", Program::Ours, idle).await;
     let unexpected = upstream_harms.iter().filter(|harm| !upstream_can_cause(harm));
-    let unexpected = unexpected.chain(&our_harms);
+    let unexpected = unexpected.chain(&our_harms).filter(|harm| !follows_from_packing(harm));
     let details: Vec<_> = unexpected.map(|harm| harm.details.as_str()).collect();
     assert!(details.is_empty(), "{}", details.join("\n"));
 }

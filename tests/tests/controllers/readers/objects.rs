@@ -10,7 +10,7 @@ use super::script::{OTHER_PORT_OFFSET, Phase, Pod, ServicePorts, Workload};
 /// The name of the Service's first port. The models of EndpointSlice readers (see `rules`) ignore all other ports.
 pub(super) const PORT_NAME: &str = "http";
 
-/// A namespace with one Service. It has its own connection, so that the tests of several namespaces can run concurrently.
+/// A namespace with one Service, and a Node of the same name that it can lose. It has its own connection, so that the tests of several namespaces can run concurrently.
 pub(super) struct Objects {
     client: Client,
     namespace: String,
@@ -20,6 +20,7 @@ pub(super) struct Objects {
 impl Objects {
     pub(super) async fn create(server: &ApiServer, namespace: String) -> Self {
         server.send("POST", "/api/v1/namespaces", &json!({"metadata": {"name": namespace}})).await.unwrap();
+        server.send("POST", "/api/v1/nodes", &json!({"metadata": {"name": namespace}})).await.unwrap();
         let objects =
             Self { client: Client::new(server.target.clone()), namespace, workload: Workload::default() };
         objects.send("POST", "services", &service_with(objects.workload.ports)).await;
@@ -33,6 +34,10 @@ impl Objects {
         }
         if workload.is_selector_removed && !old.is_selector_removed {
             self.remove_selector().await;
+        }
+        if workload.is_node_lost && !old.is_node_lost {
+            let path = format!("/api/v1/nodes/{}", self.namespace);
+            assert_eq!(self.client.call("DELETE", &path, &Value::Null).await.unwrap().0, 200);
         }
         for (_, pod) in old.pods.iter().filter(|(id, _)| !workload.pods.contains_key(id)) {
             self.delete_pod(pod, 0).await;
@@ -68,11 +73,9 @@ impl Objects {
     async fn create_pod(&self, pod: &Pod) {
         let ports = json!([{"name": "web", "containerPort": pod.port},
             {"name": "other", "containerPort": pod.port + OTHER_PORT_OFFSET}]);
-        let mut object = json!({"metadata": {"name": pod.name, "labels": {"app": "web"}},
-            "spec": {"nodeName": "node", "containers": [{"name": "c", "image": "x", "ports": ports}]}});
-        if let Some(revision) = pod.revision {
-            object["metadata"]["labels"]["pod-template-hash"] = revision.to_string().into();
-        }
+        let node = if pod.is_on_doomed_node { &self.namespace } else { "node" };
+        let object = json!({"metadata": {"name": pod.name, "labels": {"app": "web", "pod-template-hash": pod.hash}},
+            "spec": {"nodeName": node, "containers": [{"name": "c", "image": "x", "ports": ports}]}});
         self.send("POST", "pods", &object).await;
     }
 

@@ -7,6 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+/// gRPC's kuberesolver uses only the last slice written.
+pub(super) const KUBERESOLVER: &str = "kuberesolver";
+/// NGINX Ingress Controller ignores deletions.
+pub(super) const NGINX: &str = "NGINX";
+
 /// An endpoint of the one Service port that the models consider.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Endpoint {
@@ -26,15 +31,28 @@ pub(super) type Backends = BTreeSet<SocketAddr>;
 /// The state of all readers.
 #[derive(Default)]
 pub(super) struct Readers {
-    slices: BTreeMap<String, Vec<Endpoint>>,
+    pub slices: BTreeMap<String, Vec<Endpoint>>,
     linkerd: BTreeMap<String, Endpoint>,
     cilium: BTreeMap<SocketAddr, Endpoint>,
+    kuberesolver: Backends,
+    nginx: Backends,
 }
 
 impl Readers {
-    /// Applies a watch event, and returns the former endpoints of the slice. A deleted slice has no endpoints.
-    pub(super) fn apply(&mut self, slice: &str, new: &[Endpoint]) -> Vec<Endpoint> {
-        let old = self.slices.insert(slice.to_owned(), new.to_vec()).unwrap_or_default();
+    /// Applies a watch event, and returns the former endpoints of the slice. The event of a deletion lists the slice's last endpoints.
+    pub(super) fn apply(&mut self, slice: &str, listed: &[Endpoint], is_deleted: bool) -> Vec<Endpoint> {
+        let old = self.slices.remove(slice).unwrap_or_default();
+        let new = if is_deleted { &[] } else { listed };
+        if !is_deleted {
+            self.slices.insert(slice.to_owned(), new.to_vec());
+            // NGINX merges all slices, but only after the event of a slice that still exists.
+            self.nginx = ready_addresses(self.endpoints());
+        }
+
+        // kuberesolver (`handle`) takes the ready endpoints of any event that has some for the whole Service.
+        if listed.iter().any(|endpoint| endpoint.ready) {
+            self.kuberesolver = ready_addresses(listed);
+        }
 
         // Linkerd (`updateEndpointSlice`, `deleteEndpointSlice`) keeps ready pods by name, and does not check other slices.
         for endpoint in old.iter().filter(|endpoint| endpoint.ready) {
@@ -54,11 +72,13 @@ impl Readers {
     }
 
     /// The backends of each reader.
-    pub(super) fn backends(&self) -> [(&'static str, Backends); 6] {
+    pub(super) fn backends(&self) -> [(&'static str, Backends); 8] {
         let serving = self.endpoints().filter(|endpoint| endpoint.serving);
         [
             ("Linkerd", ready_addresses(self.linkerd.values())),
             ("Cilium", ready_addresses(self.cilium.values())),
+            (KUBERESOLVER, self.kuberesolver.clone()),
+            (NGINX, self.nginx.clone()),
             // The other readers merge all slices after each event, and differ in which endpoints they treat as duplicates.
             ("kube-proxy", ready_without_duplicates(self.endpoints(), |address| address)),
             ("Istio", ready_without_duplicates(self.endpoints(), |address| address.ip())),
@@ -76,7 +96,7 @@ impl Readers {
     /// loss is reported only once.
     pub(super) fn restart(&mut self) {
         for (slice, endpoints) in std::mem::take(self).slices {
-            self.apply(&slice, &endpoints);
+            self.apply(&slice, &endpoints, false);
         }
     }
 }
@@ -118,9 +138,9 @@ fn deleting_a_slice_hides_its_duplicates_from_some_readers(
         mirrored: false,
     };
     let mut readers = Readers::default();
-    readers.apply("old", &[endpoint("web-0", "10.1.0.1:80")]);
-    readers.apply("new", &[endpoint(pod, address)]);
-    readers.apply("old", &[]);
+    readers.apply("old", &[endpoint("web-0", "10.1.0.1:80")], false);
+    readers.apply("new", &[endpoint(pod, address)], false);
+    readers.apply("old", &[], true);
     let empty = readers.backends().into_iter().filter(|(_, backends)| backends.is_empty());
     assert_eq!(empty.map(|(reader, _)| reader).collect::<Vec<_>>(), expected);
 }

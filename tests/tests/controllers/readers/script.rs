@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use rand::seq::SliceRandom as _;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::rules::Endpoint;
@@ -28,7 +28,22 @@ pub(super) enum Change {
     ReuseAddresses,
     /// The Service loses its selector, so its Endpoints object is mirrored.
     RemoveSelector,
+    GradualScale,
+    GradualRollout,
+    /// A second Deployment with one pod comes and goes.
+    Canary,
+    /// A Node gets some pods and is deleted, and then its pods are deleted too.
+    LostNode,
     Idle,
+}
+
+/// The changes in which only one pod is added or changed at a time.
+const GRADUAL: [Change; 4] = [Change::GradualScale, Change::GradualRollout, Change::Canary, Change::LostNode];
+
+impl Change {
+    pub(super) fn is_gradual(self) -> bool {
+        GRADUAL.contains(&self)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,8 +56,10 @@ pub(super) enum Phase {
 #[derive(Clone)]
 pub(super) struct Pod {
     pub name: String,
-    /// The label `pod-template-hash`. The pods of every third seed lack it.
-    pub revision: Option<u8>,
+    /// The label `pod-template-hash`.
+    pub hash: String,
+    /// Whether it runs on the Node that `Change::LostNode` deletes.
+    pub is_on_doomed_node: bool,
     pub ip: Ipv4Addr,
     /// The number of the container port `web`.
     pub port: u16,
@@ -61,6 +78,7 @@ pub(super) struct ServicePorts {
 pub(super) struct Workload {
     pub ports: ServicePorts,
     pub is_selector_removed: bool,
+    pub is_node_lost: bool,
     /// The pods, keyed by an ID that is never reused.
     pub pods: BTreeMap<u8, Pod>,
 }
@@ -79,7 +97,15 @@ impl Workload {
                 mirrored: self.is_selector_removed,
             }
         };
-        self.pods.values().map(endpoint).collect()
+        self.pods.values().filter(|pod| self.has_node(pod)).map(endpoint).collect()
+    }
+
+    pub(super) fn has_pods_without_node(&self) -> bool {
+        !self.pods.values().all(|pod| self.has_node(pod))
+    }
+
+    fn has_node(&self, pod: &Pod) -> bool {
+        !(self.is_node_lost && pod.is_on_doomed_node)
     }
 }
 
@@ -96,9 +122,10 @@ pub(super) fn generate(seed: u64) -> [Vec<Step>; 3] {
         workload: Workload::default(),
         states: Vec::new(),
         last_id: 0,
-        revision: (seed % 3 != 2).then_some(0),
+        hash: String::new(),
         port: 8000,
     };
+    generator.next_revision();
     let mut changes = [
         Change::Scale,
         Change::ScaleFromZero,
@@ -110,10 +137,13 @@ pub(super) fn generate(seed: u64) -> [Vec<Step>; 3] {
         Change::ReuseAddresses,
     ];
     changes.shuffle(&mut generator.rng);
+    let mut gradual = GRADUAL;
+    gradual.shuffle(&mut generator.rng);
     // The last change leaves slices that a controller might tidy up: partly filled slices, or slices with duplicate endpoints.
     let ending = if seed % 4 == 3 { Change::RemoveSelector } else { Change::Scale };
-    let last = [&changes[4..], &[ending]].concat();
-    [&[Change::Scale], &changes[..4], &last].map(|changes| generator.steps_of_one_process(changes))
+    let second = [&changes[..4], &gradual[..2]].concat();
+    let last = [&changes[4..], &gradual[2..], &[ending]].concat();
+    [&[Change::Scale][..], &second, &last].map(|changes| generator.steps_of_one_process(changes))
 }
 
 struct Generator {
@@ -122,7 +152,8 @@ struct Generator {
     /// The states that the workload passes through during the current change.
     states: Vec<Workload>,
     last_id: u8,
-    revision: Option<u8>,
+    /// The label `pod-template-hash` of new pods.
+    hash: String,
     /// The container port of new pods.
     port: u16,
 }
@@ -161,10 +192,36 @@ impl Generator {
             Change::SecondPort => self.workload.ports.has_second_port ^= true,
             Change::TargetPort => self.workload.ports.targets_other_port ^= true,
             Change::ReuseNames => {
-                self.replace_pods(|old, new| (new.name, new.revision) = (old.name, old.revision));
+                self.replace_pods(|old, new| (new.name, new.hash) = (old.name, old.hash));
             }
             Change::ReuseAddresses => self.replace_pods(|old, new| new.ip = old.ip),
             Change::RemoveSelector => self.workload.is_selector_removed = true,
+            Change::GradualScale => {
+                for _ in 0..3 {
+                    self.add_pod(Phase::Ready);
+                    self.record();
+                }
+                for id in &self.shuffled_pods()[..3] {
+                    self.terminate(*id);
+                }
+            }
+            Change::GradualRollout => self.roll_out_gradually(),
+            Change::Canary => {
+                let (hash, suffix) = (self.random_text(10), self.random_text(5));
+                let canary = self.add_pod(Phase::Ready);
+                (canary.name, canary.hash) = (format!("web-canary-{hash}-{suffix}"), hash);
+                self.record();
+                self.terminate(self.last_id);
+            }
+            Change::LostNode => {
+                for _ in 0..4 {
+                    self.add_pod(Phase::Ready).is_on_doomed_node = true;
+                    self.record();
+                }
+                self.workload.is_node_lost = true;
+                self.record();
+                self.workload.pods.retain(|_, pod| !pod.is_on_doomed_node);
+            }
             Change::Idle => {}
         }
         self.record();
@@ -196,6 +253,32 @@ impl Generator {
         }
     }
 
+    /// Replaces all pods with `maxUnavailable: 0`, and a `maxSurge` of one or two.
+    fn roll_out_gradually(&mut self) {
+        self.next_revision();
+        for wave in self.shuffled_pods().chunks(self.rng.random_range(1..=2)) {
+            for _ in wave {
+                self.add_pod(Phase::Starting);
+                self.record();
+                self.set_phase(self.last_id, Phase::Ready);
+            }
+            for id in wave {
+                self.terminate(*id);
+            }
+        }
+    }
+
+    fn terminate(&mut self, id: u8) {
+        self.set_phase(id, Phase::Terminating);
+        self.workload.pods.remove(&id);
+        self.record();
+    }
+
+    fn set_phase(&mut self, id: u8, phase: Phase) {
+        self.workload.pods.get_mut(&id).unwrap().phase = phase;
+        self.record();
+    }
+
     /// Deletes three pods, and then adds a successor for each. `inherit` copies the name or the address of the deleted pod to its
     /// successor.
     fn replace_pods(&mut self, inherit: impl Fn(Pod, &mut Pod)) {
@@ -209,16 +292,22 @@ impl Generator {
     }
 
     fn next_revision(&mut self) {
-        self.revision = self.revision.map(|revision| revision + 1);
+        self.hash = self.random_text(10);
+    }
+
+    /// Uses the alphabet of Kubernetes' generated names.
+    fn random_text(&mut self, length: usize) -> String {
+        (0..length)
+            .map(|_| char::from(*b"bcdfghjklmnpqrstvwxz2456789".choose(&mut self.rng).unwrap()))
+            .collect()
     }
 
     fn add_pod(&mut self, phase: Phase) -> &mut Pod {
         self.last_id += 1;
         let id = self.last_id;
-        // As in a Deployment, the order of the names is not the order of creation.
-        let name = format!("web-{}-{}{id}", self.revision.unwrap_or(0), self.rng.random_range('a'..='z'));
-        let pod =
-            Pod { name, revision: self.revision, ip: Ipv4Addr::new(10, 1, 0, id), port: self.port, phase };
+        let (hash, suffix) = (self.hash.clone(), self.random_text(5));
+        let (name, ip) = (format!("web-{hash}-{suffix}"), Ipv4Addr::new(10, 1, 0, id));
+        let pod = Pod { name, hash, is_on_doomed_node: false, ip, port: self.port, phase };
         self.workload.pods.entry(id).or_insert(pod)
     }
 

@@ -1,5 +1,5 @@
 //! Feeds the watch events of one Service to the models of EndpointSlice readers, such as kube-proxy. Records a `Harm` whenever a reader
-//! ends up with wrong backends or briefly has none.
+//! ends up with wrong backends or briefly has none, and whenever a write breaks a rule of upstream's packing.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -8,8 +8,10 @@ use serde_json::Value;
 use service_tests::eventually::eventually;
 use service_tests::servers::api_server::ApiServer;
 
+use super::Program;
 use super::objects::{Objects, PORT_NAME};
-use super::rules::{Endpoint, Readers, ready_addresses};
+use super::packing::{self, Violation};
+use super::rules::{Endpoint, KUBERESOLVER, Readers, ready_addresses};
 use super::script::{Change, Step, generate};
 use crate::faults::Events;
 use crate::order::elements;
@@ -20,6 +22,11 @@ pub(super) enum Symptom {
     WrongBackends,
     /// The reader had no backend after some event, although there were ready pods before and after the step.
     NoBackends,
+    /// The slice that kuberesolver uses has lost its last ready pod, and no other slice was written afterwards. With the same packing, that
+    /// happens equally often with either controller.
+    Stranded,
+    /// The write could harm a reader for which we have no model.
+    Packing(Violation),
 }
 
 pub(super) struct Harm {
@@ -62,10 +69,13 @@ impl Trial {
     }
 
     /// Applies each step of `script[process]` while that controller process runs, and checks the readers after each step.
-    pub(super) async fn run(&mut self, process: usize) {
+    pub(super) async fn run(&mut self, process: usize, program: Program) {
         for (index, step) in std::mem::take(&mut self.script[process]).iter().enumerate() {
             self.objects.change_to(&step.workload).await;
-            self.observe(step.change, index == 0).await;
+            // Upstream notices a deleted Node only when a pod changes.
+            if program == Program::Ours || !step.workload.has_pods_without_node() {
+                self.observe(step.change, index == 0).await;
+            }
         }
     }
 
@@ -76,12 +86,27 @@ impl Trial {
         let wanted = ready_addresses(&expected);
         let may_be_empty = wanted.is_empty() || ready_addresses(self.readers.endpoints()).is_empty();
         let (mut symptoms, mut log) = (BTreeSet::new(), Vec::new());
+        // Whether the last event with ready endpoints was a deletion.
+        let mut ends_with_deletion = false;
         eventually(&format!("the slices of {} after {change:?}", self.namespace), async || {
             for event in self.events.take() {
                 let slice = event["object"]["metadata"]["name"].as_str().unwrap();
-                let endpoints = endpoints_after(&event);
-                let old = self.readers.apply(slice, &endpoints);
-                log.push(format!("  {slice}: [{}] -> [{}]", describe(&old), describe(&endpoints)));
+                let (listed, is_deleted) = (endpoints_of(&event["object"]), event["type"] == "DELETED");
+                let new = (!is_deleted).then_some(&listed[..]);
+                if change.is_gradual()
+                    && let Some(violation) = packing::check(&self.readers.slices, slice, new, &expected)
+                {
+                    symptoms.insert(("any reader", Symptom::Packing(violation)));
+                }
+                if listed.iter().any(|endpoint| endpoint.ready) {
+                    ends_with_deletion = is_deleted;
+                }
+                let old = self.readers.apply(slice, &listed, is_deleted);
+                log.push(format!(
+                    "  {slice}: [{}] -> [{}]",
+                    describe(&old),
+                    new.map_or("deleted".into(), describe)
+                ));
                 for (reader, backends) in self.readers.backends() {
                     if backends.is_empty() && !may_be_empty {
                         symptoms.insert((reader, Symptom::NoBackends));
@@ -96,24 +121,30 @@ impl Trial {
         .await;
 
         for (reader, backends) in self.readers.backends() {
-            if backends != wanted {
-                symptoms.insert((reader, Symptom::WrongBackends));
-                log.push(format!("  {reader} has {backends:?} instead of {wanted:?}"));
-            }
+            let symptom = match reader {
+                // It never has more than one slice's pods, and never drops its last ones.
+                KUBERESOLVER if backends.is_subset(&wanted) || wanted.is_empty() => continue,
+                KUBERESOLVER if !ends_with_deletion => Symptom::Stranded,
+                _ if backends == wanted => continue,
+                _ => Symptom::WrongBackends,
+            };
+            symptoms.insert((reader, symptom));
+            log.push(format!("  {reader} has {backends:?} instead of {wanted:?}"));
+        }
+        if !symptoms.is_empty() {
+            self.readers.restart();
         }
         for (reader, symptom) in symptoms {
             let details =
                 format!("{}, {change:?}: {symptom:?} in {reader}\n{}", self.namespace, log.join("\n"));
             self.harms.push(Harm { change, at_takeover, reader, symptom, details });
         }
-        self.readers.restart();
     }
 }
 
-fn endpoints_after(event: &Value) -> Vec<Endpoint> {
-    let slice = &event["object"];
+fn endpoints_of(slice: &Value) -> Vec<Endpoint> {
     let port = elements(&slice["ports"]).find(|port| port["name"] == PORT_NAME);
-    let Some(port) = port.filter(|_| event["type"] != "DELETED") else { return Vec::new() };
+    let Some(port) = port else { return Vec::new() };
     let port = u16::try_from(port["port"].as_u64().unwrap()).unwrap();
     let read = |endpoint: &Value| Endpoint {
         pod: endpoint["targetRef"]["name"].as_str().unwrap().to_owned(),
