@@ -180,7 +180,7 @@ fn changes(records: &[(Millis, &Record)]) -> Vec<Change> {
         match &record.effect {
             Effect::Deleted(_) => deleted_at = Some(at),
             Effect::Slices(report) if report.removes_slice && precedes_deletion => {
-                kind = ChangeKind::Endpoints
+                kind = ChangeKind::Endpoints;
             }
             Effect::Slices(report) if report.has_changes => deleted_at = None,
             _ => {}
