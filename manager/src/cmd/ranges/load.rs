@@ -67,7 +67,7 @@ pub(super) async fn from_server(client: &Client) -> Result<Input, ListError> {
             Fetched::NotFound => {}
             // These kinds are needed only for additional checks.
             Fetched::Refused(message) if matches!(kind, "Node" | "NodePort" | "Namespace") => {
-                input.notes.push(message)
+                input.notes.push(message);
             }
             Fetched::Refused(message) => return Err(ListError::Denied(message)),
         }
