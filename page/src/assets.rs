@@ -41,6 +41,7 @@ pub(crate) const ASSETS: &[Asset] = &[
     asset!("list.js", SCRIPT),
     asset!("map.js", SCRIPT),
     asset!("model.js", SCRIPT),
+    asset!("outages.js", SCRIPT),
     asset!("path.js", SCRIPT),
     asset!("path-model.js", SCRIPT),
     asset!("path-steps.js", SCRIPT),

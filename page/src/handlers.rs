@@ -1,4 +1,4 @@
-//! The handlers for authorized viewers: all rows, live updates, one Service, its timeline, one object, and explanations.
+//! The handlers for authorized viewers: all rows, live updates, one Service, its timeline, the outages, one object, and explanations.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -76,6 +76,11 @@ pub(crate) async fn timeline(
     let excerpt = shared.reconciles.excerpt(&namespace, &name);
     let now = jiff::Timestamp::now().as_millisecond();
     Json(history::of_service(&namespace, &name, &excerpt, window, now)).into_response()
+}
+
+/// Serves the first rows of `logs --outages` for this process's recent log lines.
+pub(crate) async fn outages(State(shared): State<Shared>) -> Response {
+    Json(history::outages(&shared.reconciles.all(), jiff::Timestamp::now().as_millisecond())).into_response()
 }
 
 /// Streams three types of server-sent event:

@@ -1,17 +1,20 @@
-//! Builds the history of one Service for the browser, without I/O: its timeline, its last log lines, and the reasons why the history may be
-//! incomplete. The source is the in-memory buffer of this process's recent log lines.
+//! Builds the history for the browser, without I/O: one Service's timeline and last log lines, or the outages of all Services, each with
+//! the reasons why it may be incomplete. The source is the in-memory buffer of this process's recent log lines.
+
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
-use tracing::Level;
 
-use crate::reconciles::Excerpt;
-use crate::timeline::{Builder, LogLine, LoggedWrite, Millis, Timeline};
+use crate::reconciles::{Decoded, Excerpt, text_of};
+use crate::timeline::{Builder, Millis, OutageList, OutageLog, OutageSummary, Period, Timeline};
 
 /// A timeline with more endpoints than this merges several endpoints into one row.
 const MAX_ROWS: usize = 16;
 /// The number of log lines that are shown until the viewer selects a change on the timeline.
 const RECENT_LINES: usize = 10;
+
+/// The number of rows in the list of outages.
+const OUTAGE_ROWS: usize = 5;
 
 /// The part of a timeline that a viewer has zoomed to.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
@@ -23,16 +26,6 @@ pub(crate) struct Window {
     latest: bool,
 }
 
-/// A line of the buffer, decoded.
-#[derive(Debug, Serialize, Deserialize)]
-struct Line {
-    #[serde(rename = "n")]
-    number: u64,
-    at: Millis,
-    level: String,
-    fields: Map<String, Value>,
-}
-
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct History {
@@ -41,7 +34,7 @@ pub(crate) struct History {
     /// Whether the timeline shows only a part of the history.
     is_zoomed: bool,
     /// The Service's last lines, oldest first.
-    recent: Vec<Line>,
+    recent: Vec<Decoded>,
     /// Lines that are older than this time have been dropped from the buffer.
     dropped_before: Option<Millis>,
     /// The replica that leads, if this process is on standby.
@@ -57,21 +50,10 @@ pub(crate) fn of_service(
     window: Window,
     now: Millis,
 ) -> History {
-    let lines: Vec<Line> = excerpt.lines.iter().filter_map(|line| serde_json::from_str(line).ok()).collect();
+    let lines: Vec<Decoded> = excerpt.decoded().collect();
     let mut builder = Builder::new(namespace, name);
-    let mut writes = Vec::new();
     for line in &lines {
-        let fields: Vec<_> = line.fields.iter().map(|(key, value)| (key.clone(), text_of(value))).collect();
-        let line = LogLine {
-            at: line.at,
-            level: line.level.parse().unwrap_or(Level::INFO),
-            message: line.fields.get("message").and_then(Value::as_str).unwrap_or_default(),
-            fields: &fields,
-            source: 0,
-            number: line.number,
-        };
-        builder.push(&line);
-        writes.push(LoggedWrite::of(&line));
+        line.read(|line| builder.push(line));
     }
     let whole = (!builder.is_empty()).then(|| builder.build(Some(now)).between(excerpt.dropped_before, None));
     let period = |timeline: &Timeline| (timeline.start, timeline.end);
@@ -80,13 +62,43 @@ pub(crate) fn of_service(
     let is_zoomed = timeline.as_ref().map(period) != whole_period;
 
     let leader = other_leader(&lines);
-    let is_repeat = |write: &LoggedWrite| writes.iter().flatten().any(|other| write.repeats(other));
-    let shown = lines.into_iter().zip(&writes).rev().filter(|(line, write)| {
-        line.fields.contains_key("service") && !write.as_ref().is_some_and(is_repeat)
-    });
-    let mut recent: Vec<Line> = shown.map(|(line, _)| line).take(RECENT_LINES).collect();
+    let hidden: BTreeSet<u64> = lines.iter().flat_map(|line| &line.hides).copied().collect();
+    let is_shown = |line: &Decoded| line.fields.contains_key("service") && !hidden.contains(&line.number);
+    let mut recent: Vec<Decoded> = lines.into_iter().rev().filter(is_shown).take(RECENT_LINES).collect();
     recent.reverse();
     History { timeline, is_zoomed, recent, dropped_before: excerpt.dropped_before, leader, now }
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Outages {
+    #[serde(flatten)]
+    list: OutageList,
+    /// The number of rows that are left out.
+    more: usize,
+    /// The start of the period that the buffer covers, or `None` if it has no line about slices.
+    since: Option<Millis>,
+    gaps: Vec<Period>,
+    dropped_before: Option<Millis>,
+}
+
+/// Lists the outages of all Services.
+pub(crate) fn outages(excerpt: &Excerpt, now: Millis) -> Outages {
+    let (mut log, mut summary) = (OutageLog::default(), OutageSummary::default());
+    for line in excerpt.decoded() {
+        for outage in line.read(|line| log.push(line)) {
+            summary.add(&outage);
+        }
+    }
+    let (open, coverage) = log.finish(Some(now));
+    for outage in &open {
+        summary.add(outage);
+    }
+    let mut list = summary.finish();
+    let more = list.rows.len().saturating_sub(OUTAGE_ROWS);
+    list.rows.truncate(OUTAGE_ROWS);
+    let since = coverage.period.filter(|_| coverage.has_slices).map(|period| period.start);
+    Outages { list, more, since, gaps: coverage.gaps, dropped_before: excerpt.dropped_before }
 }
 
 fn zoom(timeline: Timeline, window: Window) -> Timeline {
@@ -99,18 +111,14 @@ fn zoom(timeline: Timeline, window: Window) -> Timeline {
 
 /// Returns the leader if it is another replica. A standby logs the holder of the Lease as `leader`, and logs its own `identity` when it
 /// takes over.
-fn other_leader(lines: &[Line]) -> Option<String> {
+fn other_leader(lines: &[Decoded]) -> Option<String> {
     let since_takeover = lines.iter().rev().take_while(|line| !line.fields.contains_key("identity"));
     since_takeover.filter_map(|line| line.fields.get("leader")).map(text_of).next()
 }
 
-fn text_of(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::Reconciles;

@@ -2,6 +2,7 @@
 //!
 //! The module stores the latest lines with all their fields, and broadcasts new lines to subscribers. Half of the buffer holds the newest
 //! lines. The other half holds older lines, and drops those of the busiest Service first, so that it cannot erase the history of others.
+//! The lines that say when the controllers were running outlast all older lines, because a timeline without them would hide its gaps.
 
 use std::{
     cmp::Reverse,
@@ -14,8 +15,12 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use service_controllers_runtime::report::format::{INTERRUPTED, LEADING, STARTED, WATCHING};
 use tokio::sync::broadcast;
+
+use crate::timeline::{LogLine, LoggedWrite};
 
 /// The number of lines that are kept.
 pub(crate) const MAX_LINES: usize = 2000;
@@ -25,8 +30,39 @@ const MAX_FIELD_BYTES: usize = 16_000;
 /// The number of lines that are buffered for a slow viewer.
 const MAX_QUEUED_LINES: usize = 512;
 
-/// A line as sent to the browser: a JSON object with the number `n`, the time `at`, the `level` and the `fields`.
+/// A [`Decoded`] line as JSON, as it is sent to the browser.
 pub(crate) type Line = Arc<str>;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Decoded {
+    #[serde(rename = "n")]
+    pub(crate) number: u64,
+    at: i64,
+    level: String,
+    pub(crate) fields: Map<String, Value>,
+    /// The numbers of the writes of Endpoints that this line shows to repeat a write of slices. Its own number can be among them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) hides: Vec<u64>,
+}
+
+impl Decoded {
+    /// Lends the line to `read` in the form that the timeline takes.
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&LogLine<'_>) -> T) -> T {
+        let fields: Vec<_> = self.fields.iter().map(|(key, value)| (key.clone(), text_of(value))).collect();
+        read(&LogLine {
+            at: self.at,
+            level: self.level.parse().unwrap_or(tracing::Level::INFO),
+            message: self.fields.get("message").and_then(Value::as_str).unwrap_or_default(),
+            fields: &fields,
+            source: 0,
+            number: self.number,
+        })
+    }
+}
+
+pub(crate) fn text_of(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
 
 /// The most recent log lines. Clones share the same lines.
 #[derive(Debug, Clone)]
@@ -42,12 +78,13 @@ struct Buffer {
 #[derive(Debug, Default)]
 struct Entries {
     newest: VecDeque<Entry>,
-    /// The older lines, by [`Entry::service`].
-    older: HashMap<Option<String>, OlderLines>,
+    older: HashMap<Subject, OlderLines>,
     /// The number of all lines.
     count: usize,
     /// The time of the latest line whose Service lost all its older lines with it.
     forgotten_at: Option<i64>,
+    /// The time of the latest line that any Service has lost.
+    dropped_at: Option<i64>,
 }
 
 #[derive(Debug)]
@@ -64,25 +101,42 @@ impl Entries {
             && let Some(entry) = self.newest.pop_front()
         {
             let none = OlderLines { entries: VecDeque::new(), dropped_at: self.forgotten_at };
-            self.older.entry(entry.service.clone()).or_insert(none).entries.push_back(entry);
+            self.older.entry(entry.subject.clone()).or_insert(none).entries.push_back(entry);
         }
         if self.count < MAX_LINES {
             self.count += 1;
             return;
         }
-        let busiest = self.older.values_mut().max_by_key(|lines| {
-            (lines.entries.len(), Reverse(lines.entries.front().map(|oldest| oldest.number)))
+        let busiest = self.older.iter_mut().max_by_key(|(subject, lines)| {
+            let count = if **subject == Subject::Process { 1 } else { lines.entries.len() };
+            (count, Reverse(lines.entries.front().map(|oldest| oldest.number)))
         });
-        if let Some(lines) = busiest
+        if let Some((subject, lines)) = busiest
             && let Some(dropped) = lines.entries.pop_front()
         {
             lines.dropped_at = Some(dropped.at);
+            if *subject != Subject::Other {
+                self.dropped_at = self.dropped_at.max(lines.dropped_at);
+            }
             lines.entries.shrink_to(2 * lines.entries.len());
             if lines.entries.is_empty() {
                 self.forgotten_at = Some(dropped.at);
-                self.older.remove(&dropped.service);
+                self.older.remove(&dropped.subject);
             }
         }
+    }
+
+    /// The numbers of the writes of Endpoints that are repeats because of the new line `number`.
+    fn repeats(&self, number: u64, write: &LoggedWrite) -> Vec<u64> {
+        let near =
+            self.newest.iter().rev().take_while(|entry| write.at - entry.at <= LoggedWrite::MAX_DISTANCE);
+        let repeat = |entry: &Entry| {
+            let other = entry.write.as_ref()?;
+            if write.repeats(other) { Some(number) } else { other.repeats(write).then_some(entry.number) }
+        };
+        let mut numbers: Vec<u64> = near.filter_map(repeat).collect();
+        numbers.dedup();
+        numbers
     }
 
     fn select(&self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<Line> {
@@ -93,21 +147,37 @@ impl Entries {
     }
 }
 
+/// What a line is about. With this, a query need not decode the lines of other Services.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Subject {
+    /// The Service, as `namespace/name`.
+    Service(String),
+    /// The controllers start, take the Lease or lose sight of the cluster.
+    Process,
+    Other,
+}
+
 #[derive(Debug)]
 struct Entry {
     number: u64,
     at: i64,
-    /// The Service that the line is about, as `namespace/name`. With this field, a query need not decode the lines of other Services.
-    service: Option<String>,
+    subject: Subject,
+    write: Option<LoggedWrite>,
     line: Line,
 }
 
-/// The lines about one Service, and the lines that name no Service, such as the start of a controller.
+/// The lines about one Service or about all, and the lines that name no Service, such as the start of a controller.
 #[derive(Debug)]
 pub(crate) struct Excerpt {
-    pub(crate) lines: Vec<Line>,
+    lines: Vec<Line>,
     /// The buffer may have dropped the Service's lines until this time.
     pub(crate) dropped_before: Option<i64>,
+}
+
+impl Excerpt {
+    pub(crate) fn decoded(&self) -> impl Iterator<Item = Decoded> {
+        self.lines.iter().filter_map(|line| serde_json::from_str(line).ok())
+    }
 }
 
 impl Default for Reconciles {
@@ -122,13 +192,19 @@ impl Reconciles {
     pub fn record(&self, at: i64, level: &str, fields: Map<String, Value>) {
         let fields = fields.into_iter().map(|(name, value)| (name, truncate(value))).collect::<Map<_, _>>();
         let text = |key: &str| fields.get(key).and_then(Value::as_str);
-        let service =
-            text("namespace").zip(text("service")).map(|(namespace, name)| format!("{namespace}/{name}"));
+        let subject = match (text("namespace"), text("service"), text("message")) {
+            (Some(namespace), Some(name), _) => Subject::Service(format!("{namespace}/{name}")),
+            (.., Some(STARTED | WATCHING | INTERRUPTED | LEADING)) => Subject::Process,
+            _ => Subject::Other,
+        };
+        let mut line = Decoded { number: 0, at, level: level.to_owned(), fields, hides: Vec::new() };
+        let write = line.read(LoggedWrite::of);
         let mut entries = self.0.entries.lock();
         let number = self.0.next_number.fetch_add(1, Relaxed);
-        let line = serde_json::json!({"n": number, "at": at, "level": level, "fields": fields});
-        let line: Line = line.to_string().into();
-        entries.push(Entry { number, at, service, line: Arc::clone(&line) });
+        line.number = number;
+        line.hides = write.as_ref().map(|write| entries.repeats(number, write)).unwrap_or_default();
+        let line: Line = serde_json::to_string(&line).unwrap_or_default().into();
+        entries.push(Entry { number, at, subject, write, line: Arc::clone(&line) });
         // Sending fails only if there are no subscribers.
         let _ = self.0.sender.send(line);
     }
@@ -146,16 +222,22 @@ impl Reconciles {
 
     /// The lines from which a Service's timeline is built.
     pub(crate) fn excerpt(&self, namespace: &str, name: &str) -> Excerpt {
-        let service = format!("{namespace}/{name}");
+        let service = Subject::Service(format!("{namespace}/{name}"));
         let entries = self.0.entries.lock();
         Excerpt {
             lines: entries
-                .select(|entry| entry.service.as_ref().is_none_or(|entry_service| *entry_service == service)),
+                .select(|entry| entry.subject == service || !matches!(entry.subject, Subject::Service(_))),
             dropped_before: entries
                 .older
-                .get(&Some(service))
+                .get(&service)
                 .map_or(entries.forgotten_at, |lines| lines.dropped_at),
         }
+    }
+
+    /// The lines from which the list of outages is built.
+    pub(crate) fn all(&self) -> Excerpt {
+        let entries = self.0.entries.lock();
+        Excerpt { lines: entries.select(|_| true), dropped_before: entries.dropped_at }
     }
 
     /// Subscribes to new lines.
@@ -203,6 +285,16 @@ mod tests {
         let kept = numbers(&lines.since(0));
         assert_eq!((kept.len(), kept[0]), (MAX_LINES, 4));
         assert_eq!(numbers(&lines.since(MAX_LINES as u64 + 1)), [MAX_LINES as u64 + 2, MAX_LINES as u64 + 3]);
+    }
+
+    #[test]
+    fn interruptions_outlast_the_lines_before_them() {
+        let lines = Reconciles::default();
+        let record = |fields: Value| lines.record(7, "INFO", serde_json::from_value(fields).unwrap());
+        record(json!({"namespace": "demo", "service": "web"}));
+        (0..=MAX_LINES / 2).for_each(|_| record(json!({"message": INTERRUPTED})));
+        (0..MAX_LINES / 2).for_each(|_| record(json!({"message": "other"})));
+        assert_eq!(numbers(&lines.since(0))[..2], [3, 4]);
     }
 
     #[test]

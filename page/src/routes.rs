@@ -40,6 +40,7 @@ pub(crate) fn router(shared: Shared) -> Router {
         .route("/page/reconciles", get(handlers::reconciles))
         .route("/page/service/{namespace}/{name}", get(handlers::service))
         .route("/page/timeline/{namespace}/{name}", get(handlers::timeline))
+        .route("/page/outages", get(handlers::outages))
         .route("/page/object/{resource}/{*name}", get(handlers::object))
         .route("/page/explain/{kind}/{*name}", get(handlers::explain))
         .route("/page/findings", get(handlers::findings))

@@ -140,6 +140,7 @@ const VALID_TOKEN: (&str, &str) = ("authorization", "Bearer good");
 #[case(Method::GET, "/page/service/demo/hello", &[], 401)]
 #[case(Method::GET, "/page/object/services/demo/hello", &[], 401)]
 #[case(Method::GET, "/page/link", &[], 401)]
+#[case(Method::GET, "/page/outages", &[], 401)]
 #[case(Method::GET, "/page/timeline/demo/hello", &[], 401)]
 #[case(Method::GET, "/page/timeline/demo/hello", &[("sec-fetch-site", "cross-site"), VALID_TOKEN], 403)]
 #[case(Method::GET, "/page/timeline/demo/hello", &[VALID_TOKEN], 200)]

@@ -30,7 +30,7 @@ export function objectLink(kind, ns, name) {
 /** A button that opens the explanation of an object. */
 export function explainButton(kind, ns, name) {
   const what = `${NAMES[kind] ?? kind} ${ns ? `${ns}/` : ""}${name}`;
-  return h("button", { type: "button", class: "why", "aria-label": `Explain ${what}`, title: `Explain ${what}`, onclick: () => drawer.open(kind, ns, name) }, "why?");
+  return h("button", { type: "button", class: "why", "aria-label": `why? Explain ${what}`, title: `Explain ${what}`, onclick: () => drawer.open(kind, ns, name) }, "why?");
 }
 
 class Drawer {

@@ -4,37 +4,29 @@
 import { h, number } from "./dom.js";
 import { showInDrawer, tree } from "./explain.js";
 
-/** @typedef {{ n: number, at: number, level: string, fields: Record<string, string | number | undefined> }} Line */
+/** @typedef {{ n: number, at: number, level: string, fields: Record<string, string | number | undefined>, hides?: number[] }} Line */
 
 /** The fields that the details of a line show first. */
 const MAIN_FIELDS = ["message", "decision", "trigger", "namespace", "service", "object", "controller"];
 /** The fields that name endpoints. */
 const ENDPOINT_FIELDS = ["left", "unready", "joined", "waiting"];
 
-/** The same limit as `LoggedWrite::MAX_DISTANCE` on the server, in milliseconds. */
-const MAX_REPEAT_DISTANCE = 2000;
-
 /** Times are in UTC, like those of `logs` and `explain`. @type {Intl.DateTimeFormatOptions} */
 const TIME = { hour: "2-digit", minute: "2-digit", second: "2-digit", timeZone: "UTC" };
 export const clock = new Intl.DateTimeFormat("en-GB", TIME);
 export const preciseClock = new Intl.DateTimeFormat("en-GB", { ...TIME, fractionalSecondDigits: 3 });
+export const calendar = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short", timeZone: "UTC" });
 
-/** Leaves out the writes of Endpoints that repeat a write of slices, as `logs` does. @param {Line[]} lines */
+/** A time, with its date unless that is today. @param {number} at */
+export function describeTime(at) {
+  const date = calendar.format(at);
+  return date === calendar.format(Date.now()) ? clock.format(at) : `${date} ${clock.format(at)}`;
+}
+
+/** Leaves out the writes of Endpoints that the server has marked as repeats. @param {Line[]} lines */
 export function withoutRepeats(lines) {
-  /** @param {Line} line @param {string} controller */
-  const isWrite = ({ fields }, controller) => fields.controller === controller && fields.writes && !fields.failed;
-  /** @param {Line} line */
-  const serviceOf = ({ fields }) => `${fields.namespace}/${fields.service}`;
-  /** @type {Record<string, number[]>} */
-  const sliceWrites = {};
-  for (const line of lines.filter((one) => isWrite(one, "endpointslice-controller"))) {
-    sliceWrites[serviceOf(line)] ??= [];
-    sliceWrites[serviceOf(line)].push(line.at);
-  }
-  return lines.filter((line) => {
-    if (!isWrite(line, "endpoints-controller") || line.fields.delayed || line.fields.event === "endpoints") return true;
-    return !sliceWrites[serviceOf(line)]?.some((at) => Math.abs(at - line.at) <= MAX_REPEAT_DISTANCE);
-  });
+  const hidden = new Set(lines.flatMap((line) => line.hides ?? []));
+  return lines.filter((line) => !hidden.has(line.n));
 }
 
 /** A line's time, as a button that opens all its fields. @param {Line} line */

@@ -11,9 +11,9 @@ export class List {
     this.options = options;
     this.rows = [];
     this.sorted = { column: null, down: false };
-    this.body = h("div", { class: "list-body", role: "rowgroup" });
+    this.body = h("div", { class: "list-body" });
     this.header = h("div", { class: "list-row list-header", role: "row", "aria-rowindex": "1" }, columns.map((column) => this.#head(column)));
-    this.scroller = h("div", { class: "list-scroller", tabindex: "0", role: "presentation", "aria-label": `${options.label}, scrolls`, onscroll: () => this.#soon() }, this.body);
+    this.scroller = h("div", { class: "list-scroller", tabindex: "0", role: "rowgroup", "aria-label": `${options.label}, scrolls`, onscroll: () => this.#soon() }, this.body);
     this.nothing = h("p", { class: "nothing", hidden: true }, options.empty);
     this.table = h("div", { class: `list ${options.class ?? ""}`, role: "table", "aria-label": options.label }, h("div", { role: "rowgroup" }, this.header), this.scroller);
     this.element = h("div", null, this.table, this.nothing);

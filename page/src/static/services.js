@@ -1,10 +1,11 @@
-// The list of Services, with search, sorting, findings and endpoint counts.
+// The latest outages, and the list of Services, with search, sorting, findings and endpoint counts.
 
 import { throttled, count, field, h, number, set } from "./dom.js";
 import { explainButton, objectLink } from "./explain.js";
 import { findingTag } from "./explained.js";
 import { List } from "./list.js";
 import { endpointCounts, externalAddresses, portsText, searchText, serviceProblem, servicesWithEndpoint } from "./model.js";
+import { OutagesCard } from "./outages.js";
 import { locatePool } from "./ranges.js";
 
 const TYPES = ["ClusterIP", "NodePort", "LoadBalancer", "ExternalName", "Headless"];
@@ -42,7 +43,8 @@ export class ServicesView {
     this.findingsOnly = h("input", { type: "checkbox", id: "wrong-services", onchange: () => this.#filtered() });
     this.summary = h("p", { class: "muted", role: "status" });
     this.list = new List(this.#columns(), { label: "Services", empty: "No matching Services.", height: 44, narrow: 80, class: "services-list" });
-    this.element = h("div", null, h("h1", { tabindex: "-1" }, "Services"), this.summary,
+    this.outages = new OutagesCard();
+    this.element = h("div", null, h("h1", { tabindex: "-1" }, "Services"), this.summary, this.outages.element,
       h("section", { class: "card", "aria-label": "All Services" },
         h("div", { class: "find wide" }, field("Search", this.search), field("Type", this.type), field("with findings only", this.findingsOnly)),
         this.list.element));
@@ -51,6 +53,11 @@ export class ServicesView {
 
   destroy() {
     this.list.destroy();
+    this.outages.destroy();
+  }
+
+  concernsLines() {
+    return true;
   }
 
   concerns(kinds) {
@@ -83,12 +90,13 @@ export class ServicesView {
       { label: "External", class: "mono", sort: (row) => externalText(row.service) || "~", cell: ({ service }) => externalCell(service) },
       { label: "Ports", class: "mono", cell: ({ service }) => portsText(service) },
       { label: "Endpoints", sort: ready, cell: ({ service, endpoints }) => (service.type === "ExternalName" ? "" : endpointBar(endpoints)) },
-      { label: "Status", sort: ({ problem }) => problem?.severity ?? "~", cell: ({ problem }) => (problem ? findingTag(problem) : "") },
+      { label: "Status", sort: rank, cell: ({ problem }) => (problem ? findingTag(problem) : "") },
       { label: "Why", class: "narrow", cell: ({ service }) => explainButton("services", service.ns, service.name) },
     ];
   }
 
   #render() {
+    this.outages.update();
     const endpoints = this.store.derive("endpoints", ["endpointslices"], (rows) => endpointCounts(rows.endpointslices));
     const texts = this.store.derive("searchTexts", ["services"], (rows) => new Map([...rows.services].map(([key, service]) => [key, searchText(service)])));
     const words = this.search.value.toLowerCase().split(/\s+/).filter(Boolean);
@@ -103,7 +111,7 @@ export class ServicesView {
       if (this.type.value && typeOf(service) !== this.type.value) continue;
       if (words.every((word, at) => texts.get(key).includes(word) || byEndpoint[at].has(key))) rows.push({ key, service, endpoints: of, problem });
     }
-    rows.sort((a, b) => (a.key < b.key ? -1 : 1));
+    rows.sort((a, b) => rank(a) - rank(b) || (a.key < b.key ? -1 : 1));
     const all = this.store.rows.services.size;
     const shown = rows.length === all ? "" : `${number(rows.length)} shown of `;
     if (this.store.reading) set(this.summary, "Loading…");
@@ -113,6 +121,11 @@ export class ServicesView {
     this.list.nothing.textContent = words.length > 0 ? `No Service matches “${this.search.value}”.` : "No matching Services.";
     this.list.show(rows);
   }
+}
+
+/** Orders the rows by their worst finding. */
+function rank({ problem }) {
+  return { Problem: 0, Warning: 1 }[problem?.severity] ?? 2;
 }
 
 function externalText(service) {

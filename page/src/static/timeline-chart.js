@@ -1,15 +1,15 @@
 // @ts-check
 // Draws a timeline that the server has computed. It decides only where things go on the screen.
 
-import { count, h, number } from "./dom.js";
-import { clock, preciseClock } from "./lines.js";
+import { age, count, h, number } from "./dom.js";
+import { calendar, clock, describeTime, preciseClock } from "./lines.js";
 
 /**
  * @typedef {{ start: number, end: number }} Period
  * @typedef {"ready" | "notReady" | "terminating" | "kept" | "unknown"} State
  * @typedef {{ at: number, kind: keyof typeof KINDS, summary: string, lines: number[] }} Change
  * @typedef {{ family?: string, spans: (Period & { value: { ready: number, total: number, kept: boolean } | null })[] }} ReadyCount
- * @typedef {{ name: string, node?: string, reason?: string, startingUntil?: number, spans: (Period & { value: State })[] }} Row
+ * @typedef {{ name: string, node?: string, reason?: string, reasonPeriod?: Period, reasonIsCurrent?: boolean, startingUntil?: number, spans: (Period & { value: State })[] }} Row
  * @typedef {Period & { description: string, ending: string, isRoutine: boolean }} Outage
  * @typedef {Period & { ready: ReadyCount[], rows: Row[], changes: Change[], outages: Outage[], kept: Outage[] }} Timeline
  * @typedef {{ at: number, lane: string, changes: Change[], lines: number[] }} Mark Changes that share a place.
@@ -36,12 +36,11 @@ const TICK_PIXELS = 80;
 const DIGIT_PIXELS = 8;
 const TICK_SECONDS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 43200];
 const DAY = 86_400_000;
-const calendar = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short", timeZone: "UTC" });
 
 export function legend() {
   const states = Object.entries(STATES).map(([state, label]) => [h("span", { class: `span ${state}` }), label]);
   const kinds = Object.entries(KINDS).map(([kind, { symbol, label }]) => [h("span", { class: kind }, symbol), label]);
-  const items = [...states, ...kinds].map((item) => h("li", null, item));
+  const items = [...states, "blank: not in the log", ...kinds].map((item) => h("li", null, item));
   return h("ul", { class: "legend" }, items);
 }
 
@@ -186,18 +185,27 @@ export class Chart {
   }
 
   /** @param {Row} row */
-  #endpointLane({ name, node, reason, startingUntil, spans }) {
+  #endpointLane({ name, node, reason, reasonPeriod, reasonIsCurrent, startingUntil, spans }) {
     const states = spans.map(({ value, end }) =>
       value === "notReady" && end <= (startingUntil ?? 0) ? "starting" : value,
     );
     const bars = spans.map((span, index) => this.#span(span, states[index], STATES[states[index]]));
-    const title = [name, node && `on ${node}`, reason && `(${reason})`].filter(Boolean).join(" ");
-    const label = [h("span", { title }, h("bdi", null, name)), reason && h("small", { title }, reason)];
+    const fault = reason && `${reason}${reasonPeriod ? describeWhen(reasonPeriod, reasonIsCurrent) : ""}`;
+    const title = [name, node && `on ${node}`, fault && `(${fault})`].filter(Boolean).join(" ");
+    const note = fault && h("small", { class: reasonIsCurrent ? "problem" : "muted" }, fault);
+    const label = [h("span", { title }, h("bdi", null, name)), note];
     const element = lane("endpoint", label, bars);
     element.role = "img";
     element.ariaLabel = `${title}: ${states.map((state) => STATES[state]).join(", then ")}`;
     return element;
   }
+}
+
+/** Says when a pod's reason applied. @param {Period} period @param {boolean} [isCurrent] */
+function describeWhen({ start, end }, isCurrent) {
+  if (isCurrent) return `, since ${describeTime(start)}`;
+  const length = end - start < 10_000 ? `${((end - start) / 1000).toFixed(1)}s` : age(start, end);
+  return `, at ${describeTime(start)} for ${length}`;
 }
 
 /** @param {string} kind @param {unknown} label @param {unknown} content @returns {HTMLElement} */

@@ -1,5 +1,5 @@
 // @ts-check
-// The history of a Service: its timeline, the periods without a ready endpoint, and the log lines of the selected change.
+// The history of a Service: its timeline, its outages, and the log lines of the selected change.
 
 import { count, h, set } from "./dom.js";
 import { clock, lineItem } from "./lines.js";
@@ -60,7 +60,7 @@ export class TimelineCard {
     this.lanes.addEventListener("keydown", (event) => this.#onKey(event));
     this.lanes.addEventListener("click", (event) => this.#onClick(event));
     this.picture = h("div", { hidden: true }, this.lanes, legend());
-    this.outages = h("ul", { class: "outages", "aria-label": "Periods without a ready endpoint" });
+    this.outages = h("ul", { class: "outages", "aria-label": "Outages" });
     this.linesTitle = h("h3");
     this.deselect = button("Show the latest", () => this.#select(undefined));
     this.allLines = h("a", null, "All lines");

@@ -22,6 +22,7 @@ mod repeats;
 mod replay;
 mod report;
 mod spans;
+mod summary;
 mod terms;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,7 @@ pub use self::model::{
 };
 pub use self::outages::describe_length;
 pub use self::repeats::LoggedWrite;
+pub use self::summary::{OutageList, OutageRow, OutageSummary};
 use self::{
     record::{Effect, Record},
     report::SliceSource,

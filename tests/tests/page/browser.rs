@@ -263,7 +263,7 @@ async fn every_view_has_its_content_accessible_names_and_keyboard_navigation(#[c
         json!({"type": "NodePort", "clusterIP": "10.96.0.77", "selector": {"app": "none"}, "ports": ports});
     viewer.create_service("web", &spec).await;
     viewer.open().await;
-    viewer.click("[aria-label='Explain Service default/web']").await;
+    viewer.click("[aria-label='why? Explain Service default/web']").await;
     viewer.until_text(".explained", "NoPods").await;
     for (hash, content) in [
         ("#/addresses", "10.96.0.77"),
@@ -377,7 +377,7 @@ async fn the_start_view_flags_a_broken_service_and_opens_an_explanation() {
     viewer.until("document.querySelector('main').textContent.includes('NoPods')").await;
     viewer.screenshot("first-light").await;
     let click_explain =
-        "document.querySelector('[aria-label=\"Explain Service default/kubernetes\"]').click()";
+        "document.querySelector('[aria-label=\"why? Explain Service default/kubernetes\"]').click()";
     viewer.browser.run(click_explain).await.unwrap();
     viewer
         .until(&format!("{DRAWER}.textContent.includes('Custom') && !{DRAWER}.querySelector('.problem')"))

@@ -15,10 +15,11 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 const OWN_GROUP: &str = "service-control-plane.io/v1alpha1";
 
 /// Each route that returns data, with a string that its response must contain. The string proves that the route has read the objects.
-const ROUTES: [(&str, &str); 22] = [
+const ROUTES: [(&str, &str); 23] = [
     ("data", "10.96.0.77"),
     ("reconciles", "web-1"),
     ("timeline/default/web", "web-1"),
+    ("outages", "rows"),
     ("findings", "ClientPortMismatch"),
     ("service/default/web", "10.1.0.5"),
     ("explain/service/default/web", "RunContainerError"),

@@ -22,6 +22,7 @@ async fn click_with_mouse(viewer: &Viewer, selector: &str) {
 #[rstest]
 #[case::lab(UiServer::Lab)]
 #[case::run(UiServer::Run)]
+#[case::shadow(UiServer::Shadow)]
 #[tokio::test]
 #[ignore = "needs chromedriver"]
 async fn the_timeline_shows_an_outage_and_the_lines_of_a_selected_change(#[case] ui_server: UiServer) {
@@ -39,6 +40,11 @@ async fn the_timeline_shows_an_outage_and_the_lines_of_a_selected_change(#[case]
     assert_eq!(viewer.evaluate(alarms).await, 0, "a routine start should not be red");
     viewer.send("DELETE", &format!("{PODS}/web-1?gracePeriodSeconds=0"), &Value::Null).await;
     viewer.until_text(".outages .fault", "UTC to now").await;
+    viewer.navigate("#/services").await;
+    viewer.until_text(".outage-rows .open", "no pods").await;
+    viewer.until_text(".services-list .list-row[aria-rowindex='2']", "default/web").await;
+    viewer.screenshot("outages-light").await;
+    viewer.click(".outage-rows a").await;
     viewer.create_pod("web-2", &json!({})).await;
     viewer.until("document.querySelector('.lane.endpoint[aria-label^=web-2] .span.ready') !== null").await;
     viewer.until("!document.querySelector('.outages').textContent.includes('to now')").await;

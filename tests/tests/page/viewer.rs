@@ -25,6 +25,8 @@ pub(crate) const FITS_WINDOW: &str =
 pub(crate) enum UiServer {
     Lab,
     Run,
+    /// `run --shadow` serves the web UI, while the lab's controllers write the slices.
+    Shadow,
 }
 
 /// A browser, together with the servers whose web UI it shows.
@@ -50,7 +52,8 @@ impl Viewer {
         let lab = Lab::start_with(BINARY, &ranges, "30000-32767", &flags).await.unwrap();
         let run = match ui_server {
             UiServer::Lab => None,
-            UiServer::Run => Some(start_run(&lab).await),
+            UiServer::Run => Some(start_run(&lab, &[]).await),
+            UiServer::Shadow => Some(start_run(&lab, &["--shadow"]).await),
         };
         Self { lab, browser: Browser::start().await.unwrap(), run }
     }
@@ -150,11 +153,11 @@ fn element(selector: &str) -> String {
     format!("document.querySelector({})", Value::from(selector))
 }
 
-async fn start_run(lab: &Lab) -> Process {
+async fn start_run(lab: &Lab, flags: &[&str]) -> Process {
     let dir = lab.server.dir.path();
     let kubeconfig = dir.join("run.kubeconfig");
     std::fs::write(&kubeconfig, kubeconfig_text(&lab.server.target.url())).unwrap();
     let mut command = Command::new(BINARY);
-    command.args(["run", "--page", "--kubeconfig"]).arg(&kubeconfig);
+    command.args(["run", "--page", "--kubeconfig"]).arg(&kubeconfig).args(flags);
     start_controllers(command, &dir.join("run.log")).await.unwrap()
 }

@@ -1,0 +1,84 @@
+// @ts-check
+// The first rows of `logs --outages`, which the server computes from this process's recent log lines.
+
+import { count, h, number, set, throttled } from "./dom.js";
+import { objectLink } from "./explain.js";
+import { describeTime } from "./lines.js";
+import { fetchJson } from "./store.js";
+
+/** @typedef {{ since: number, services: string[], times: number, total: string, isOpen: boolean, cause: string }} Row */
+/** @typedef {{ rows: Row[], more: number, since?: number, gaps: unknown[], droppedBefore?: number }} Outages */
+
+const MAX_NAMES = 3;
+/** The shortest and the longest pause between requests, in milliseconds. Open outages grow without a new line. */
+const MIN_REFRESH = 1000;
+const MAX_REFRESH = 10000;
+
+/** Says what the list covers. @param {Outages} outages */
+function noteOf({ rows, more, since, gaps, droppedBefore }) {
+  if (!since) return "This process has no log line about EndpointSlices, so outages are unknown.";
+  const sentences = [
+    rows.length === 0 && !droppedBefore && "The log of this process shows none.",
+    gaps.length > 0 && `The log has ${count(gaps.length, "gap")}.`,
+    droppedBefore && `Some from before ${describeTime(droppedBefore)} may be missing.`,
+    more > 0 && `“logs --outages” lists ${count(more, "more row")}.`,
+  ];
+  return sentences.filter(Boolean).join(" ");
+}
+
+/** @param {Row} row */
+function rowItem({ since, services, times, total, isOpen, cause }) {
+  const links = services.slice(0, MAX_NAMES).map((service, index) => {
+    const [namespace, name] = service.split("/");
+    return [index > 0 && ", ", objectLink("services", namespace, name)];
+  });
+  const others = services.length > MAX_NAMES && ` and ${number(services.length - MAX_NAMES)} more`;
+  const cells = [
+    h("span", { class: "mono" }, describeTime(since)),
+    h("span", null, links, others),
+    h("span", null, times > 1 && `${number(times)} times, `, total),
+    h("span", null, cause),
+  ];
+  return h("li", { class: isOpen ? "open" : "" }, cells);
+}
+
+export class OutagesCard {
+  #timer = 0;
+  #isDestroyed = false;
+  /** The last response. An equal one is not drawn again. */
+  #shown = "";
+
+  constructor() {
+    this.title = h("h2", null, "Outages");
+    this.note = h("p", { class: "muted timeline-note" });
+    this.rows = h("ul", { class: "outage-rows" });
+    const head = h("div", { class: "head" }, this.title, this.note);
+    /** @type {HTMLElement} */
+    this.element = h("section", { class: "card", "aria-label": "Outages" }, head, this.rows);
+    this.update = throttled(MIN_REFRESH, () => this.#load());
+  }
+
+  destroy() {
+    this.#isDestroyed = true;
+    clearTimeout(this.#timer);
+  }
+
+  async #load() {
+    if (this.#isDestroyed) return;
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(this.update, MAX_REFRESH);
+    if (document.hidden) return;
+    const outages = await fetchJson("outages").catch((error) => error);
+    if (outages instanceof Error) {
+      this.note.textContent = `The outages cannot be loaded: ${outages.message}`;
+      return;
+    }
+    this.title.textContent = outages.since ? `Outages since ${describeTime(outages.since)} UTC` : "Outages";
+    this.note.textContent = noteOf(outages);
+    if (this.#shown === JSON.stringify(outages.rows)) return;
+    this.#shown = JSON.stringify(outages.rows);
+    const focused = [...this.rows.querySelectorAll("a")].indexOf(document.activeElement);
+    set(this.rows, outages.rows.map(rowItem));
+    this.rows.querySelectorAll("a")[focused]?.focus({ preventScroll: true });
+  }
+}
