@@ -5,8 +5,9 @@ Usage: SCM_BINARY=path hack/bench/logs.py [LINES]    (default: 100000)
 
 The lines are spread over four files, which `logs --object ADDRESS` merges: a plain log, journalctl's formats
 short and json, and a CRI log in which every line is split. `--timeline` then draws a Service with a fixed number of
-changes, and one that has all other lines, whose memory may grow. The last case reads the four logs as pods, from
-a simulated API server on loopback. Each figure is the lowest of three runs, which alternate between the two sizes.
+changes, and one that has all other lines, whose memory may grow. Another case reads the four logs as pods, from
+a simulated API server on loopback. `--outages` reads a log in which 10,000 Services flap.
+Each figure is the lowest of three runs, which alternate between the two sizes.
 """
 
 import json
@@ -25,6 +26,7 @@ from pathlib import Path
 
 PODS = 101
 QUIET_LINES = 200
+SERVICES = 10_000
 START = datetime(2026, 1, 1, tzinfo=UTC)
 MAX_CPU_RATIO = 12
 MEMORY_NOISE_MIB = 1
@@ -41,6 +43,7 @@ CASES = {
     "timeline, few changes": ["--object", "quiet", "--timeline"],
     "timeline, many changes": ["--object", "web", "--timeline"],
     "timeline, from a cluster": ["--object", "quiet", "--timeline", "--from-cluster"],
+    "outages": ["--outages"],
 }
 
 
@@ -61,8 +64,26 @@ def log_line(number: int) -> str:
     )
 
 
+def outage_line(number: int) -> str:
+    """All Services lose their only pod one by one, then recover one by one, and so on. A tenth lose it with its Node."""
+    turn, service = divmod(number, SERVICES)
+    pod, place = f"web-{service}-{turn // 2}", f"at 10.1.0.1 on node-{service % PODS}"
+    if turn % 2:
+        change = f'state="up" was="down" joined="{pod} {place}" transitions="{pod} (not ready -> ready) {place}"'
+    else:
+        reason = "not ready: OOMKilled" if service % 10 else "its Node is not ready"
+        change = f'state="down" was="up" left="{pod} ({reason}) {place}" transitions="{pod} (ready -> not ready) {place}"'
+    return (
+        f'{START + timedelta(milliseconds=number):%FT%T.%fZ}  INFO wrote slices controller="endpointslice-controller" '
+        f'namespace="shop" service="web-{service}" endpoints="{turn % 2} of 1 ready" {change} writes=1 '
+        f'versions="{max(0, number - SERVICES + 1)}->{number + 1}" id={number:016x}\n'
+    )
+
+
 def write_logs(directory: Path, lines: int) -> None:
     directory.mkdir()
+    with (directory / "outages").open("w") as log:
+        log.writelines(map(outage_line, range(lines)))
     for first, (name, wrap) in enumerate(WRAPPERS.items()):
         with (directory / name).open("w") as log:
             log.writelines(wrap(log_line(number)) + "\n" for number in range(first, lines, len(WRAPPERS)))
@@ -98,7 +119,8 @@ def serve_logs(directory: Path) -> None:
 def run(flags: list[str], directory: Path, lines: int) -> tuple[float, float]:
     """The CPU seconds and peak MiB of one run, whose output must be complete and in order."""
     with tempfile.TemporaryFile() as output:
-        files = [] if "--from-cluster" in flags else [str(directory / name) for name in WRAPPERS]
+        names = ["outages"] if "--outages" in flags else WRAPPERS
+        files = [] if "--from-cluster" in flags else [str(directory / name) for name in names]
         command = [os.environ["SCM_BINARY"], "logs", f"--kubeconfig={directory}/kubeconfig", *flags, *files]
         child = subprocess.Popen(command, stdout=output)
         # ru_maxrss would include this script's memory from before the exec. A process that has exited has no VmHWM.
@@ -110,6 +132,8 @@ def run(flags: list[str], directory: Path, lines: int) -> tuple[float, float]:
         output.seek(0)
         if "--timeline" in flags:
             is_complete = b"web-1" in output.read()
+        elif "--outages" in flags:
+            is_complete = output.read().startswith(f"{min(lines, SERVICES)} Services were down".encode())
         else:
             is_complete = [int(json.loads(line)["fields"]["id"], 16) for line in output] == list(range(1, lines, PODS))
     if status != 0 or not is_complete:

@@ -118,11 +118,13 @@ Examples:
 
 pub(super) const LOGS: &str = "\
 Examples:
-  # Show why a Service was down, from the logs of our pods in the current cluster
+  # List the outages of the last day, from the logs of our pods in the current cluster or from the lab
+  service-controller-manager logs --outages --since 24h
+  # Show why one Service was down
   service-controller-manager logs --timeline --object shop/db
   # Show its changes of the last ten minutes, and wait for more
   service-controller-manager logs --object shop/db --since 10m --follow
-  # Read a file instead, such as the log of the lab
+  # Read a file instead, such as the log of `run --shadow`
   service-controller-manager logs --object demo/hello --timeline run.log
   # Show the reconcile behind an Event; the ID is in its annotation service-control-plane.io/reconcile-id
   service-controller-manager logs --id 4be1f0c3a2d59e77 controllers.log

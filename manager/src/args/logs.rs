@@ -18,7 +18,7 @@ use crate::logs::ObjectName;
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct LogsArgs {
     /// Logs to merge by time, in any log format and optionally gzipped; `-` is standard input. If no file is named and standard input
-    /// is a terminal, the logs are read from the cluster.
+    /// is a terminal, the logs are read from the cluster or the lab.
     #[arg(value_name = "FILE", default_value = "-")]
     pub files: Vec<PathBuf>,
     /// Show only lines about this object, address or node port, such as `shop/web`, `web.shop.svc`, `node/a`, `servicepool/gold`,
@@ -58,10 +58,13 @@ pub(crate) struct LogsFlags {
     /// Show only lines up to this time, in the same forms as --since.
     #[arg(long, env = "SCM_UNTIL", value_name = "TIME")]
     pub(crate) until: Option<Moment>,
-    /// Draw the endpoints of the Service in --object over time, and list the periods without a ready endpoint. With -o wide, each endpoint
+    /// Draw the endpoints of the Service in --object over time, and list its outages. With -o wide, each endpoint
     /// gets its own row.
     #[arg(long, env = "SCM_TIMELINE")]
     pub(crate) timeline: bool,
+    /// List the outages of all Services, with their lengths and causes. -o wide prints every row and name, and -o json each outage.
+    #[arg(long, env = "SCM_OUTAGES")]
+    pub(crate) outages: bool,
     /// The value of `--since`, which is a duration or a point in time. `LogsArgs::since` can hold only a duration.
     #[arg(skip)]
     pub(crate) since: Option<Moment>,
@@ -73,7 +76,7 @@ pub(crate) struct LogsFlags {
 
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct SourceFlags {
-    /// Read the pods of the controllers, the webhook, the ledger and the load balancer controller, even if standard input is not a terminal.
+    /// Read the logs of our pods, or of the lab, even if standard input is not a terminal.
     #[arg(long, env = "SCM_FROM_CLUSTER")]
     pub(crate) from_cluster: bool,
     /// Keep printing new lines, also from restarted and new pods. Implies --from-cluster.
@@ -110,29 +113,41 @@ impl LogsFlags {
                 "--follow reads the cluster; name a file without this flag, or pipe it from `tail -F`",
             );
         }
-        if follow && (flags.timeline || flags.until.is_some()) {
-            return conflict("--follow never ends, so it cannot be used with --timeline or --until");
+        if follow && (flags.timeline || flags.outages || flags.until.is_some()) {
+            return conflict(
+                "--follow never ends, so it cannot be used with --timeline, --outages or --until",
+            );
         }
         let now = Timestamp::now();
         if flags.since.zip(flags.until).is_some_and(|(since, until)| since.at(now) > until.at(now)) {
             return conflict("--since is later than --until, so no line can match");
         }
-        // The conflicts of --timeline are checked here, because clap's conflict rules would also apply when SCM_TIMELINE=false is set.
-        if !flags.timeline {
-            return Ok(flags);
-        }
+        // The conflicts are checked here, because clap's conflict rules would also apply when SCM_TIMELINE=false is set.
+        let (view, formats) = match (flags.timeline, flags.outages) {
+            (false, false) => return Ok(flags),
+            (true, true) => {
+                return conflict("--timeline draws one Service, so it cannot be used with --outages");
+            }
+            (true, false) => ("--timeline", &["text", "wide"][..]),
+            (false, true) => ("--outages", &["text", "wide", "json", "yaml"][..]),
+        };
         if let Some(flag) =
             ["selector", "controller", "level", "id"].into_iter().find(|id| given(id).is_some())
         {
             return conflict(&format!(
-                "--timeline needs all lines of one Service, so it cannot be used with --{flag}"
+                "{view} needs all lines of a Service, so it cannot be used with --{flag}"
             ));
         }
-        if let Some(format) = given("output").filter(|format| !["text", "wide"].contains(format)) {
-            return conflict(&format!("--timeline draws text, so it cannot be used with -o {format}"));
+        if let Some(format) = given("output").filter(|format| !formats.contains(format)) {
+            return conflict(&format!(
+                "{view} cannot be used with -o {format}; use {}",
+                formats.join(" or ")
+            ));
         }
-        if given("object").is_none() {
-            return conflict("--timeline needs a Service, as in --object shop/web");
+        if flags.timeline && given("object").is_none() {
+            return conflict(
+                "--timeline needs a Service, as in --object shop/web; --outages lists those that were down",
+            );
         }
         Ok(flags)
     }

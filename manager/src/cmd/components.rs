@@ -20,6 +20,15 @@ pub(crate) const CONTROLLERS: Component = Component {
     container: "service-controller-manager",
 };
 
+pub(crate) const SHADOW: Component =
+    Component { name: "service-shadow", selectors: &["app=service-shadow"], container: "service-shadow" };
+
+pub(crate) const ENDPOINT_HEALTH: Component = Component {
+    name: "service-endpoint-health",
+    selectors: &["app=service-endpoint-health"],
+    container: "service-endpoint-health",
+};
+
 pub(crate) const WEBHOOK: Component =
     Component { name: "service-webhook", selectors: &["app=service-webhook"], container: "webhook" };
 

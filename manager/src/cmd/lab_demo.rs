@@ -6,14 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use serde::Deserialize;
-use serde_json::{Map, Value};
 use service_lab_apiserver::registry::verbs::Api;
 use service_lab_simulator::demo::{self, Access, DemoError, LoadBalancers};
 use service_page::{Reconciles, timeline::Builder};
-use tracing::Level;
 
-use super::logs::{drawing, history::log_line};
+use super::logs::{drawing, history::log_line, lab::CapturedLine};
 use crate::args::{ColorMode, Controller, LabArgs};
 use crate::logs::Line;
 use crate::paint::{Paint, Style};
@@ -66,31 +63,9 @@ impl Demo<'_> {
         timeline.changes.clear();
         let Some(outage) = timeline.outages.last() else { return Ok(()) };
         let paint = Paint::of(ColorMode::Auto);
-        writeln!(out, "`logs --timeline` draws this from the log, which the demo prints with --v 1:\n")?;
         out.write_all(drawing::chart(&timeline, false, paint).as_bytes())?;
         let sentence = format!("hello had {}.", outage.description);
         out.write_all(drawing::paragraph(&sentence, Style::Red, paint).as_bytes())
-    }
-}
-
-/// A log line as [`Reconciles`] keeps it.
-#[derive(Deserialize)]
-struct CapturedLine {
-    /// Milliseconds since 1970.
-    at: i64,
-    level: String,
-    fields: Map<String, Value>,
-}
-
-impl From<CapturedLine> for Line {
-    fn from(mut captured: CapturedLine) -> Self {
-        let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), ToOwned::to_owned);
-        Self {
-            time: Timestamp::from_millisecond(captured.at).unwrap_or_default(),
-            level: captured.level.parse().unwrap_or(Level::INFO),
-            message: captured.fields.remove("message").map(text).unwrap_or_default(),
-            fields: captured.fields.into_iter().map(|(name, value)| (name, text(value))).collect(),
-        }
     }
 }
 

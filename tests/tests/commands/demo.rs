@@ -60,7 +60,7 @@ async fn every_suggestion_works_in_another_terminal() {
     let export = printed.lines().map(str::trim).find(|line| line.starts_with("export ")).unwrap();
 
     let mut pending = suggestions(&printed);
-    assert_eq!(pending.len(), 4, "the demo should print four commands: {pending:?}");
+    assert_eq!(pending.len(), 6, "the demo should print six commands: {pending:?}");
     let services = ["hello", "hello-headless", "hello-lb", "hello-np", "legacy-api", "registry"];
     pending.extend(services.map(|name| format!("{PROGRAM} explain service demo/{name}")));
     pending.push(format!("{PROGRAM} ranges"));
@@ -79,7 +79,7 @@ async fn every_suggestion_works_in_another_terminal() {
         let expected = i32::from(command == format!("{PROGRAM} check -A"));
         assert_eq!(output.status.code(), Some(expected), "{command}: {text}");
         assert!(!text.contains("AddressNotAnnounced"), "{command}: {text}");
-        if matches!(command.split(' ').nth(1), Some("verify" | "explain" | "ranges")) {
+        if matches!(command.split(' ').nth(1), Some("verify" | "explain" | "ranges" | "logs" | "check")) {
             assert_fits_80_columns(&text);
         }
         pending.extend(suggestions(&text));
@@ -127,7 +127,7 @@ async fn the_demo_converges_and_errors_suggest_a_next_step() {
     let terminated = pod_rows.iter().filter(|row| row.contains('▒')).count();
     assert_eq!((pod_rows.len(), terminated), (4, 1), "the demo should replace one of three pods: {ending}");
     assert!(pod_rows.iter().all(|row| !row.contains('?')), "{ending}");
-    assert!(ending.contains(" verify\n"), "{ending}");
+    has(ending, &[" logs --timeline --object demo/hello\n", " logs --outages\n  # 2.", " verify\n"]);
     assert!(
         ending.contains(" explain service demo/broken\n") && ending.contains("Web UI: https://"),
         "{ending}"
@@ -141,6 +141,9 @@ async fn the_demo_converges_and_errors_suggest_a_next_step() {
     expect(&format!("explain pod {pod}"), &format!("did you mean demo/{pod}?")).await;
     for (arguments, expected) in [
         ("explain service demo/broken", "instead of app.kubernetes.io/name=helo"),
+        ("logs --from-cluster --timeline --object demo/hello", "confirm the last state until now"),
+        ("logs --from-cluster --object demo/hello", "after OOMKilled"),
+        ("logs --from-cluster --outages", "open  no pods"),
         ("check -A", "Problem NoPods: Service demo/broken"),
         ("check -A", "Checked 9 Services: 1 problem"),
         ("probe demo/hello", "start the lab with --network"),

@@ -1,14 +1,19 @@
 //! Tests the `logs` command on several files, on a stream and on other programs' logs. Also tests that it can parse the fatal error that
 //! a controller logs when it loses its leader election Lease.
 
-use std::{fs, process::Stdio};
+use std::{fmt::Write as _, fs, process::Stdio};
 
 use serde_json::json;
 use service_controller_manager::logs::parse;
 use service_tests::{
     cli::{guide::TIMEOUT, user::has},
+    eventually::eventually,
     servers::{
-        account::Account, api_server::ApiServer, external_controllers::ExternalControllers,
+        account::Account,
+        api_server::ApiServer,
+        external_controllers::ExternalControllers,
+        http::Client,
+        lab::{SERVICES, service},
         process::clear_settings,
     },
 };
@@ -117,6 +122,18 @@ async fn the_logs_of_earlier_releases_draw_whole_split_cut_and_filtered() {
     }
 }
 
+/// This release logged counts, reasons and kept endpoints, but no verdict.
+#[tokio::test]
+async fn a_recorded_log_of_0_7_0_draws_and_lists_its_outages() {
+    let log = include_str!("released-logs/0.7.0.txt");
+    let (output, _) = logs(&["--timeline", "--object=default/web"], &[log]).await;
+    has(&output, &["09:54:10 to 09:54:11  no ready endpoint for 1.3 s", "web-1 (not ready: OOMKilled)"]);
+    has(&output, &["09:54:15 to 09:54:16  no ready endpoint for 1.3 s", "web-1 (not selected)"]);
+    has(&output, &["09:54:12 to 09:54:14  only kept endpoints for 1.2 s"]);
+    let (output, _) = logs(&["--outages", "-o", "json"], &[log]).await;
+    has(&output, &["OOMKilled", "not selected"]);
+}
+
 #[tokio::test]
 async fn a_timeline_that_cannot_be_drawn_says_why() {
     for (flags, status, expected) in [
@@ -130,6 +147,115 @@ async fn a_timeline_that_cannot_be_drawn_says_why() {
     ] {
         let flags: Vec<&str> = flags.split(' ').chain(["--timeline"]).collect();
         has(&logs_with_status(status, &flags, &[INCIDENT]).await.1, &[expected]);
+    }
+}
+
+/// A log in which each Service goes through the given states. A pod leaves with `reason` at the given second, or returns.
+fn log_of_states(changes: &[(u8, &str, &str, &str)]) -> String {
+    let mut log = "ts=2026-01-01T14:00:00Z level=info msg=\"started to publish pods\" controller=endpointslice-controller newest=1\n".to_owned();
+    let mut states = std::collections::BTreeMap::new();
+    for (second, service, state, reason) in changes {
+        let was = states.insert(service, state).unwrap_or(&"up");
+        let message = if *state == "deleted" { "the Service was deleted" } else { "wrote slices" };
+        let _ = write!(
+            log,
+            "ts=2026-01-01T14:00:{second:02}Z level=info msg={message:?} controller=endpointslice-controller"
+        );
+        if !reason.is_empty() {
+            let _ = write!(
+                log,
+                r#" left="p ({reason}) at 10.1.0.1 on n2" transitions="p (ready -> not ready) at 10.1.0.1""#
+            );
+        }
+        let _ = writeln!(log, " namespace=erp service={service} state={state} was={was} id=1");
+    }
+    log
+}
+
+#[tokio::test]
+async fn outages_are_summed_grouped_sorted_and_filtered() {
+    let (long_name, node) = ("a-service-whose-name-leaves-no-room", "its Node is not ready");
+    let log = log_of_states(&[
+        (1, "old", "deleted", ""),
+        (2, "older", "deleted", ""),
+        (3, "chat", "down", "not ready"),
+        (9, "chat", "up", ""),
+        (10, "chat", "down", "not ready: OOMKilled"),
+        (15, "chat", "up", ""),
+        (20, "chat", "down", node),
+        (20, "db", "down", node),
+        (22, "chat", "up", ""),
+        (24, "db", "up", ""),
+        (30, "next", "resting", ""),
+        (40, "next", "up", ""),
+        (50, long_name, "down", r"not ready: \u001b[2J in a container with a long name"),
+        (52, "other", "external", ""),
+    ]);
+    let expected = r"3 Services were down, and 2 Services were deleted.
+The log covers 2026-01-01 14:00:00 to 14:00:52 UTC.
+
+SINCE     SERVICE     TIMES  TOTAL       CAUSE
+14:00:50  erp/a-service-whose-name-leaves-no-room
+                      1      2 s, open   \u{1b}[2J in a container with a long
+                                         name
+14:00:03  erp/chat    2      11 s        OOMKilled
+14:00:20  2 Services  1      ≥ 4 s       Node n2 is not ready
+    erp/chat, erp/db
+14:00:30  erp/next    1      10 s        unknown state
+14:00:01  2 Services  1      51 s, open  deleted
+    erp/old, erp/older
+
+For one Service, use --timeline --object NAME.
+";
+    let (output, _) = logs(&["--outages"], &[&log]).await;
+    assert_eq!(output, expected);
+    let names: Vec<String> = (0..22).map(|number| format!("web-{number}")).collect();
+    let many =
+        log_of_states(&names.iter().map(|name| (1, name.as_str(), "down", "failed")).collect::<Vec<_>>());
+    has(&logs(&["--outages"], &[&many]).await.0, &["22 Services were down.", "Not listed: 2 more rows"]);
+    assert_eq!(logs(&["--outages", "-owide"], &[&many]).await.0.matches("erp/web-").count(), 22);
+
+    let flags = [
+        "--outages",
+        "-ojson",
+        "--object=erp/chat",
+        "--since=2026-01-01T14:00:10Z",
+        "--until=2026-01-01T14:00:21Z",
+    ];
+    let (output, notes) = logs(&flags, &[&log]).await;
+    let summary = |line: &str| {
+        let outage: serde_json::Value = serde_json::from_str(line).unwrap();
+        json!(
+            ["state", "start", "milliseconds", "startIsKnown", "ending", "cause", "node"]
+                .map(|key| &outage[key])
+        )
+    };
+    let expected = [
+        json!(["down", "2026-01-01T14:00:10.000Z", 5000, true, "recovered", "OOMKilled", null]),
+        json!(["down", "2026-01-01T14:00:20.000Z", 2000, false, "recovered", "Node n2 is not ready", "n2"]),
+    ];
+    assert_eq!(output.lines().map(summary).collect::<Vec<_>>(), expected);
+    has(&notes, &["The log covers"]);
+}
+
+#[tokio::test]
+async fn a_list_without_outages_says_what_the_log_lacks() {
+    let (quiet, unknown) = (log_of_states(&[]), log_of_states(&[(1, "next", "resting", "")]));
+    let restarted = quiet.clone() + &quiet.replace(":00Z", ":30Z");
+    for (log, flag, status, expected) in [
+        (quiet.as_str(), "-otext", 0, "The log shows no outage."),
+        (&restarted, "-otext", 0, "It has a gap of 30 s"),
+        (&unknown, "-otext", 0, "does not say whether these Services worked"),
+        (&write_line(0, "slices", "a"), "-otext", 0, "It lacks the controller's start"),
+        (INCIDENT, "-nother", 0, "No outage in the log matches"),
+        (&quiet, "--since=2026-01-02", 1, "which --since or --until excludes"),
+        (&write_line(0, "endpoints", "a"), "-otext", 1, "no line about EndpointSlices"),
+        ("", "-ojson", 1, "no line about EndpointSlices"),
+        (&quiet, "--level=warn", 2, "cannot be used with --level"),
+    ] {
+        let (output, notes) = logs_with_status(status, &["--outages", flag], &[log]).await;
+        has(if status == 0 { &output } else { &notes }, &[expected]);
+        assert_eq!(output.is_empty(), status != 0, "{output}");
     }
 }
 
@@ -168,11 +294,7 @@ async fn a_log_that_cannot_be_found_gives_one_error_with_the_next_step() {
     fs::write(&kubeconfig, server.kubeconfig()).unwrap();
     for (flags, status, expected) in [
         (&["--from-cluster"][..], 1, "use --kubeconfig, or pass the log"),
-        (
-            &["--from-cluster", "--kubeconfig", &kubeconfig],
-            1,
-            "for the lab or the systemd unit, pass the log",
-        ),
+        (&["--from-cluster", "--kubeconfig", &kubeconfig], 1, "if a separate process runs it, pass the log"),
         (&["shop/cart"], 1, "use --object shop/cart"),
         (&["--from-cluster", "run.log"], 2, "cannot be used with files"),
         (&["--follow", "--timeline", "--object=cart"], 2, "cannot be used with --timeline"),
@@ -185,6 +307,31 @@ async fn a_log_that_cannot_be_found_gives_one_error_with_the_next_step() {
     // A kubeconfig alone does not select the cluster.
     has(&logs(&["--kubeconfig", &kubeconfig], &[]).await.1, &["the input is empty"]);
     server.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_log_of_a_lab_is_followed_until_the_lab_stops() {
+    let server = ApiServer::lab(BINARY, &[]).await.unwrap();
+    let kubeconfig = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&kubeconfig, server.kubeconfig()).unwrap();
+    let flags = ["--kubeconfig", kubeconfig.path().to_str().unwrap()];
+    let is_readable =
+        async || command().args(flags).arg("--from-cluster").output().await.unwrap().status.success();
+    eventually("the controller's start", async || is_readable().await.then_some(())).await;
+    let mut process =
+        command().args(flags).arg("-f").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
+    let mut read_until = async |text: &str| {
+        while !timeout(TIMEOUT, lines.next_line()).await.unwrap().unwrap().unwrap().contains(text) {}
+    };
+    read_until("started to publish pods").await;
+    let web = service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}));
+    let client = Client::new(server.target.clone());
+    assert_eq!(client.call("POST", SERVICES, &web).await.unwrap().0, 201);
+    read_until("default/web wrote slices").await;
+    server.stop().await.unwrap();
+    let output = timeout(TIMEOUT, process.wait_with_output()).await.unwrap().unwrap();
+    has(&String::from_utf8_lossy(&output.stderr), &["reading the lab's log", "cannot read the lab's log"]);
 }
 
 /// The line of a successful write of `slices` or `endpoints`.

@@ -128,7 +128,7 @@ pub async fn tour_with(
     Ok(announced)
 }
 
-/// Ends the demo with three things to try and the link to the web UI. `program` is the command that runs this binary.
+/// Ends the demo with four things to try and the link to the web UI. `program` is the command that runs this binary.
 ///
 /// # Errors
 /// When the output is closed.
@@ -153,7 +153,7 @@ pub fn suggest_with(
     announced: Option<IpAddr>,
 ) -> Result<(), DemoError> {
     let kubectl = |command| format!("kubectl -n {NAMESPACE} {command}");
-    let (third_suggestion, command) = match announced {
+    let (last_suggestion, command) = match announced {
         Some(address) => {
             ("Connect to the load balancer", format!("curl http://{}/", SocketAddr::new(address, 80)))
         }
@@ -166,13 +166,16 @@ pub fn suggest_with(
     let link = link.map(|link| format!("\nWeb UI: {link}\n{warning}\n")).unwrap_or_default();
     let text = format!(
         "
-The lab keeps serving until Ctrl-C. Three things to try in another terminal:
+The lab keeps serving until Ctrl-C. Four things to try in another terminal:
   export KUBECONFIG={}
-  # 1. Test the allocators and the endpoint controllers
+  # 1. Draw the history of hello from the lab's log, and list all outages
+  {program} logs --timeline --object {NAMESPACE}/hello
+  {program} logs --outages
+  # 2. Test the allocators and the endpoint controllers
   {program} verify
-  # 2. Find out why the Service \"broken\" has no endpoints
+  # 3. Find out why the Service \"broken\" has no endpoints
   {program} explain service {NAMESPACE}/broken
-  # 3. {third_suggestion}
+  # 4. {last_suggestion}
   {command}
 {link}",
         shell_path(access.kubeconfig)

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use jiff::Timestamp;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use service_client::source::printable;
+use service_controllers::controller::Controller;
 use service_page::timeline::{Builder, LogLine, Present, Timeline};
 
 use super::drawing::date_and_time;
@@ -18,7 +19,7 @@ const MAX_CANDIDATES: usize = 8;
 pub enum TimelineError {
     /// The log has no line about any Service.
     #[error(
-        "the log has no line about a Service; only the replica that leads logs them, and only when they change, so pass its older logs too, or run `explain` for the current state (`lab --demo` logs them only with --v 1)"
+        "the log has no line about a Service; only the replica that leads logs them, and only when they change, so pass its older logs too, or run `explain` for the current state"
     )]
     NoServices,
     /// No Service matches.
@@ -152,9 +153,17 @@ impl History {
 
     /// Extends the last known state until `now` if the Service's current slices confirm it. Call this after the last line.
     /// Otherwise returns a note with their state, because the log may lack a whole outage that is still going on.
-    pub(super) fn confirm(&mut self, slices: &[EndpointSlice], now: Timestamp) -> Option<String> {
-        let timeline = self.compared.insert(self.builder.build_with_slices(slices, now.as_millisecond()));
-        if timeline.present == Some(Present::Confirmed) || slices.is_empty() {
+    /// Unchanged slices prove nothing unless a controller is running, so `is_running` is required too.
+    pub(super) fn confirm(
+        &mut self,
+        slices: &[EndpointSlice],
+        now: Timestamp,
+        is_running: bool,
+    ) -> Option<String> {
+        let timeline = self.builder.build_with_slices(slices, now.as_millisecond());
+        let is_unchanged = timeline.present == Some(Present::Confirmed);
+        self.compared = (is_running || !is_unchanged).then_some(timeline);
+        if is_unchanged || slices.is_empty() {
             return None;
         }
         let endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
@@ -203,6 +212,13 @@ impl History {
     }
 }
 
+/// Whether the line comes from a controller that writes or watches slices.
+pub(super) fn is_about_slices(line: &Line) -> bool {
+    [Controller::Slices, Controller::Mirrors]
+        .iter()
+        .any(|known| line.field("controller") == Some(known.name()))
+}
+
 /// Converts a log line to the type that the timeline builder reads.
 pub(in crate::cmd) fn log_line(line: &Line, source: usize) -> LogLine<'_> {
     let Line { time, level, message, fields } = line;
@@ -212,17 +228,35 @@ pub(in crate::cmd) fn log_line(line: &Line, source: usize) -> LogLine<'_> {
 #[cfg(test)]
 mod tests {
     use serde_json::{from_value, json};
+    use service_client::keys::{MANAGED_BY, SLICE_MANAGER};
 
     use super::*;
 
+    fn history() -> History {
+        let object: ObjectName = "shop/db".parse().unwrap();
+        History::new(object.clone(), std::iter::once(object).collect(), None)
+    }
+
+    #[test]
+    fn unchanged_slices_confirm_the_present_only_while_the_controller_runs() {
+        let line = r#"1970-01-01T00:00:01Z  INFO wrote slices controller="endpointslice-controller" namespace="shop" service="db" endpoints="0 of 0 ready" versions="new->7""#;
+        let labels = json!({MANAGED_BY: SLICE_MANAGER});
+        let slice = json!({"metadata": {"resourceVersion": "7", "labels": labels}, "addressType": "IPv4"});
+        for (is_running, end) in [(true, 9000), (false, 1000)] {
+            let mut history = history();
+            history.push(&crate::logs::parse(line).unwrap(), 0);
+            history.confirm(&[from_value(slice.clone()).unwrap()], Timestamp::constant(9, 0), is_running);
+            assert_eq!(history.finish(None, None).unwrap().1.end, end);
+        }
+    }
+
     #[test]
     fn confirm_reports_a_current_outage_that_the_log_lacks() {
-        let object: ObjectName = "shop/db".parse().unwrap();
-        let mut history = History::new(object.clone(), std::iter::once(object).collect(), None);
+        let mut history = history();
         let endpoint = json!({"addresses": ["10.1.0.5"], "conditions": {"ready": false}});
         let slice = from_value(json!({"addressType": "IPv4", "endpoints": [endpoint]})).unwrap();
-        let note = history.confirm(&[slice], Timestamp::UNIX_EPOCH).unwrap();
+        let note = history.confirm(&[slice], Timestamp::UNIX_EPOCH, true).unwrap();
         assert!(note.starts_with("warning: shop/db now has 0 of 1 endpoints ready"), "{note}");
-        assert_eq!(history.confirm(&[], Timestamp::UNIX_EPOCH), None);
+        assert_eq!(history.confirm(&[], Timestamp::UNIX_EPOCH, true), None);
     }
 }

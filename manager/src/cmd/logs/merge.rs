@@ -1,13 +1,14 @@
 //! Merges logs by time. Only one entry of each log is held at a time, so memory use does not grow with the length of the logs.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::Read,
     path::{Path, PathBuf},
 };
 
 use jiff::Timestamp;
 use service_client::source::open_text;
+use service_page::timeline::Millis;
 
 use super::ReadError;
 use crate::logs::{Entry, Reader};
@@ -18,6 +19,10 @@ pub(super) struct Source {
     pub(super) text: Box<dyn Read + Send>,
     /// Whether it is read after all other sources have ended, instead of being merged with them.
     pub(super) is_last: bool,
+    /// Whether the process that writes it is known to be running.
+    pub(super) is_running: bool,
+    /// The log may lack lines until this time.
+    pub(super) dropped_before: Option<Millis>,
 }
 
 struct Input<'a> {
@@ -41,6 +46,12 @@ pub(super) struct Merge<'a> {
     to_read_last: Vec<usize>,
     /// The read errors. A failed input does not stop the others, because a log rotation can remove a file or leave a partial archive.
     pub(super) errors: Vec<ReadError>,
+    /// Whether the inputs come from an API server, which also says which processes are running.
+    pub(super) is_from_cluster: bool,
+    /// The indexes of the logs whose processes are known to be running.
+    pub(super) running: BTreeSet<usize>,
+    /// An input may lack lines until this time.
+    pub(super) dropped_before: Option<Millis>,
 }
 
 impl<'a> Merge<'a> {
@@ -59,8 +70,10 @@ impl<'a> Merge<'a> {
     }
 
     pub(super) fn of(sources: &'a mut [Source]) -> Self {
-        let mut merge = Self::default();
-        for Source { name, text, is_last } in sources {
+        let mut merge = Self { is_from_cluster: true, ..Self::default() };
+        for Source { name, text, is_last, is_running, dropped_before } in sources {
+            merge.running.extend(is_running.then_some(merge.inputs.len()));
+            merge.dropped_before = merge.dropped_before.max(*dropped_before);
             merge.add(name, Box::new(text), *is_last);
         }
         merge

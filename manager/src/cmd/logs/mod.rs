@@ -1,9 +1,12 @@
-//! `logs`: merges this program's logs from files, a stream or a cluster. It prints the selected lines as they arrive, or draws a timeline.
+//! `logs`: merges this program's logs from files, a stream, a cluster or the lab. It prints the selected lines as they arrive,
+//! draws a timeline, or lists the outages.
 
 pub(super) mod drawing;
 mod filter;
 pub(super) mod history;
+pub(super) mod lab;
 mod merge;
+mod outages;
 mod pods;
 mod printer;
 mod repeats;
@@ -28,8 +31,9 @@ use tracing::Level;
 
 use self::{
     filter::{Filter, Interruptions, Match},
-    history::{History, TimelineError},
-    merge::Merge,
+    history::{History, TimelineError, is_about_slices},
+    merge::{Merge, Source},
+    outages::{Outages, OutagesError, Scope},
     pods::PodLogError,
     printer::Printer,
     summary::Summary,
@@ -40,11 +44,12 @@ use crate::{
         ColorMode, LineLevel, LinesFormat, LogFormat, LoggingArgs, LogsArgs, LogsFlags, Moment, without_group,
     },
     cluster::{self, Watched},
-    logs::{ObjectName, ObjectNames, Selection},
+    logs::{Line, ObjectName, ObjectNames, Selection},
     objects::{
         Item,
         live::{FetchError, Fetched, ObjectRequest, fetch},
     },
+    output::to_stdout,
     paint::Paint,
     progress::Progress,
     trace,
@@ -106,12 +111,15 @@ pub enum SelectError {
     /// `--timeline` has nothing to draw.
     #[error(transparent)]
     Timeline(#[from] TimelineError),
+    /// `--outages` has nothing to go by.
+    #[error(transparent)]
+    Outages(#[from] OutagesError),
     /// No log can be read from the cluster.
     #[error(transparent)]
     Pods(#[from] PodLogError),
 }
 
-/// Prints the selected lines or the timeline. Afterwards, prints any notes about the input.
+/// Prints the selected lines, the timeline or the outages. Afterwards, prints any notes about the input.
 pub(super) async fn run(args: LogsArgs, flags: LogsFlags, yaml: bool) -> Result<(), CommandError> {
     let needs_client = flags.source.from_cluster || args.selector.is_some();
     let client = if needs_client { Some(connect(&args).await?) } else { None };
@@ -127,7 +135,7 @@ pub(super) async fn run(args: LogsArgs, flags: LogsFlags, yaml: bool) -> Result<
     let until = flags.until.map(|until| until.at(now));
     let cluster = client.filter(|_| flags.source.from_cluster);
     let mut sources = match &cluster {
-        Some(client) => Some(pods::open(client, flags.source.follow).await.map_err(SelectError::from)?),
+        Some(client) => Some(open_cluster(client, flags.source.follow).await.map_err(SelectError::from)?),
         None => None,
     };
     // Reads block, and the runtime's only thread has to keep receiving the pods' logs.
@@ -142,6 +150,19 @@ pub(super) async fn run(args: LogsArgs, flags: LogsFlags, yaml: bool) -> Result<
                 until,
                 flags.wide,
             ),
+            (object, objects) if flags.outages => {
+                let [since, until] = [since, until].map(|time| time.map(Timestamp::as_millisecond));
+                let scope = Scope {
+                    namespace,
+                    objects,
+                    address: object.and_then(|object| object.address()),
+                    since,
+                    until,
+                };
+                let json_prefix =
+                    (args.output == LinesFormat::Json).then_some(if yaml { "--- " } else { "" });
+                list_outages(&mut merge, scope, json_prefix, &args, flags.wide, now)
+            }
             (object, objects) => {
                 let address = object.and_then(|object| object.address());
                 let filter = Filter::new(selection(&args, namespace, objects, since), until, address);
@@ -166,6 +187,16 @@ async fn connect(args: &LogsArgs) -> Result<Client, CommandError> {
             Err(SelectError::from(PodLogError::NoKubeconfig).into())
         }
         result => Ok(result?),
+    }
+}
+
+/// Opens the logs of our pods. If there are none, the server may be a lab, which serves its own log.
+async fn open_cluster(client: &Client, follows: bool) -> Result<Vec<Source>, PodLogError> {
+    match pods::open(client, follows).await {
+        Err(error @ (PodLogError::NoPods | PodLogError::Unreadable(_))) => {
+            Ok(vec![lab::open(client, follows).await?.ok_or(error)?])
+        }
+        result => result,
     }
 }
 
@@ -231,6 +262,31 @@ fn print_lines<'a>(
     Ok(summary)
 }
 
+/// Passes every line and the index of its log to `push`, which returns whether the line matches the flags. Also returns whether the
+/// process that logged the last line about slices is known to be running.
+fn read_all<'a>(
+    merge: &mut Merge<'a>,
+    mut push: impl FnMut(&Line, usize) -> io::Result<bool>,
+) -> Result<(Summary<'a>, bool), CommandError> {
+    let (mut summary, progress, mut last_log) = (Summary::default(), Progress::new("lines read"), None);
+    while let Some((log, file, entry)) = merge.next_entry(|| ()) {
+        let is_match =
+            entry.as_ref().map_or(Ok(false), |line| push(line, log)).map_err(CommandError::Output)?;
+        if entry.as_ref().is_ok_and(is_about_slices) {
+            last_log = Some(log);
+        }
+        summary.count(file, &entry, is_match);
+        progress.set(summary.read);
+    }
+    drop(progress);
+    let is_running = last_log.is_some_and(|log| merge.running.contains(&log));
+    if last_log.is_some() && merge.is_from_cluster && !is_running {
+        let warning = "warning: the controller that logged last no longer runs, so the time since its last line is unknown";
+        print_notes([warning.to_owned()]);
+    }
+    Ok((summary, is_running))
+}
+
 /// Reads all files to their end, and draws the timeline of one Service.
 fn draw(
     merge: &mut Merge<'_>,
@@ -240,17 +296,13 @@ fn draw(
     until: Option<Timestamp>,
     is_wide: bool,
 ) -> Result<(), CommandError> {
-    let (mut summary, progress) = (Summary::default(), Progress::new("lines read"));
-    while let Some((source, file, entry)) = merge.next_entry(|| ()) {
-        let is_match = entry.as_ref().is_ok_and(|line| history.push(line, source));
-        summary.count(file, &entry, is_match);
-        progress.set(summary.read);
-    }
-    drop(progress);
-    let present_note = cluster.and_then(|client| Handle::current().block_on(confirm(client, &mut history)));
+    let (summary, is_running) = read_all(merge, |line, log| Ok(history.push(line, log)))?;
+    let present_note =
+        cluster.and_then(|client| Handle::current().block_on(confirm(client, &mut history, is_running)));
     let found = history.finish(since, until);
-    let text = found
-        .map(|(service, timeline)| drawing::draw(&service, timeline, is_wide, Paint::of(ColorMode::Auto)));
+    let text = found.map(|(service, timeline)| {
+        drawing::draw(&service, timeline, merge.dropped_before, is_wide, Paint::of(ColorMode::Auto))
+    });
     if let Ok(text) = &text {
         io::stdout().write_all(text.as_bytes()).map_err(CommandError::Output)?;
     }
@@ -262,13 +314,40 @@ fn draw(
     text.map(drop).map_err(|error| SelectError::from(error).into())
 }
 
+/// Reads all files to their end, and lists the outages of the selected Services.
+fn list_outages(
+    merge: &mut Merge<'_>,
+    scope: Scope,
+    json_prefix: Option<&'static str>,
+    args: &LogsArgs,
+    is_wide: bool,
+    now: Timestamp,
+) -> Result<(), CommandError> {
+    let mut outages = Outages::new(scope, json_prefix, io::stdout());
+    let (summary, is_running) = read_all(merge, |line, log| outages.push(line, log))?;
+    let now = is_running.then(|| now.as_millisecond());
+    let report = outages.finish(now, merge.dropped_before).map_err(CommandError::Output)?;
+    match &report {
+        Ok(report) if json_prefix.is_some() => print_notes([report.note()]),
+        Ok(report) => {
+            to_stdout(&report.text(is_wide, Paint::of(ColorMode::Auto))).map_err(CommandError::Output)?;
+        }
+        Err(_) => {}
+    }
+    check_inputs(merge)?;
+    print_notes(summary.notes(true));
+    report.map_err(SelectError::from)?;
+    print_notes(summary.no_match_note(args).filter(|_| args.object.is_some() || args.namespace.is_some()));
+    Ok(())
+}
+
 /// Gives the history the Service's current slices, which show whether its last logged state still holds. May return a note.
-async fn confirm(client: &Client, history: &mut History) -> Option<String> {
+async fn confirm(client: &Client, history: &mut History, is_running: bool) -> Option<String> {
     let (namespace, name) = history.service()?;
     let (selector, now) = (format!("{}={name}", keys::SERVICE_NAME), Timestamp::now());
     let listed = pods::list::<EndpointSlice>(client, Kind::EndpointSlice, Some(namespace), &selector).await;
     let cause = match listed {
-        Ok(slices) => return history.confirm(&slices, now),
+        Ok(slices) => return history.confirm(&slices, now, is_running),
         Err(PodLogError::Denied(message)) => message,
         Err(error) => error.to_string(),
     };

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use jiff::{civil::Date, tz::TimeZone};
 use service_client::source::printable;
-use service_controllers::report::format::POLICY;
+use service_controllers::report::format::{POLICY, ServiceState};
 use tracing::Level;
 
 use crate::{
@@ -23,7 +23,7 @@ const ERROR_FIELDS: [&str; 2] = ["error", "why"];
 const OBJECT_FIELDS: [&str; 6] =
     ["namespace", "service", "servicecidr", "servicepool", "pool", "nodeportrange"];
 /// The fields that only `-o wide` shows.
-const WIDE_ONLY_FIELDS: [&str; 14] = [
+const WIDE_ONLY_FIELDS: [&str; 15] = [
     "writes",
     "versions",
     "gathering",
@@ -35,6 +35,7 @@ const WIDE_ONLY_FIELDS: [&str; 14] = [
     "transitions",
     "newest",
     "unconfirmed_ms",
+    "was_ms",
     "event",
     "changed",
     "selected",
@@ -71,7 +72,15 @@ impl HumanFormatter {
             headline += &std::mem::take(&mut others);
         }
         out += &self.paragraph("", &self.labels(line), &headline, "; ");
-        let cause = [("because", line.field("trigger")), ("endpoints", line.field("endpoints"))];
+        let state = line.field("state").and_then(|state| match line.field("was") {
+            Some(was) => Some(format!("{was} -> {state}")),
+            None => (state != ServiceState::Up.name()).then(|| state.to_owned()),
+        });
+        let cause = [
+            ("because", line.field("trigger")),
+            ("endpoints", line.field("endpoints")),
+            ("state", state.as_deref()),
+        ];
         let cause: Vec<String> =
             cause.into_iter().filter_map(|(label, text)| Some(format!("{label}: {}", text?))).collect();
         if !cause.is_empty() {
@@ -142,7 +151,7 @@ fn headline(line: &Line) -> String {
 fn other_fields(line: &Line) -> String {
     let (has_object, is_problem) = (line.object().is_some(), is_problem(line));
     let is_omitted = |name: &str| {
-        ["decision", POLICY, "trigger", "endpoints"].contains(&name)
+        ["decision", POLICY, "trigger", "endpoints", "state", "was"].contains(&name)
             || POD_LISTS.iter().any(|(list, _)| *list == name)
             || WIDE_ONLY_FIELDS.contains(&name)
             || (is_problem && ERROR_FIELDS.contains(&name))
@@ -161,7 +170,7 @@ mod tests {
     use super::*;
     use crate::logs::parse;
 
-    const SLICE_WRITE_LINE: &str = r#"2026-11-30T13:59:57.903820Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready" decision="2 endpoints no longer ready; 1 slice updated, 3/100 full" endpoints="1 of 3 ready" left="web-1 (not ready: OOMKilled) at 10.0.0.1 on node-a, web-2 (terminating) at 10.0.0.2 on node-b" writes=1 slices="hello-x" versions="7->9" queued=87µs id=00c0ffee00c0ffee"#;
+    const SLICE_WRITE_LINE: &str = r#"2026-11-30T13:59:57.903820Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready" decision="2 endpoints no longer ready; 1 slice updated, 3/100 full" endpoints="1 of 3 ready" state="up" left="web-1 (not ready: OOMKilled) at 10.0.0.1 on node-a, web-2 (terminating) at 10.0.0.2 on node-b" writes=1 slices="hello-x" versions="7->9" queued=87µs id=00c0ffee00c0ffee"#;
 
     fn render(width: Option<usize>, lines: &[&str]) -> String {
         let mut formatter = HumanFormatter::new(Paint::plain(), width);
@@ -202,6 +211,12 @@ mod tests {
         let expected =
             "2026-11-30T13:59:57.000Z  WARN a/b a write failed: denied\\n\n    controller=c again=1s\n";
         assert_eq!(render(None, &[line]), expected);
+    }
+
+    #[test]
+    fn a_change_of_state_follows_the_count() {
+        let line = SLICE_WRITE_LINE.replace(r#"state="up""#, r#"state="kept" was="up" was_ms=7"#);
+        assert!(render(None, &[&line]).contains("1 of 3 ready; state: up -> kept\n    left"));
     }
 
     #[test]

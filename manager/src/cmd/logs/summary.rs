@@ -61,7 +61,7 @@ impl<'a> Summary<'a> {
     pub(super) fn notes(&self, has_subject: bool) -> Vec<String> {
         let mut notes = Vec::new();
         if self.read == 0 {
-            notes.push(format!("warning: the input is empty; {FORMATS}"));
+            notes.push(format!("warning: the input is empty; {FORMATS}; a script reads a cluster or the lab with --from-cluster"));
         }
         let unrecognized_files: Vec<String> = self
             .files

@@ -15,7 +15,7 @@ pub(super) const WEBHOOK: &str = components::WEBHOOK.name;
 pub(super) const LEDGER: &str = components::LEDGER.name;
 const LOAD_BALANCER: &str = components::LOAD_BALANCER.name;
 const ANNOUNCER: &str = "service-announcer";
-const ENDPOINT_HEALTH: &str = "service-endpoint-health";
+const ENDPOINT_HEALTH: &str = components::ENDPOINT_HEALTH.name;
 /// The ClusterRoleBinding of the static pods and the systemd unit.
 const CONTROL_PLANE_BINDING: &str = "service-controller-manager-control-plane";
 

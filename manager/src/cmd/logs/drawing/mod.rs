@@ -1,12 +1,12 @@
-//! Draws a Service's timeline as text of at most 80 columns: a chart, followed by the periods without a ready endpoint.
+//! Draws a Service's timeline as text of at most 80 columns: a chart, followed by its outages.
 
 use std::{fmt::Write as _, ops::RangeInclusive};
 
 use jiff::Timestamp;
 use service_client::source::printable;
 use service_page::timeline::{
-    ChangeKind, Count, Ending, Millis, Outage, Period, Present, ReadyCount, Span, State, Timeline,
-    describe_length,
+    ChangeKind, Count, Ending, Millis, Outage, Period, Present, ReadyCount, ServiceState, Span, State,
+    Timeline, describe_length,
 };
 
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
     wrap::wrap,
 };
 
-const WIDTH: usize = 80;
+pub(super) const WIDTH: usize = 80;
 /// The width of the rows' labels.
 const LABEL_WIDTH: usize = 24;
 /// The number of columns of the chart. The last one shows the state at the end.
@@ -27,7 +27,7 @@ const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█']
 const UNKNOWN: char = '?';
 const KEPT: char = 'K';
 const SECOND: Millis = 1000;
-const DAY: Millis = 24 * 60 * 60 * SECOND;
+pub(super) const DAY: Millis = 24 * 60 * 60 * SECOND;
 
 /// One character of the chart. If several states fall into the same column, the cell with the lowest rank is drawn, so that rounding never
 /// hides an outage.
@@ -50,7 +50,14 @@ const EMPTY: Cell = Cell { rank: u64::MAX, symbol: ' ', style: Style::Plain };
 const ABSENT: Cell = Cell { rank: 1, ..EMPTY };
 
 /// Draws the chart with its heading and its lists. Rows are grouped and names and lists are shortened, unless `is_wide` is set (`-o wide`).
-pub(super) fn draw(service: &str, timeline: Timeline, is_wide: bool, paint: Paint) -> String {
+/// The log may lack lines until `dropped_before`.
+pub(super) fn draw(
+    service: &str,
+    timeline: Timeline,
+    dropped_before: Option<Millis>,
+    is_wide: bool,
+    paint: Paint,
+) -> String {
     let (timeline, limit) =
         if is_wide { (timeline, usize::MAX) } else { (timeline.grouped(MAX_ROWS), MAX_ENTRIES) };
     let (start, length) = (date_and_time(timeline.start), describe_length(timeline.end - timeline.start));
@@ -65,7 +72,7 @@ pub(super) fn draw(service: &str, timeline: Timeline, is_wide: bool, paint: Pain
         let heading = format!("{service}: {length} from {start} UTC");
         vec![paragraph(&heading, Style::Bold, paint), chart(&timeline, is_wide, paint)]
     };
-    sections.extend(lists(&timeline, limit, paint));
+    sections.extend(lists(&timeline, dropped_before < Some(timeline.start), limit, paint));
     let end = describe_end(&timeline, Timestamp::now().as_millisecond());
     sections.extend(end.map(|end| paragraph(&end, Style::Plain, paint)));
     sections.retain(|section| !section.is_empty());
@@ -106,14 +113,22 @@ pub(in crate::cmd) fn chart(timeline: &Timeline, is_wide: bool, paint: Paint) ->
     if !timeline.kept.is_empty() {
         let _ = write!(legend, "  {KEPT} kept");
     }
-    let starts: Vec<&Outage> = timeline.outages.iter().filter(|outage| outage.is_routine).collect();
+    let (starts, faults): (Vec<&Outage>, Vec<_>) =
+        timeline.outages.iter().partition(|outage| outage.is_routine);
+    // Endpoints can be ready during an outage, if their pods are dead or lack a port.
+    let faults = faults
+        .into_iter()
+        .filter(|fault| matches!(fault.state, ServiceState::NoneServing | ServiceState::PortMismatch));
     for counts in &timeline.ready {
         let highest = counts.spans.iter().filter_map(|span| span.value).map(|count| count.ready).max();
         let highest = highest.unwrap_or_default();
-        let cells = cells(timeline, &counts.spans, |span| {
+        let mut cells = cells(timeline, &counts.spans, |span| {
             let is_start = starts.iter().any(|start| start.start <= span.start && span.end <= start.end);
             count_cell(span.value, highest).neutral_if(is_start)
         });
+        for fault in faults.clone().filter(|fault| fault.family.is_none() || fault.family == counts.family) {
+            columns(timeline, fault.start, fault.end).for_each(|column| cells[column].style = Style::Red);
+        }
         out += &row(&count_label(counts, highest), &cells, paint);
     }
     let mut marks = [EMPTY; COLUMNS];
@@ -137,6 +152,9 @@ pub(in crate::cmd) fn chart(timeline: &Timeline, is_wide: bool, paint: Paint) ->
             label = "";
         }
         out += &row(label, &cells, paint);
+    }
+    if !timeline.rows.is_empty() {
+        legend += "\nblank: not in the log";
     }
     for line in legend.lines() {
         let _ = writeln!(out, "{:LABEL_WIDTH$} {}", "", paint.text(Style::Faint, line));
@@ -251,7 +269,7 @@ fn shorten(label: &str) -> String {
 }
 
 /// The sections below the chart: outages, kept endpoints, gaps in the log, unusual endpoints and marked changes.
-fn lists(timeline: &Timeline, limit: usize, paint: Paint) -> [String; 5] {
+fn lists(timeline: &Timeline, is_complete: bool, limit: usize, paint: Paint) -> [String; 5] {
     let first_day = timeline.start.div_euclid(DAY);
     let time = |at: Millis| {
         let is_one_day = [at, timeline.end].iter().all(|at| at.div_euclid(DAY) == first_day);
@@ -274,7 +292,7 @@ fn lists(timeline: &Timeline, limit: usize, paint: Paint) -> [String; 5] {
         )
     };
     let outages = if timeline.outages.is_empty() && timeline.kept.is_empty() {
-        paragraph(describe_no_outage(timeline), Style::Plain, paint)
+        paragraph(describe_no_outage(timeline, is_complete), Style::Plain, paint)
     } else {
         list(
             timeline.outages.iter().map(|one| outage(one, Style::Red)).collect(),
@@ -288,10 +306,15 @@ fn lists(timeline: &Timeline, limit: usize, paint: Paint) -> [String; 5] {
         let (start, end, length) = (time(gap.start), time(gap.end), describe_length(gap.length()));
         (gap.length(), Style::Plain, format!("{start} to {end}  not covered by the log for {length}"))
     };
-    let reasons = timeline
-        .rows
-        .iter()
-        .filter_map(|row| Some((0, Style::Plain, format!("{}  {}", row.name, row.reason.as_ref()?))));
+    let reasons = timeline.rows.iter().filter_map(|row| {
+        let (name, reason, period) = (&row.name, row.reason.as_ref()?, row.reason_period?);
+        let (start, length) = (time(period.start), describe_length(period.length()));
+        Some(if row.reason_is_current {
+            (1, Style::Red, format!("{name}  {reason}; since {start}"))
+        } else {
+            (0, Style::Plain, format!("{name}  {reason}; at {start} for {length}"))
+        })
+    });
     let changes = timeline.changes.iter().filter_map(|change| {
         let text = format!("{}  {} {}", time(change.at), mark(change.kind)?.symbol, change.summary);
         Some((change.at, Style::Plain, text))
@@ -305,18 +328,16 @@ fn lists(timeline: &Timeline, limit: usize, paint: Paint) -> [String; 5] {
     ]
 }
 
-/// Returns the message for a timeline without outages. If the ready count is sometimes unknown, the message says so.
-fn describe_no_outage(timeline: &Timeline) -> &'static str {
-    let is_always_known = |counts: &ReadyCount| {
-        let ends = counts.spans.iter().skip(1).map(|next| next.start).chain([timeline.end]);
-        counts.spans.iter().zip(ends).all(|(span, end)| span.value.is_some() && span.end == end)
-    };
-    if timeline.ready.iter().flat_map(|counts| &counts.spans).all(|span| span.value.is_none()) {
-        "The log does not say how many endpoints were ready."
-    } else if timeline.ready.iter().any(is_always_known) {
+/// Returns the message for a timeline without outages. Only a Service that was always up gets a denial.
+fn describe_no_outage(timeline: &Timeline, is_complete: bool) -> &'static str {
+    if !is_complete {
+        "The log lacks lines from this period, so outages may be missing."
+    } else if timeline.is_always_up() {
         "The log shows no period without a ready endpoint."
+    } else if timeline.states.iter().any(|span| span.value == ServiceState::External) {
+        "The Service has relied on an external name or on the slices of another manager, whose outages are not in the log."
     } else {
-        "The log shows no period without a ready endpoint; the ready count is sometimes unknown."
+        "The log does not say whether the Service was up during all of this period."
     }
 }
 
@@ -349,7 +370,7 @@ pub(super) fn date_and_time(at: Millis) -> String {
     format_time(at, "%Y-%m-%d %H:%M:%S")
 }
 
-fn format_time(at: Millis, format: &str) -> String {
+pub(super) fn format_time(at: Millis, format: &str) -> String {
     Timestamp::from_millisecond(at).unwrap_or_default().strftime(format).to_string()
 }
 

@@ -43,7 +43,7 @@ fn draw_lines(lines: &[Line], end: Millis, is_wide: bool) -> String {
     for line in lines {
         builder.push(&log_line(line, 0));
     }
-    let text = draw("shop/web", builder.build(Some(end)), is_wide, Paint::plain());
+    let text = draw("shop/web", builder.build(Some(end)), None, is_wide, Paint::plain());
     assert!(
         text.lines().all(|line| line.chars().count() <= WIDTH && !line.contains(char::is_control)),
         "{text}"
@@ -100,13 +100,35 @@ fn a_single_line_is_drawn() {
     );
 }
 
+#[rstest]
+#[case::up("up", None, "no period without a ready endpoint")]
+#[case::dropped_lines("up", Some(5), "outages may be missing")]
+#[case::external("external", None, "slices of another manager")]
+#[case::dead_pods("none-serving", None, "no serving endpoint")]
+#[case::later_release("resting", None, "unknown state")]
+fn only_a_service_that_was_always_up_gets_a_denial(
+    #[case] state: &str,
+    #[case] dropped_before: Option<Millis>,
+    #[case] expected: &str,
+) {
+    let mut line = slice_write(0, "joined", "web-1", 1, 1);
+    line.fields.push(("state".to_owned(), state.to_owned()));
+    let mut builder = Builder::new("shop", "web");
+    builder.push(&log_line(&line, 0));
+    let text = draw("shop/web", builder.build(Some(10)), dropped_before, false, Paint::plain());
+    assert!(text.contains(expected), "{text}");
+    assert_eq!(text.contains("no period"), expected.contains("no period"), "{text}");
+}
+
 #[test]
-fn the_no_outage_message_mentions_periods_with_an_unknown_ready_count() {
-    let created = slice_write(0, "joined", "web-1", 1, 1);
-    assert!(
-        draw_lines(std::slice::from_ref(&created), 10, false).contains("no period without a ready endpoint.")
-    );
-    assert!(draw_lines(&[created, deletion(5)], 10, false).contains("the ready count is sometimes unknown"));
+fn a_reason_says_when_it_applied() {
+    let lines = [
+        slice_write(0, "joined", "web-1", 1, 1),
+        slice_write(2000, "left", "web-1 (not ready: Error)", 0, 1),
+        slice_write(3000, "joined", "web-1", 1, 1),
+    ];
+    assert!(draw_lines(&lines, 9000, false).contains("web-1  not ready: Error; at 00:00:02 for 1 s\n"));
+    assert!(draw_lines(&lines[..2], 9000, false).contains("web-1  not ready: Error; since 00:00:02\n"));
 }
 
 #[test]

@@ -8,30 +8,36 @@ use kube::{Client, ResourceExt as _};
 use service_controllers::explain::Kind;
 
 use super::{PodLogError, list};
-use crate::cmd::components::{CONTROLLERS, Component, LEDGER, LOAD_BALANCER, STATIC_POD_NAMESPACE, WEBHOOK};
+use crate::cmd::components::{
+    CONTROLLERS, Component, ENDPOINT_HEALTH, LEDGER, LOAD_BALANCER, SHADOW, STATIC_POD_NAMESPACE, WEBHOOK,
+};
 
 /// The components that log about Services and do not run on every Node.
-const COMPONENTS: [Component; 4] = [CONTROLLERS, WEBHOOK, LEDGER, LOAD_BALANCER];
+const COMPONENTS: [Component; 6] = [CONTROLLERS, SHADOW, WEBHOOK, LEDGER, LOAD_BALANCER, ENDPOINT_HEALTH];
 
-/// One run of a pod's main container.
+/// One run of a pod's main container. The runs of a pod are ordered by time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Container {
     pub(super) namespace: String,
     pub(super) pod: String,
     pub(super) name: &'static str,
-    pub(super) is_previous: bool,
+    pub(super) is_current: bool,
+    pub(super) is_running: bool,
+    /// How often the pod's container has restarted so far.
+    pub(super) restarts: i32,
 }
 
 impl Container {
-    pub(super) fn current(&self) -> Self {
-        Self { is_previous: false, ..self.clone() }
+    /// The pod, as `NAMESPACE/NAME`.
+    pub(super) fn pod_key(&self) -> String {
+        format!("{}/{}", self.namespace, self.pod)
     }
 }
 
 impl fmt::Display for Container {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let log = if self.is_previous { "previous log" } else { "log" };
-        write!(f, "the {log} of pod {}/{}", self.namespace, self.pod)
+        let log = if self.is_current { "log" } else { "previous log" };
+        write!(f, "the {log} of pod {}", self.pod_key())
     }
 }
 
@@ -78,24 +84,27 @@ fn runs(pod: &Pod, name: &'static str) -> Vec<Container> {
     // Until a container has restarted, the kubelet serves the same log as the current and as the previous one.
     let has_current = status.state.as_ref().is_none_or(|state| state.waiting.is_none());
     let has_previous = previous_exit.is_some() && previous_exit != exit(status.state.as_ref());
-    let run = |is_previous| Container {
+    let run = |is_current| Container {
         namespace: pod.namespace().unwrap_or_default(),
         pod: pod.name_any(),
         name,
-        is_previous,
+        is_current,
+        is_running: is_current && status.state.as_ref().is_some_and(|state| state.running.is_some()),
+        restarts: status.restart_count,
     };
-    [has_previous.then(|| run(true)), has_current.then(|| run(false))].into_iter().flatten().collect()
+    [has_previous.then(|| run(false)), has_current.then(|| run(true))].into_iter().flatten().collect()
 }
 
 /// Says in one line which logs are read.
 pub(super) fn describe(containers: &[Container]) -> String {
-    let pods: BTreeSet<Container> = containers.iter().map(Container::current).collect();
-    let namespaces: BTreeSet<&str> = pods.iter().map(|pod| pod.namespace.as_str()).collect();
+    let pods: BTreeSet<_> =
+        containers.iter().map(|container| (container.name, container.pod_key())).collect();
+    let namespaces: BTreeSet<&str> = containers.iter().map(|pod| pod.namespace.as_str()).collect();
     let counts = COMPONENTS.iter().filter_map(|component| {
-        let count = pods.iter().filter(|pod| pod.name == component.container).count();
+        let count = pods.iter().filter(|(name, _)| *name == component.container).count();
         (count > 0).then(|| format!("{count} of {}", component.name))
     });
-    let previous = match containers.iter().filter(|container| container.is_previous).count() {
+    let previous = match containers.iter().filter(|container| !container.is_current).count() {
         0 => String::new(),
         1 => ", with 1 previous container".to_owned(),
         count => format!(", with {count} previous containers"),

@@ -39,6 +39,7 @@ use tokio::{
 
 use self::containers::Container;
 use super::{merge::Source, print_notes};
+use crate::cmd::components::{CONTROLLERS, SHADOW};
 
 /// How long a kubelet may take to respond, or to continue an existing log. The API server itself would wait 30 s for a connection.
 const KUBELET_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,7 +48,7 @@ const REOPEN_INTERVAL: Duration = Duration::from_secs(5);
 /// A longer line is passed on in pieces.
 const MAX_LINE_BYTES: u64 = 1 << 20;
 const MAX_QUEUED_LINES: usize = 64;
-const PASS_THE_LOG: &str = "for the lab or the systemd unit, pass the log as a file or through a pipe";
+const PASS_THE_LOG: &str = "for a process outside the cluster, pass the log as a file or through a pipe";
 
 /// Why no log can be read from the cluster.
 #[derive(Debug, thiserror::Error)]
@@ -70,6 +71,11 @@ pub enum PodLogError {
     /// Every log has failed. This describes the first failure.
     #[error("{0}; pass the files in /var/log/pods of the pod's Node, or, {PASS_THE_LOG}")]
     Unreadable(String),
+    /// The lab's own log says nothing about endpoints.
+    #[error(
+        "the lab does not run the EndpointSlice controller; if a separate process runs it, pass the log of that process as a file or through a pipe"
+    )]
+    LabWithoutControllers,
     /// A list has failed.
     #[error(transparent)]
     Fetch(#[from] FetchError),
@@ -86,12 +92,26 @@ pub(super) async fn open(client: &Client, follows: bool) -> Result<Vec<Source>, 
         read_until: Mutex::default(),
         failing: Mutex::default(),
     });
-    let results = join_all(found.iter().map(|container| logs.open(container, false))).await;
+    let (shadows, mut found): (Vec<_>, Vec<_>) =
+        found.into_iter().partition(|container| container.name == SHADOW.container);
+    let mut results = logs.open_all(&found).await;
+    // Shadow mode logs the same changes as the active controllers, so reading both would show each change twice.
+    let reads_shadow = !found
+        .iter()
+        .zip(&results)
+        .any(|(container, result)| container.name == CONTROLLERS.container && result.is_ok());
+    if reads_shadow {
+        results.extend(logs.open_all(&shadows).await);
+        found.extend(shadows);
+    }
     let (mut sources, mut opened, mut failures) = (Vec::new(), Vec::new(), Vec::new());
     for (container, result) in found.iter().zip(results) {
         match result {
             Ok(lines) => {
-                sources.push(source(container.to_string(), lines, false));
+                sources.push(Source {
+                    is_running: container.is_running,
+                    ..source(container.to_string(), lines)
+                });
                 opened.push(container.clone());
             }
             Err(error) => failures.push((container, error)),
@@ -111,14 +131,14 @@ pub(super) async fn open(client: &Client, follows: bool) -> Result<Vec<Source>, 
         logs.warn_once(&container.to_string(), error);
     }
     if follows {
-        let namespaces = found.iter().map(|container| container.namespace.clone()).collect();
         // This block first runs when the source is read, which is after the existing logs have ended.
         let lines = async move {
             let (sender, mut receiver) = mpsc::channel(MAX_QUEUED_LINES);
-            tokio::spawn(logs.follow_all(namespaces, sender));
+            tokio::spawn(logs.follow_all(found, reads_shadow, sender));
             stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok)
         };
-        sources.push(source("the followed logs".to_owned(), lines.flatten_stream().boxed(), true));
+        let followed = source("the followed logs".to_owned(), lines.flatten_stream().boxed());
+        sources.push(Source { is_last: true, ..followed });
     }
     Ok(sources)
 }
@@ -143,20 +163,24 @@ struct PodLogs {
     client: Client,
     /// Whether `--follow` was given. Each line then starts with the container runtime's timestamp, at which a later stream can resume.
     follows: bool,
-    /// The newest timestamp that was read from each pod. The key is its current container.
-    read_until: Mutex<BTreeMap<Container, Timestamp>>,
+    /// The newest timestamp that was read from each pod.
+    read_until: Mutex<BTreeMap<String, Timestamp>>,
     /// The subjects of the warnings that still apply.
     failing: Mutex<BTreeSet<String>>,
 }
 
 impl PodLogs {
+    async fn open_all(self: &Arc<Self>, containers: &[Container]) -> Vec<io::Result<Lines>> {
+        join_all(containers.iter().map(|container| self.open(container, false))).await
+    }
+
     /// Streams the lines of a container that have not been read yet.
     async fn open(self: &Arc<Self>, container: &Container, follow: bool) -> io::Result<Lines> {
-        let (logs, key) = (Arc::clone(self), container.current());
+        let (logs, key) = (Arc::clone(self), container.pod_key());
         let resume_after = self.read_until.lock().get(&key).copied();
         let parameters = LogParams {
             container: Some(container.name.to_owned()),
-            previous: container.is_previous,
+            previous: !container.is_current,
             follow,
             timestamps: self.follows,
             // The parameter is rounded to whole seconds.
@@ -182,7 +206,7 @@ impl PodLogs {
     }
 
     /// Records how far a pod's log has been read, and returns whether the line is new.
-    fn record_line(&self, key: &Container, line: &[u8], resume_after: Option<Timestamp>) -> bool {
+    fn record_line(&self, key: &str, line: &[u8], resume_after: Option<Timestamp>) -> bool {
         let first_word = line.split(|byte| *byte == b' ').next().filter(|_| self.follows);
         let Some(time) = first_word.and_then(|word| str::from_utf8(word).ok()?.parse::<Timestamp>().ok())
         else {
@@ -190,22 +214,36 @@ impl PodLogs {
         };
         self.read_until
             .lock()
-            .entry(key.clone())
+            .entry(key.to_owned())
             .and_modify(|newest| *newest = time.max(*newest))
             .or_insert(time);
         Some(time) > resume_after
     }
 
-    /// Keeps one stream open for each of our pods in these namespaces, until the receiver is dropped.
-    async fn follow_all(self: Arc<Self>, namespaces: BTreeSet<String>, sender: mpsc::Sender<Vec<u8>>) {
-        let mut tasks: BTreeMap<Container, JoinHandle<()>> = BTreeMap::new();
+    /// Keeps one stream open for each of our pods in the namespaces of `known`, until the receiver is dropped.
+    async fn follow_all(
+        self: Arc<Self>,
+        known: Vec<Container>,
+        reads_shadow: bool,
+        sender: mpsc::Sender<Vec<u8>>,
+    ) {
+        let namespaces: BTreeSet<&str> = known.iter().map(|container| container.namespace.as_str()).collect();
+        let mut restarts: BTreeMap<_, _> = known.iter().map(|run| (run.pod_key(), run.restarts)).collect();
+        let mut tasks: BTreeMap<String, JoinHandle<()>> = BTreeMap::new();
         while !sender.is_closed() {
             tasks.retain(|_, task| !task.is_finished());
             for namespace in &namespaces {
                 let found = containers::find_in(&self.client, Some(namespace)).await;
-                for container in self.report(&format!("the pods in {namespace}"), found).unwrap_or_default() {
-                    tasks.entry(container.current()).or_insert_with(|| {
-                        tokio::spawn(Arc::clone(&self).follow_one(container.current(), sender.clone()))
+                let found = self.report(&format!("the pods in {namespace}"), found).into_iter().flatten();
+                let found: Vec<_> =
+                    found.filter(|run| reads_shadow || run.name != SHADOW.container).collect();
+                for runs in found.chunk_by(|earlier, later| earlier.pod == later.pod) {
+                    let (pod, count) = (runs[0].pod_key(), runs[0].restarts);
+                    if restarts.insert(pod.clone(), count).is_some_and(|earlier| earlier < count) {
+                        print_notes([format!("note: the container of pod {pod} has restarted")]);
+                    }
+                    tasks.entry(pod).or_insert_with(|| {
+                        tokio::spawn(Arc::clone(&self).follow_pod(runs.to_vec(), sender.clone()))
                     });
                 }
             }
@@ -213,16 +251,20 @@ impl PodLogs {
         }
     }
 
-    async fn follow_one(self: Arc<Self>, container: Container, sender: mpsc::Sender<Vec<u8>>) {
-        let opened = self.open(&container, true).await;
-        let Some(mut lines) = self.report(&container.to_string(), opened) else { return };
-        // A broken stream is not reported, because the next one resumes at the same line.
-        while let Some(Ok(mut line)) = lines.next().await {
-            if !line.ends_with(b"\n") {
-                line.push(b'\n');
-            }
-            if sender.send(line).await.is_err() {
-                return;
+    /// Reads the rest of the previous container, which may have exited while no stream was open, and then follows the current one.
+    async fn follow_pod(self: Arc<Self>, runs: Vec<Container>, sender: mpsc::Sender<Vec<u8>>) {
+        for container in runs {
+            let opened = self.open(&container, container.is_current).await;
+            let Some(mut lines) = self.report(&container.to_string(), opened) else { continue };
+            while let Some(line) = lines.next().await {
+                // A broken stream is not reported, because the next one resumes at the same line.
+                let Ok(mut line) = line else { return };
+                if !line.ends_with(b"\n") {
+                    line.push(b'\n');
+                }
+                if sender.send(line).await.is_err() {
+                    return;
+                }
             }
         }
     }
@@ -268,9 +310,15 @@ fn request_error(error: &kube::Error) -> io::Error {
     }
 }
 
-fn source(name: String, lines: Lines, is_last: bool) -> Source {
+pub(super) fn source(name: String, lines: Lines) -> Source {
     let text = BlockingReader { lines: lines.into_async_read(), runtime: Handle::current() };
-    Source { name: name.into(), text: Box::new(text), is_last }
+    Source {
+        name: name.into(),
+        text: Box::new(text),
+        is_last: false,
+        is_running: false,
+        dropped_before: None,
+    }
 }
 
 /// Lets a thread outside the runtime read a stream.

@@ -6,11 +6,13 @@ use rstest::rstest;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::cmd::{components::CONTROLLERS, logs::merge::Merge};
+use crate::cmd::{components::ENDPOINT_HEALTH, logs::merge::Merge};
 
 fn pod(name: &str, state: &str, has_restarted: bool) -> Value {
     let last_state = json!({"terminated": has_restarted.then(|| json!({"exitCode": 1}))});
-    let status = json!({"name": CONTROLLERS.container, "state": {state: {}}, "lastState": last_state});
+    let container =
+        [SHADOW, ENDPOINT_HEALTH].into_iter().find(|other| other.name == name).unwrap_or(CONTROLLERS);
+    let status = json!({"name": container.container, "state": {state: {}}, "lastState": last_state});
     json!({"metadata": {"namespace": "kube-system", "name": name}, "status": {"containerStatuses": [status]}})
 }
 
@@ -28,7 +30,14 @@ fn cluster(pods: &[Value]) -> Client {
         async move {
             let (code, body) = match uri.split(['/', '?']).nth(6) {
                 _ if uri.contains("kube-system/pods?") => (200, list),
-                Some("leader") if uri.contains("previous=true") => log(&[1]),
+                Some("restarted") if uri.contains("previous=true") && uri.contains("sinceTime") => {
+                    log(&[1, 2])
+                }
+                Some("leader" | "restarted") if uri.contains("previous=true") => log(&[1]),
+                Some("restarted") if uri.contains("follow=true") => log(&[3]),
+                Some("restarted") => log(&[]),
+                Some("service-shadow") => log(&[7]),
+                Some("service-endpoint-health") => log(&[8]),
                 Some("leader") if uri.contains("follow=true") => log(&[3, 5, 6]),
                 Some("leader") => log(&[3, 5]),
                 Some("crashing") => log(&[2, 4]),
@@ -42,6 +51,21 @@ fn cluster(pods: &[Value]) -> Client {
     service_client::retry::retrying(&Client::new(server, "default"))
 }
 
+/// Reads as many messages as `expected` has, and checks which logs belong to a running container.
+async fn assert_reads(pods: &[Value], follows: bool, expected: &str, running: &[usize]) {
+    let (sources, count) = (open(&cluster(pods), follows).await.unwrap(), expected.split(' ').count());
+    let read = tokio::task::spawn_blocking(move || {
+        let mut sources = sources;
+        let mut merge = Merge::of(&mut sources);
+        let messages = std::iter::from_fn(|| Some(merge.next_entry(|| ())?.2.unwrap().message));
+        (
+            messages.take(count + usize::from(!follows)).collect::<Vec<_>>().join(" "),
+            Vec::from_iter(merge.running),
+        )
+    });
+    assert_eq!(read.await.unwrap(), (expected.to_owned(), running.to_vec()));
+}
+
 #[rstest]
 #[case::existing(false, "line-1 line-2 line-3 line-4 line-5")]
 #[case::followed(true, "line-1 line-2 line-3 line-4 line-5 line-6")]
@@ -52,14 +76,20 @@ async fn each_reachable_line_is_read_once_and_in_order(#[case] follows: bool, #[
         pod("crashing", "waiting", true),
         pod("cut-off", "running", false),
         pod("pruned", "waiting", true),
+        pod(SHADOW.name, "running", false),
     ];
-    let sources = open(&cluster(&pods), follows).await.unwrap();
-    let messages = tokio::task::spawn_blocking(move || {
-        let mut sources = sources;
-        let mut merge = Merge::of(&mut sources);
-        std::iter::from_fn(|| Some(merge.next_entry(|| ())?.2.unwrap().message)).take(6).collect::<Vec<_>>()
-    });
-    assert_eq!(messages.await.unwrap().join(" "), expected);
+    assert_reads(&pods, follows, expected, &[2]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn following_reads_the_rest_of_the_previous_container_first() {
+    assert_reads(&[pod("restarted", "running", true)], true, "line-1 line-2 line-3", &[1]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_shadow_pod_is_read_if_no_active_controller_has_a_log() {
+    let pods = ["denied", ENDPOINT_HEALTH.name, SHADOW.name].map(|name| pod(name, "running", false));
+    assert_reads(&pods, false, "line-7 line-8", &[0, 1]).await;
 }
 
 #[rstest]

@@ -1,0 +1,280 @@
+//! `--outages`: lists the outages of all Services, as a table of at most 80 columns or as JSON.
+
+use std::{
+    collections::BTreeSet,
+    fmt::Write as _,
+    io::{self, Write},
+    net::IpAddr,
+};
+
+use jiff::Timestamp;
+use serde_json::json;
+use service_client::source::printable;
+use service_controllers::{report::format, words::counted};
+use service_page::timeline::{
+    Coverage, Ending, Millis, OutageList, OutageLog, OutageRow, OutageSummary, Period, ServiceOutage,
+    describe_length,
+};
+
+use super::{
+    drawing::{DAY, WIDTH, date_and_time, format_time, paragraph},
+    history::log_line,
+};
+use crate::{
+    logs::{Line, ObjectNames},
+    paint::{Paint, Style},
+    wrap::wrap,
+};
+
+/// The limits on the rows and on the names below a group. Neither applies with `-o wide`.
+const MAX_ROWS: usize = 20;
+const MAX_NAMES: usize = 3;
+const MIN_CAUSE_WIDTH: usize = 24;
+
+/// Why `--outages` cannot say whether there were any.
+#[derive(Debug, thiserror::Error)]
+pub enum OutagesError {
+    /// No line is about slices.
+    #[error(
+        "the log has no line about EndpointSlices, so it cannot show outages; pass the log of the replica that leads, or of `run --shadow`"
+    )]
+    NoSlices,
+    /// `--since` and `--until` exclude the whole log.
+    #[error("the log covers only {0} UTC, which --since or --until excludes")]
+    OutOfRange(String),
+}
+
+/// The Services and the period that the flags select.
+#[derive(Default)]
+pub(super) struct Scope {
+    pub(super) namespace: Option<String>,
+    pub(super) objects: Option<ObjectNames>,
+    pub(super) address: Option<IpAddr>,
+    pub(super) since: Option<Millis>,
+    pub(super) until: Option<Millis>,
+}
+
+impl Scope {
+    fn overlaps(&self, start: Millis, end: Millis) -> bool {
+        self.since.is_none_or(|since| since <= end) && self.until.is_none_or(|until| start <= until)
+    }
+}
+
+/// Finds the outages in a log. In JSON, each is written as soon as it ends.
+pub(super) struct Outages<W> {
+    scope: Scope,
+    /// The Services that have had the address in `--object`.
+    holders: BTreeSet<(String, String)>,
+    /// Whether the log has the start of a controller, which logs the Services that are already down.
+    has_start: bool,
+    log: OutageLog,
+    summary: OutageSummary,
+    /// The text before each JSON object, or `None` for a table.
+    json_prefix: Option<&'static str>,
+    out: W,
+}
+
+/// The result of reading a log.
+pub(super) struct Report {
+    list: OutageList,
+    /// The sentences that say what the log covers.
+    coverage: Vec<String>,
+    is_one_day: bool,
+    is_filtered: bool,
+}
+
+impl<W: Write> Outages<W> {
+    pub(super) fn new(scope: Scope, json_prefix: Option<&'static str>, out: W) -> Self {
+        let (holders, log, summary) = Default::default();
+        Self { scope, holders, has_start: false, log, summary, json_prefix, out }
+    }
+
+    /// Reads the next line, and returns whether it is about a selected Service.
+    pub(super) fn push(&mut self, line: &Line, source: usize) -> io::Result<bool> {
+        self.has_start |= [format::STARTED, format::WATCHING].contains(&line.message.as_str());
+        let service = line.field("namespace").zip(line.field("service"));
+        if self.scope.address.is_some_and(|address| line.is_allocation_of(address)) {
+            self.holders.extend(service.map(|(namespace, name)| (namespace.to_owned(), name.to_owned())));
+        }
+        let ended = self.log.push(&log_line(line, source));
+        self.add(&ended)?;
+        Ok(service.is_some_and(|(namespace, name)| self.selects(namespace, name)))
+    }
+
+    fn selects(&self, namespace: &str, name: &str) -> bool {
+        let is_holder = || self.holders.contains(&(namespace.to_owned(), name.to_owned()));
+        self.scope.namespace.as_deref().is_none_or(|wanted| wanted == namespace)
+            && self
+                .scope
+                .objects
+                .as_ref()
+                .is_none_or(|names| names.has_service(namespace, name) || is_holder())
+    }
+
+    fn add(&mut self, outages: &[ServiceOutage]) -> io::Result<()> {
+        for found in outages {
+            // An outage that had not ended by the last line matters for any later time.
+            let end = if found.outage.ending == Ending::Ongoing { Millis::MAX } else { found.outage.end };
+            if self.scope.overlaps(found.outage.start, end)
+                && self.selects(&found.namespace, &found.service)
+                && self.summary.add(found)
+                && let Some(prefix) = self.json_prefix
+            {
+                writeln!(self.out, "{prefix}{}", to_json(found))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the outages that have not ended. `now` is given if the controller is still running. The log may lack lines until `dropped_before`.
+    pub(super) fn finish(
+        mut self,
+        now: Option<Millis>,
+        dropped_before: Option<Millis>,
+    ) -> io::Result<Result<Report, OutagesError>> {
+        let (open, Coverage { period, mut gaps, has_slices, .. }) = std::mem::take(&mut self.log).finish(now);
+        self.add(&open)?;
+        let Some(period) = period.filter(|_| has_slices) else { return Ok(Err(OutagesError::NoSlices)) };
+        let (scope, list) = (self.scope, self.summary.finish());
+        if list.rows.is_empty() && !scope.overlaps(period.start, period.end) {
+            return Ok(Err(OutagesError::OutOfRange(describe_period(period))));
+        }
+        let mut coverage = vec![format!("The log covers {} UTC.", describe_period(period))];
+        gaps.retain(|gap| scope.overlaps(gap.start, gap.end));
+        coverage.extend(describe_gaps(&gaps));
+        let dropped_before = dropped_before.filter(|until| scope.overlaps(Millis::MIN, *until));
+        coverage
+            .extend(dropped_before.map(|at| format!("Outages before {} may be missing.", date_and_time(at))));
+        if !self.has_start && dropped_before.is_none() {
+            coverage.push(
+                "It lacks the controller's start, so run `check -A` for Services that were already down."
+                    .to_owned(),
+            );
+        }
+        let is_filtered =
+            scope.namespace.is_some() || scope.objects.is_some() || scope.since.or(scope.until).is_some();
+        let is_one_day = list.rows.iter().all(|row| row.since.div_euclid(DAY) == period.end.div_euclid(DAY));
+        Ok(Ok(Report { list, coverage, is_one_day, is_filtered }))
+    }
+}
+
+fn to_json(ServiceOutage { namespace, service, outage, .. }: &ServiceOutage) -> serde_json::Value {
+    let time = |at| format!("{:.3}", Timestamp::from_millisecond(at).unwrap_or_default());
+    json!({
+        "namespace": namespace, "service": service, "state": outage.state, "family": outage.family,
+        "start": time(outage.start), "end": time(outage.end), "milliseconds": outage.end - outage.start,
+        "startIsKnown": outage.start_is_known, "ending": outage.ending,
+        "cause": outage.reason, "node": outage.node, "description": outage.description,
+    })
+}
+
+fn describe_period(Period { start, end, .. }: Period) -> String {
+    let is_one_day = start.div_euclid(DAY) == end.div_euclid(DAY);
+    format!(
+        "{} to {}",
+        date_and_time(start),
+        if is_one_day { format_time(end, "%H:%M:%S") } else { date_and_time(end) }
+    )
+}
+
+fn describe_gaps(gaps: &[Period]) -> Option<String> {
+    let longest = describe_period(*gaps.iter().max_by_key(|gap| gap.length())?);
+    let total = describe_length(gaps.iter().map(Period::length).sum());
+    Some(match gaps.len() {
+        1 => format!("It has a gap of {total}, from {longest}."),
+        count => format!("It has {count} gaps of {total} in all; the longest is from {longest}."),
+    })
+}
+
+impl Report {
+    /// What the log covers, for standard error next to JSON.
+    pub(super) fn note(&self) -> String {
+        format!("note: {}", self.coverage.join(" "))
+    }
+
+    pub(super) fn text(&self, is_wide: bool, paint: Paint) -> String {
+        let OutageList { down, deleted, routine, rows, .. } = &self.list;
+        let were =
+            |count| format!("{} {}", counted(count, "Service"), if count == 1 { "was" } else { "were" });
+        let verdict = match (*down, *deleted) {
+            (0, 0) if !rows.is_empty() => "The log does not say whether these Services worked.".to_owned(),
+            (0, 0) if self.is_filtered => "No outage in the log matches the flags.".to_owned(),
+            (0, 0) => "The log shows no outage.".to_owned(),
+            (down, 0) => format!("{} down.", were(down)),
+            (0, deleted) => format!("{} deleted.", were(deleted)),
+            (down, deleted) => format!("{} down, and {} deleted.", were(down), were(deleted)),
+        };
+        let mut out = paragraph(&verdict, Style::Bold, paint);
+        out.extend(self.coverage.iter().map(|sentence| paragraph(sentence, Style::Plain, paint)));
+        let shown = if is_wide { rows.as_slice() } else { &rows[..rows.len().min(MAX_ROWS)] };
+        let omitted = (shown.len() < rows.len())
+            .then(|| format!("{}, which -o wide prints", counted(rows.len() - shown.len(), "more row")));
+        let omitted: Vec<String> =
+            (*routine > 0).then(|| counted(*routine, "routine start")).into_iter().chain(omitted).collect();
+        let mut footer = Vec::new();
+        if !omitted.is_empty() {
+            footer.push(format!("Not listed: {}.", omitted.join(" and ")));
+        }
+        if !rows.is_empty() {
+            let _ = write!(out, "\n{}\n", self.table(shown, is_wide, paint));
+            footer.push("For one Service, use --timeline --object NAME.".to_owned());
+        }
+        out.extend(footer.iter().map(|sentence| paragraph(sentence, Style::Faint, paint)));
+        out
+    }
+
+    /// A cause that does not fit continues in its column. A name that does not fit gets a line of its own, so that it can be copied.
+    fn table(&self, rows: &[OutageRow], is_wide: bool, paint: Paint) -> String {
+        let cells = |row: &OutageRow| {
+            let name = match row.services.as_slice() {
+                [only] => only.clone(),
+                all => counted(all.len(), "Service"),
+            };
+            let since = format_time(row.since, if self.is_one_day { "%H:%M:%S" } else { "%b %d %H:%M" });
+            [since, name, row.times.to_string(), row.total.clone(), row.cause.clone()]
+                .map(|cell| printable(&cell).into_owned())
+        };
+        let header = ["SINCE", "SERVICE", "TIMES", "TOTAL", "CAUSE"].map(str::to_owned);
+        let cells: Vec<_> = rows.iter().map(cells).collect();
+        let widths =
+            |column: usize| cells.iter().chain([&header]).map(move |row| row[column].chars().count());
+        let [since, times, total, cause] =
+            [0, 2, 3, 4].map(|column| widths(column).max().unwrap_or_default());
+        let others = since + times + total + 8;
+        let name = widths(1)
+            .filter(|name| others + name + cause.min(MIN_CAUSE_WIDTH) <= WIDTH)
+            .max()
+            .unwrap_or_default();
+        let room = WIDTH.saturating_sub(others + name);
+        let format_row = |[start, service, count, length, cause]: &[String; 5], style: Style| {
+            let (mut lines, mut left) = (Vec::new(), format!("{start:since$}  {service:name$}"));
+            if service.chars().count() > name {
+                for part in wrap(service, "/", WIDTH - since - 2, WIDTH - since - 2) {
+                    lines.push(format!(
+                        "{:since$}  {part}",
+                        if lines.is_empty() { start.as_str() } else { "" }
+                    ));
+                }
+                left = " ".repeat(since + 2 + name);
+            }
+            left = format!("{left}  {count:times$}  {length:total$}  ");
+            for part in wrap(cause, "; ", room, room) {
+                lines.push(std::mem::replace(&mut left, " ".repeat(others + name)) + part);
+            }
+            lines.iter().map(|line| paint.text(style, line) + "\n").collect::<String>()
+        };
+        let mut out = format_row(&header, Style::Bold);
+        for (row, cells) in rows.iter().zip(&cells) {
+            out += &format_row(cells, if row.is_open { Style::Red } else { Style::Plain });
+            if row.services.len() > 1 {
+                let count = if is_wide { row.services.len() } else { row.services.len().min(MAX_NAMES) };
+                let names: Vec<&str> = row.services[..count].iter().map(String::as_str).collect();
+                let names = format::print_entries(&names, row.services.len() - count);
+                for part in wrap(&printable(&names), ", ", WIDTH - 4, WIDTH - 4) {
+                    let _ = writeln!(out, "    {}", paint.text(Style::Faint, part));
+                }
+            }
+        }
+        out
+    }
+}
