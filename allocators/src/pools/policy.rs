@@ -107,9 +107,16 @@ impl Pools {
         }
         let Some(selection) = selection else { return Ok(()) };
         let (kind, key) = value.kind_and_key();
+        // Another pool that lists the value and selects the Service has promised it the value if that pool is exclusive too, or if the
+        // value is cooling down for this Service.
+        let is_promised = |id: &PoolId| {
+            let is_last_owner =
+                || self.cool_down_of(value, now).is_some_and(|(_, owner)| owner == Some(service));
+            self.lists(*id, value) && (self.definition(*id).exclusive || is_last_owner())
+        };
         if let Some(id) = self.pool_at(kind, key)
             && self.definition(id).exclusive
-            && !selection.pools.contains(&id)
+            && !selection.pools.iter().any(is_promised)
         {
             return Err(PoolRefusal::Exclusive { value, pool: name(id) });
         }

@@ -53,18 +53,24 @@ impl Pools {
         }
     }
 
-    /// Up to `limit` of the releases to which the cool-down of `pool` applies at `now`, latest first.
+    /// Up to `limit` of the releases that `pool` saves at `now`, latest first. Its own values have priority.
     fn latest_releases(&self, pool: &str, now: Seconds, limit: usize) -> Vec<(Kind, Key, &Release)> {
         let id = self.id_of(pool);
-        let kept = self.cooling.iter().filter(|((_, keeper), _)| Some(*keeper) == id);
-        let mut latest: Vec<_> = kept.flat_map(|(_, cooling)| cooling.cooling_at(now).take(limit)).collect();
-        latest.sort_by_key(|(.., release)| (Reverse(release.at), release.position));
+        let saved =
+            self.cooling.iter().filter(|((owner, keeper), _)| [Some(*owner), Some(*keeper)].contains(&id));
+        let releases = saved.flat_map(|((owner, _), cooling)| {
+            cooling.cooling_at(now).take(limit).map(move |release| (Some(*owner) != id, release))
+        });
+        let mut latest: Vec<_> = releases.collect();
+        let age = |release: &Release| (Reverse(release.at), release.position);
+        latest.sort_by_key(|(is_foreign, (.., release))| (*is_foreign, age(release)));
         latest.truncate(limit);
-        latest
+        latest.sort_by_key(|(_, (.., release))| age(release));
+        latest.into_iter().map(|(_, release)| release).collect()
     }
 
     /// Up to `limit` of the values that are cooling down at `now`, latest first. If several pools list a value, it is returned for the
-    /// pool with the longest cool-down.
+    /// pool that it belongs to, and for the pool with the longest cool-down.
     pub fn cooling_down(&self, pool: &str, now: Seconds, limit: usize) -> Vec<CoolingValue> {
         self.latest_releases(pool, now, limit)
             .into_iter()

@@ -39,9 +39,9 @@ fn restarted(tracker: &AllocationTracker, objects: &mut [ServicePool], now: Seco
     let mut restarted = tracker_with(&[]);
     for object in objects {
         let name = object.metadata.name.clone().unwrap();
-        object.status.get_or_insert_default().cooling_down = tracker.pools.cooling_down(&name, now, 99);
+        object.status.get_or_insert_default().cooling_down = tracker.pools.cooling_down(&name, now, 32);
         restarted.set_pool(object);
-        restarted.pools.restore_ports(tracker.pools.cooling_ports(&name, now, 99));
+        restarted.pools.restore_ports(tracker.pools.cooling_ports(&name, now, 32));
     }
     restarted
 }
@@ -85,6 +85,29 @@ fn a_cool_down_moves_with_its_value(#[case] changes: &[(&str, Option<RangeInclus
     let error = create(&mut cluster, member("other", "gold", 30005)).unwrap_err();
     assert!(error.contains("is cooling down") && error.contains("reserve it for this Service"), "{error}");
     assert_eq!(port(&create(&mut cluster, member("till", "gold", 0)).unwrap()), 30005);
+}
+
+#[test]
+fn a_cool_down_survives_an_exclusive_pool_that_covers_it_and_a_busy_pool_around_it() {
+    let mut objects = [
+        ports_pool("wide", 30000..=30063, json!({"priority": -1, "coolDownSeconds": 7200})),
+        ports_pool(
+            "team",
+            30054..=30063,
+            json!({"exclusive": true, "coolDownSeconds": 3600, "serviceSelector": selecting("silver")}),
+        ),
+    ];
+    let mut cluster = tracker_with(&objects[..1]);
+    let till = create(&mut cluster, member("till", "gold", 30055)).unwrap();
+    delete(&mut cluster, &till);
+    cluster.set_pool(&objects[1]);
+    for number in 0..40 {
+        let busy = create(&mut cluster, member(&format!("busy-{number}"), "gold", 30000 + number)).unwrap();
+        cluster.set_service(Some(&busy), None, 1);
+    }
+    let mut cluster = restarted(&cluster, &mut objects, 1);
+    assert!(create(&mut cluster, member("other", "silver", 30055)).unwrap_err().contains("is cooling down"));
+    assert_eq!(port(&create(&mut cluster, member("till", "gold", 0)).unwrap()), 30055);
 }
 
 #[rstest]
@@ -225,7 +248,11 @@ impl Model {
         if let Some(owner) = self.reserved_for(port) {
             return (owner != name).then_some("ReservationViolated");
         }
-        if self.listing(port).next().is_some_and(|pool| pool.is_exclusive && !pool.selects(tier)) {
+        let admits = |pool: &ModelPool| {
+            pool.selects(tier) && (pool.is_exclusive || self.cooling_for(port) == Some(name))
+        };
+        if self.listing(port).next().is_some_and(|pool| pool.is_exclusive) && !self.listing(port).any(admits)
+        {
             return Some("ExclusivePoolViolated");
         }
         if self.cooling_for(port).is_some_and(|owner| owner != name) {
