@@ -7,6 +7,7 @@ pub(crate) use order::changes_traffic;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
+use jiff::Timestamp;
 use service_client::api::{Answer, RequestError, Resource, Verb};
 use service_client::objects::{MetaWire, SliceWire};
 use service_controllers_runtime::cache::{self, Slice, SliceManager};
@@ -96,12 +97,12 @@ impl Context {
             {
                 break;
             }
+            if stage == order::Stage::Deleting && !self.api.is_shadow() {
+                self.prepare_deletes(attempt, &writes).await;
+            }
             let requests: Vec<_> = writes
                 .iter()
-                .map(|write| match write {
-                    SliceWrite::Delete(_) => self.delete_slice(attempt, write).boxed(),
-                    _ => self.write_slice(attempt, write, is_single_update).boxed(),
-                })
+                .map(|write| self.write_slice(attempt, write, is_single_update).boxed())
                 .collect();
             let responses: Vec<_> = stream::iter(requests).buffered(CONCURRENT_WRITES).collect().await;
             for (write, response) in writes.into_iter().zip(responses) {
@@ -138,19 +139,27 @@ impl Context {
         result
     }
 
-    /// Sends a delete, after the update that [`order::update_before_delete`] requires.
-    async fn delete_slice(&self, attempt: &Attempt, delete: &SliceWrite) -> Answer<()> {
+    /// Sends the updates of [`order::update_before_delete`] and [`order::update_after_emptying`]. The deletes alone serve most readers, so
+    /// they follow even if these updates fail.
+    async fn prepare_deletes(&self, attempt: &Attempt, deletes: &[&SliceWrite]) {
         let key = attempt.key();
-        let update = {
-            let state = self.state.lock();
-            let service = state.index.service(&key.namespace, &key.name);
-            service.and_then(|service| order::update_before_delete(service, &state.slices(key), delete))
-        };
-        if let Some(update) = update.filter(|_| !self.api.is_shadow()) {
-            // The deletion alone serves most readers, so it must not depend on this update.
+        let updates: Vec<SliceWrite> = self.update(|state| {
+            let slices = state.slices(key);
+            deletes
+                .iter()
+                .filter_map(|delete| order::update_before_delete(&state.index, key, &slices, delete))
+                .collect()
+        });
+        let mut has_emptied = false;
+        for update in &updates {
+            has_emptied |= self.write_slice(attempt, update, false).await.is_ok();
+        }
+        let slices = self.state.lock().slices(key);
+        if has_emptied
+            && let Some(update) = order::update_after_emptying(&slices, Timestamp::now().as_second())
+        {
             _ = self.write_slice(attempt, &update, false).await;
         }
-        self.write_slice(attempt, delete, false).await
     }
 
     /// Sends one write, and records the response in the overlay. The overlay remembers our own writes until the watch delivers them.

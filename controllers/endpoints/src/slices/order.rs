@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use foldhash::HashSet;
 use service_client::text::{Address, Text};
-use service_controllers_runtime::cache::{Endpoint, Service, Slice};
+use service_controllers_runtime::cache::{Endpoint, Seconds, Slice, rfc3339};
+use service_controllers_runtime::controller::Key;
+use service_controllers_runtime::index::Index;
 
 use crate::keys::TRIGGER_TIME;
 use crate::requests::slices::SliceWrite;
@@ -53,19 +55,22 @@ pub(super) fn stages(writes: &[SliceWrite]) -> BTreeMap<Stage, Vec<&SliceWrite>>
     stages
 }
 
-/// The update that empties a slice before `write` deletes it, if the slice would otherwise take ready endpoints with it. `slices` has all
-/// current slices of the Service.
+/// The update that empties a slice before `write` deletes it, if the slice has a ready endpoint on a deleted Node. `slices` has all current
+/// slices of the Service.
 ///
-/// Some readers ignore a deletion, or even take its endpoints for current ones, but they handle an update correctly. Upstream often sends
-/// an update where we delete, because it removes endpoints later and can refill the slice in the same write.
+/// Upstream leaves such an endpoint until its pod changes, and may then remove it with an update. Some readers ignore a deletion, or even
+/// take its endpoints for current ones. Any other slice is deleted without an update, as upstream does.
 pub(super) fn update_before_delete(
-    service: &Service,
+    index: &Index,
+    key: &Key,
     slices: &[Arc<Slice>],
     write: &SliceWrite,
 ) -> Option<SliceWrite> {
     let SliceWrite::Delete(old) = write else { return None };
-    let is_needed = old.is_owned_by("Service", &service.uid)
-        && old.endpoints.iter().any(Endpoint::is_ready)
+    let has_lost_node =
+        |endpoint: &Endpoint| endpoint.node.as_ref().is_some_and(|node| !index.nodes.contains_key(node));
+    let is_needed = old.is_owned_by("Service", &index.service(&key.namespace, &key.name)?.uid)
+        && old.endpoints.iter().any(|endpoint| endpoint.is_ready() && has_lost_node(endpoint))
         && !has_duplicates_in(old, slices);
     is_needed.then(|| {
         // With the time of an earlier change, kube-proxy would report a long programming latency.
@@ -73,6 +78,19 @@ pub(super) fn update_before_delete(
         let new = Slice { annotations, endpoints: Arc::default(), ..Slice::clone(old) };
         SliceWrite::Update { old: Arc::clone(old), new }
     })
+}
+
+/// The update that follows [`update_before_delete`], because some readers take the last slice written for the whole Service. It changes
+/// only the trigger time of the slice with the most ready endpoints.
+pub(super) fn update_after_emptying(slices: &[Arc<Slice>], now: Seconds) -> Option<SliceWrite> {
+    let ready = |slice: &&Arc<Slice>| slice.endpoints.iter().filter(|endpoint| endpoint.is_ready()).count();
+    let old = slices.iter().max_by_key(ready).filter(|slice| ready(slice) > 0)?;
+    // The API server sends no event for an update that changes nothing.
+    let annotations = match old.annotations.get(TRIGGER_TIME) {
+        Some(_) => old.annotations.without(|key| key == TRIGGER_TIME),
+        None => old.annotations.with(TRIGGER_TIME, &rfc3339(now)),
+    };
+    Some(SliceWrite::Update { old: Arc::clone(old), new: Slice { annotations, ..Slice::clone(old) } })
 }
 
 /// Whether another slice lists one of the pods or addresses of `slice`. An update could make a reader forget that other endpoint too.

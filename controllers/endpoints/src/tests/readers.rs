@@ -141,27 +141,24 @@ fn with_canary() -> Sim {
     sim
 }
 
+/// Upstream only deletes the slice too, except after the deletion of a Node.
 #[rstest]
-#[case::its_node_is_deleted(|sim: &mut Sim, _: &str| sim.node_deleted("n2"), [1, 1])]
-#[case::it_vanishes(Sim::remove_pod, [1, 1])]
-#[case::it_fails(|sim: &mut Sim, pod: &str| sim.change_pod(pod, |pod| pod.status.phase = "Failed".into()), [1, 1])]
-#[case::it_loses_its_labels(|sim: &mut Sim, pod: &str| sim.change_pod(pod, |pod| pod.metadata.labels.0.clear()), [1, 1])]
-#[case::the_service_becomes_an_external_name(
-    |sim: &mut Sim, _: &str| sim.change_service("web", |web| web.spec.r#type = "ExternalName".into()), [2, 2]
-)]
-#[case::but_not_if_it_was_unready(|sim: &mut Sim, pod: &str| {
+#[case::its_node_is_deleted(|sim: &mut Sim, _: &str| sim.node_deleted("n2"), [2, 1])]
+#[case::but_not_if_it_vanishes(Sim::remove_pod, [0, 1])]
+#[case::or_if_it_loses_its_labels(|sim: &mut Sim, pod: &str| sim.change_pod(pod, |pod| pod.metadata.labels.0.clear()), [0, 1])]
+#[case::or_if_it_was_unready(|sim: &mut Sim, pod: &str| {
     sim.set_ready(pod, false);
     sim.settle();
-    sim.remove_pod(pod);
+    sim.node_deleted("n2");
 }, [0, 1])]
-#[case::or_if_another_slice_lists_its_address(|sim: &mut Sim, pod: &str| {
+#[case::or_if_another_slice_lists_its_address(|sim: &mut Sim, _: &str| {
     sim.change_pod(&name(OLD, 0), |pod| pod.status.pod_ips[0].ip = "10.0.2.0".into());
     sim.settle();
-    sim.remove_pod(pod);
+    sim.node_deleted("n2");
 }, [0, 1])]
-#[case::and_a_rejected_update_does_not_prevent_the_deletion(|sim: &mut Sim, pod: &str| {
+#[case::and_a_rejected_update_does_not_prevent_the_deletion(|sim: &mut Sim, _: &str| {
     sim.admit = |_, metadata| metadata.name == "web";
-    sim.remove_pod(pod);
+    sim.node_deleted("n2");
 }, [0, 1])]
 fn the_last_pod_of_a_slice_leaves_with_an_update_if(
     #[case] change: fn(&mut Sim, &str),
@@ -174,7 +171,12 @@ fn the_last_pod_of_a_slice_leaves_with_an_update_if(
         assert!(emptied.all(|slice| slice.metadata.annotations.0.is_empty()), "it has an old trigger time");
     };
     sim.writes.clear();
+    let full_slice =
+        |sim: &Sim| sim.slices_of("web").find(|slice| slice.endpoints.len() == 2).unwrap().metadata.clone();
+    let before = full_slice(&sim);
     sim.settle();
+    // After an empty update, go-zero's resolver has no address until the next one.
+    assert_eq!(full_slice(&sim).annotations != before.annotations, updates_and_deletes[0] > 0);
     let count = |verb| sim.writes.get(&("endpointslices", verb)).copied().unwrap_or_default();
     assert_eq!([count("update"), count("delete")], updates_and_deletes);
     assert!(sim.published_endpoints("web").iter().all(|(pod, ..)| pod.starts_with(OLD)));

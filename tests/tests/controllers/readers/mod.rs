@@ -4,7 +4,7 @@
 //! A seed determines the order of rollouts, a canary, scaling, a lost Node, port changes and recreated pods. Twice during these changes, a
 //! new controller process takes over. Each seed runs with both controllers:
 //!
-//! - Our controller must harm no reader, except in the one way that follows from upstream's packing: `Symptom::Stranded`.
+//! - Our controller must harm no reader, except in the ways that follow from upstream's packing: see `follows_from_packing`.
 //! - We cannot know every reader, so both controllers must also follow upstream's rules of packing whenever pods change one at a time.
 //! - kube-controller-manager (upstream) validates the models and the rules. A model may report only harm that upstream's source code explains.
 //!
@@ -106,34 +106,36 @@ async fn run_seeds(server: &ApiServer, label: &str, program: Program, idle: Dura
     harms
 }
 
-/// Whether this harm is expected from both controllers. Only a change that takes pods away can strand a reader.
+/// Whether this harm is expected from both controllers.
 fn follows_from_packing(harm: &Harm) -> bool {
-    harm.symptom == Symptom::Stranded
-        && !matches!(
-            harm.change,
-            Change::SecondPort | Change::TargetPort | Change::RemoveSelector | Change::Idle
-        )
+    match harm.change {
+        Change::SecondPort | Change::TargetPort | Change::RemoveSelector | Change::Idle => false,
+        // Only a change that takes pods away can strand a reader.
+        _ if harm.symptom == Symptom::Stranded => true,
+        Change::ReuseNames | Change::ReuseAddresses | Change::Scale | Change::ScaleFromZero => {
+            is_misled(harm)
+        }
+        Change::Rollout | Change::PortRollout => is_misled(harm) && harm.at_takeover,
+        Change::GradualRollout | Change::GradualScale | Change::Canary | Change::LostNode => false,
+    }
+}
+
+/// If ready pods vanish, their slice is deleted while it still lists them, which misleads these two readers.
+fn is_misled(harm: &Harm) -> bool {
+    harm.symptom == Symptom::WrongBackends && matches!(harm.reader, KUBERESOLVER | NGINX)
 }
 
 /// Whether this harm is expected from upstream alone. Upstream assigns endpoints to slices in random order, and also updates the slices in
 /// random order.
 fn upstream_can_cause(harm: &Harm) -> bool {
-    // It also deletes slices that list ready endpoints, which misleads these two readers.
-    let is_misled = harm.symptom == Symptom::WrongBackends && matches!(harm.reader, KUBERESOLVER | NGINX);
     match harm.change {
         Change::SecondPort => matches!(harm.reader, "Linkerd" | "Cilium"),
-        Change::TargetPort => is_misled || harm.reader == "Linkerd",
-        Change::ReuseNames => is_misled || (harm.at_takeover && harm.reader == "Linkerd"),
-        Change::ReuseAddresses => is_misled || (harm.at_takeover && harm.reader == "Cilium"),
-        Change::Rollout | Change::PortRollout => {
-            (is_misled && harm.at_takeover) || harm.symptom == Symptom::NoBackends
-        }
-        Change::Scale | Change::ScaleFromZero | Change::LostNode => is_misled,
-        Change::GradualRollout
-        | Change::GradualScale
-        | Change::Canary
-        | Change::RemoveSelector
-        | Change::Idle => false,
+        Change::TargetPort => is_misled(harm) || harm.reader == "Linkerd",
+        Change::ReuseNames => harm.at_takeover && harm.reader == "Linkerd",
+        Change::ReuseAddresses => harm.at_takeover && harm.reader == "Cilium",
+        Change::Rollout | Change::PortRollout => harm.symptom == Symptom::NoBackends,
+        Change::LostNode => is_misled(harm),
+        _ => false,
     }
 }
 
