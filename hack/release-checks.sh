@@ -11,7 +11,7 @@
 #   kind               the command of the kind guide passes on kind and Podman, with the binary that it builds for users
 #   kustomize-upgrade  an upgrade from the last release, and its rollback, lose no request or object
 #   helm-upgrade       the same with the chart and all of its components
-#   cut-off            Services with kept endpoints lose no request while their kubelets are cut off
+#   cut-off            Services with kept endpoints lose no request while their kubelets are cut off, and a dead Node is withdrawn
 #
 # SCM_OLD_BINARY and SCM_BINARY name prebuilt binaries for the last three.
 # shellcheck disable=SC2317 # `step` calls the function.

@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
-# Cuts the workers of a real cluster (hack/cluster) off from the API server, under traffic. The controllers are installed by the guide,
-# as a static pod with --keep-endpoints-during-node-disruption. Each Service has an exempt twin, which shows that the cut had an effect.
+# Cuts the workers of a real cluster (hack/cluster) off from the API server under traffic, and then cuts one worker's power. The controllers
+# are installed by the guide, as a static pod with --keep-endpoints-during-node-disruption and --withdraw-unreachable-nodes. Each Service
+# has an exempt twin, which shows that the disruption had an effect.
 #
 #   hack/test-cut-off.sh [SECONDS]    the length of the cut (default: 70)
 #
 # No request may fail. If the cut is long enough for evictions, under 3 % may, because the returning kubelets stop the evicted pods.
+# After the loss of power, no request may fail later than 15 s, and no kubelet may have logged a check.
 # SCM_BINARY names a prebuilt binary, and RESULTS the directory for logs.
 # shellcheck disable=SC1091,SC2154 # The variables come from scenario.sh.
 set -euo pipefail
@@ -30,7 +32,7 @@ follow() {
 install_components() {
     load_image "$(sed -n 's/^ *newTag: //p' manifests/kustomization.yaml)"
     cp -R charts manifests "$work"
-    sed -i 's/# \(- --keep-endpoints\)/\1/' "$work/manifests/control-plane/static-pod-kubeadm.yaml"
+    sed -i 's/# \(- --keep-endpoints\|- --withdraw-unreachable\)/\1/' "$work/manifests/control-plane/static-pod-kubeadm.yaml"
     follow "Run on a control plane node"
     follow "The static pod"
     follow "Start a new cluster"
@@ -49,13 +51,14 @@ request() { nsenter --net="/run/netns/$CLUSTER_NAME-n1" curl -fsS --noproxy '*' 
 
 # start_client LOG SERVICE: sends two requests a second while the file `sending` exists. A slow failure does not delay the next request.
 start_client() {
-    local address response
+    local address response sent
     address=$(kubectl get service "$2" -o 'jsonpath={.spec.clusterIP}')
     retry request "$address"
     touch "$work/sending"
     {
         while [ -e "$work/sending" ]; do
-            if response=$(request "$address" 2>&1); then echo "$EPOCHREALTIME ok $2"; else echo "$EPOCHREALTIME failed $2 $response"; fi &
+            sent=$EPOCHREALTIME
+            if response=$(request "$address" 2>&1); then echo "$sent ok $2"; else echo "$sent failed $2 $response"; fi &
             sleep 0.5
         done
         wait
@@ -97,6 +100,24 @@ stop_clients_after_recovery() {
     echo "failed requests to the exempt twins: $(count_failures exempt)"
 }
 
+# The twin has externalTrafficPolicy Local, which exempts it but does not affect its cluster IP.
+lose_power() {
+    kubectl expose deployment web --name=web-local --type=NodePort --port=80 --target-port=8080 \
+        --overrides='{"spec": {"externalTrafficPolicy": "Local"}}' >/dev/null
+    rm -f "$results"/{withdrawn,local}-traffic.log
+    start_client withdrawn web
+    start_client local web-local
+    lost_at=$EPOCHREALTIME
+    cluster stop n3
+    sleep 60
+    rm "$work/sending"
+    wait
+    echo "failed requests after the loss of power: $(count_failures withdrawn), and to the exempt twin: $(count_failures local)"
+}
+
+# late_failures LOG: prints the failed requests that were sent more than 15 s after the loss of power.
+late_failures() { awk -v lost_at="$lost_at" '$2 == "failed" && $1 > lost_at + 15' "$results/$1-traffic.log"; }
+
 NODES=3 cluster up
 install_components
 kubectl label nodes "${workers[@]}" role=worker >/dev/null
@@ -109,3 +130,11 @@ stop_clients_after_recovery
 [[ $(count_failures exempt) != "0 of "* ]] || die "the exempt Services lost no request, so the cut tested nothing"
 read -r failed _ total < <(count_failures kept)
 ((failed == 0 || (duration > eviction_seconds && failed * 100 < total * 3))) || die "too many requests failed"
+
+lose_power
+[[ -n $(late_failures local) ]] || die "the exempt Service lost no request after 15 s, so the loss of power tested nothing"
+[[ -z $(late_failures withdrawn) ]] || die "requests failed more than 15 s after the loss of power"
+[[ $(kubectl get events --field-selector reason=NodeSilent -o 'jsonpath={.items[*].involvedObject.name}') == n3 ]] ||
+    die "expected the Event NodeSilent for n3, and for no other Node"
+cluster logs "$results/checked"
+! grep -r 'TLS handshake error' "$results"/checked --include='*kubelet*' || die "a kubelet has logged a check"

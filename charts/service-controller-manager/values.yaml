@@ -43,6 +43,8 @@ controllers:
   staticPod: false
   # Keep a Service's endpoints while the kubelets of all its pods are cut off. Read about the harms in docs/endpoints.md first.
   keepEndpointsDuringNodeDisruption: false
+  # Withdraw a dead Node's pods within seconds. The controllers then watch Leases, and connect to the kubelets. Read docs/endpoints.md first.
+  withdrawUnreachableNodes: false
   replicas: 2
   networkPolicy: false
   # resources: {requests: {cpu: 50m, memory: 70Mi}, limits: {memory: 280Mi}}

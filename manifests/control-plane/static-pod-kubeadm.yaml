@@ -35,6 +35,8 @@ spec:
         # - --bind-address=0.0.0.0
         # Keeps Services up while kubelets are cut off. Read about its harms in docs/endpoints.md first.
         # - --keep-endpoints-during-node-disruption
+        # Withdraws a dead Node's pods within seconds. The same page lists its harms, and the permission that it needs.
+        # - --withdraw-unreachable-nodes
       terminationMessagePolicy: FallbackToLogsOnError
       livenessProbe:
         httpGet: {host: 127.0.0.1, port: 10270, path: /livez, scheme: HTTPS}

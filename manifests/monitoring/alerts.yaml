@@ -77,6 +77,14 @@ spec:
           annotations:
             summary: "{{ $value }} Services have only kept endpoints, whose pods may be dead"
             description: "Their kubelets stopped reporting. Check the Nodes; `service-controller-manager check -A --keep-endpoints-during-node-disruption` names the Services."
+        - alert: ServiceNodesSilent
+          expr: max(service_controller_silent_nodes{job="service-controller-manager"}) > 0
+          for: 1m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $value }} Nodes neither renew their Lease nor answer, so their pods are withdrawn"
+            description: "They are dead or partitioned. Run `kubectl get nodes`, and repair or delete them."
     - name: service-watches
       rules:
         - alert: ServiceWatchesBreak

@@ -1,10 +1,14 @@
-{{/* Leaves out the permissions of service-cidr-controller, unless extraArgs enables it. */}}
+{{/* Leaves out the permissions of service-cidr-controller, unless extraArgs enables it. Adds those of --withdraw-unreachable-nodes. */}}
 {{- define "scm.controllers.edit" -}}
 {{- $flags := join " " (first .spec.template.spec.containers).args -}}
 {{- if and (eq .object.kind "ClusterRole") (not (regexMatch "--controllers=(\\S*,)?(\\*|service-cidr-controller)" $flags)) -}}
   {{- $rules := list -}}
   {{- range .object.rules }}{{ if not (has "networking.k8s.io" .apiGroups) }}{{ $rules = append $rules . }}{{ end }}{{ end -}}
   {{- $_ := set .object "rules" $rules -}}
+{{- end -}}
+{{- if and (eq .object.kind "ClusterRole") (regexMatch "--withdraw-unreachable-nodes(=true)?( |$)" $flags) -}}
+  {{- $leases := dict "apiGroups" (list "coordination.k8s.io") "resources" (list "leases") "verbs" (list "list" "watch") -}}
+  {{- $_ := set .object "rules" (append .object.rules $leases) -}}
 {{- end -}}
 {{- end -}}
 
@@ -25,12 +29,15 @@
 
 {{/* The flags that change which endpoints are published, as a YAML list. Shadow mode needs them too. */}}
 {{- define "scm.controllers.args" -}}
-{{- .Values.controllers.keepEndpointsDuringNodeDisruption | default false | ternary (list "--keep-endpoints-during-node-disruption") list | toYaml -}}
+{{- $args := list -}}
+{{- if .Values.controllers.keepEndpointsDuringNodeDisruption }}{{ $args = append $args "--keep-endpoints-during-node-disruption" }}{{ end -}}
+{{- if .Values.controllers.withdrawUnreachableNodes }}{{ $args = append $args "--withdraw-unreachable-nodes" }}{{ end -}}
+{{- toYaml $args -}}
 {{- end -}}
 
 {{- if .Values.controllers.staticPod }}
-{{- if .Values.controllers.keepEndpointsDuringNodeDisruption }}
-  {{- fail "controllers.keepEndpointsDuringNodeDisruption cannot change a static pod; set --keep-endpoints-during-node-disruption in the pod's manifest instead" }}
+{{- with include "scm.controllers.args" . | fromYamlArray }}
+  {{- fail (printf "the chart's values cannot change a static pod; set %s in the pod's manifest instead" (join " and " .)) }}
 {{- end }}
 {{- include "scm.controllers.checkStaticPod" . }}
 {{- else if .Values.controllers.enabled }}

@@ -13,6 +13,7 @@ mod service;
 mod slice;
 pub mod stored;
 pub mod typed;
+mod watched_node;
 mod watched_pod;
 mod watched_service;
 
@@ -38,6 +39,7 @@ pub use self::slice::{
     RefWire, SliceWire, SubsetWire,
 };
 pub use self::stored::Stored;
+pub use self::watched_node::{NodeLease, NodeLeaseSpec, WatchedNode};
 pub use self::watched_pod::WatchedPod;
 pub use self::watched_service::{TrafficPolicies, WatchedService};
 pub use crate::compat::endpoint_pod::EndpointPodWire;

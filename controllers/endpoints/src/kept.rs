@@ -2,6 +2,7 @@
 //!
 //! Their pods may really be dead, so the Service must not look healthy: it gets its own verdict in the log, a warning Event and a place in a gauge.
 
+use foldhash::HashSet;
 use service_controllers_runtime::reconcile::Attempt;
 
 use crate::cache::Endpoint;
@@ -51,11 +52,15 @@ pub(crate) fn count_services(state: &State) -> usize {
 }
 
 impl State {
-    /// Whether the stored slices send all traffic of an IP family to kept endpoints.
-    pub(crate) fn depends_on_kept_endpoints(&self, key: &Key) -> bool {
+    /// Whether the stored slices send all traffic of an IP family to endpoints that are kept, or that are about to be withdrawn.
+    pub(crate) fn depends_on_doubtful_endpoints(&self, key: &Key) -> bool {
         let Some(service) = self.index.service(&key.namespace, &key.name) else { return false };
         let (rules, slices) = (EndpointRules::new(&self.index, service), self.slices(key));
-        let is_kept = |endpoint: &Endpoint| can_be_kept(&self.index, &rules, endpoint);
-        service.slice_families().iter().any(|family| kept_in(*family, service, &slices, &is_kept) > 0)
+        let withdrawn: HashSet<_> = rules.withdrawn().map(|pod| &pod.name).collect();
+        let is_doubtful = |endpoint: &Endpoint| {
+            can_be_kept(&self.index, &rules, endpoint)
+                || endpoint.pod().is_some_and(|pod| withdrawn.contains(pod))
+        };
+        service.slice_families().iter().any(|family| kept_in(*family, service, &slices, &is_doubtful) > 0)
     }
 }

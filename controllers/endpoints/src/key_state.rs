@@ -38,8 +38,8 @@ pub(crate) struct KeyState {
     pub(crate) last_written: u64,
     pub(crate) repairs: Repairs,
     pub(crate) slice_events: ServiceEvents,
-    /// Whether the last plan kept endpoints during a node disruption.
-    pub(crate) keeps_endpoints: bool,
+    /// Whether a change of one pod could change the conditions of the others in the last plan.
+    pub(crate) depends_on_all_pods: bool,
 }
 
 impl KeyState {
@@ -73,7 +73,7 @@ impl KeyState {
 
     /// Resets the state of a deleted Service, so that a new Service of the same name does not inherit it.
     pub(crate) fn service_deleted(&mut self) {
-        (self.trigger_times, self.slice_events, self.keeps_endpoints) = Default::default();
+        (self.trigger_times, self.slice_events, self.depends_on_all_pods) = Default::default();
         (self.is_orphaned, self.needs_orphan_check) = (true, true);
     }
 

@@ -28,6 +28,7 @@ mod reconcilers;
 mod relists;
 mod repairs;
 pub mod requests;
+mod silent;
 mod slices;
 mod stale_nodes;
 mod start;

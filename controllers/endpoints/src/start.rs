@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use service_client::objects::ObjectKind::{Endpoints, Nodes, Pods, Services, Slices};
-use service_client::objects::{Lenient, ObjectKind, Read, Watched, WatchedPod};
+use service_client::objects::{Lenient, ObjectKind, Read, Watched, WatchedNode, WatchedPod};
 use service_client::text::Text;
 use service_client::watch::stream::WatchEvent;
 use service_controllers_runtime::controller::Controller;
@@ -19,7 +19,7 @@ use crate::reconcilers::endpointslice::SliceController;
 use crate::reconcilers::mirroring::MirrorController;
 use crate::state::State;
 use crate::verdict::EndpointOptions;
-use crate::{kept, stale_nodes};
+use crate::{kept, silent, stale_nodes};
 
 /// Work is held back during a relist. This is the interval between checks of whether that work has waited long enough.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(250);
@@ -57,10 +57,16 @@ impl EndpointControllers {
             max_per_slice,
             max_per_subset,
         });
+        let checks_nodes =
+            options.withdraw_unreachable_nodes && (slices || endpoints) && !context.api.is_shadow();
         context.state.lock().index.options = options;
         context.state.lock().metrics = runtime.metrics().watches().clone();
         runtime.spawn(release_held_work(Arc::clone(&context)));
         runtime.spawn(tick_log(Arc::clone(&context)));
+
+        if checks_nodes {
+            silent::start(runtime, Arc::clone(&context));
+        }
 
         let mut this = Self { context, watches: Vec::new() };
         if slices || endpoints || mirrors {
@@ -78,8 +84,9 @@ impl EndpointControllers {
         if slices || endpoints {
             this.context.state.lock().lacks_nodes = true;
             let health = runtime.metrics().watches().health().clone();
-            let nodes = this.watch(runtime, |state, node| {
-                state.apply_node(&node);
+            let nodes = this.watch(runtime, |state, watched: WatchedNode| {
+                state.index.apply_kubelet(&watched);
+                state.apply_node(&watched.node);
                 false
             });
             runtime.spawn(stale_nodes::follow(Arc::clone(&this.context), health, nodes));
@@ -148,6 +155,12 @@ impl EndpointControllers {
     #[must_use]
     pub fn services_with_kept_endpoints(&self) -> usize {
         kept::count_services(&self.context.state.lock())
+    }
+
+    /// Counts the silent Nodes.
+    #[must_use]
+    pub fn silent_nodes(&self) -> usize {
+        self.context.state.lock().index.silent_nodes()
     }
 
     /// Counts anomalies: selected pods that are not published as endpoints, and Services whose slices and Endpoints disagree.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use service_client::objects::{
     EndpointsWire, IdentityWire, NodeWire, ObjectKind, PodDetails, PodWire, ServiceWire, SliceWire,
-    WatchedPod, WatchedService,
+    TrafficPolicies, WatchedPod, WatchedService,
 };
 use service_client::text::Text;
 use service_controllers_runtime::cache::{self, Endpoint, Service, Slice, SliceManager};
@@ -138,15 +138,18 @@ impl State {
     }
 
     pub(crate) fn apply_watched_service(&mut self, watched: &WatchedService) {
-        self.apply_service(&watched.service);
+        self.apply_service(&watched.service, watched.policies);
         let name = self.index.names(&watched.service.metadata.namespace, &watched.service.metadata.name);
         self.log().routing_seen(&name, watched);
     }
 
-    pub(crate) fn apply_service(&mut self, service: &ServiceWire) {
+    pub(crate) fn apply_service(&mut self, service: &ServiceWire, policies: TrafficPolicies) {
         let (namespace, name) = (&service.metadata.namespace, &service.metadata.name);
         let old_details = self.index.service_details(namespace, name).cloned();
-        let change = self.index.apply_service(service);
+        // Only the withdrawal of pods depends on the traffic policies.
+        let policies =
+            if self.index.options.withdraw_unreachable_nodes { policies } else { TrafficPolicies::default() };
+        let change = self.index.apply_service_with(service, policies);
         if self.index.service_details(namespace, name) != old_details.as_ref() {
             for controller in POD_CONTROLLERS {
                 let key = Key::new(controller, &change.namespace, &change.name);

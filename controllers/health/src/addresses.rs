@@ -10,6 +10,7 @@ use k8s_openapi::api::networking::v1::ServiceCIDR;
 use service_client::objects::{Lenient, PodWire, Watched};
 use service_client::watch::cache::Cache;
 use service_client::watch::stream::WatchEvent;
+use service_controllers_runtime::sockets::is_special;
 
 /// Why an address is not probed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -28,11 +29,7 @@ pub enum Refusal {
 
 /// Returns the reason to refuse probes of an address, if any. It does not check whether the cluster itself uses the address.
 pub fn refusal(address: IpAddr, allowed: &[IpNet]) -> Option<Refusal> {
-    let is_special = match address {
-        IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast() || v4.octets()[0] == 0,
-        IpAddr::V6(v6) => v6.is_unicast_link_local() || v6.to_ipv4().is_some(),
-    };
-    if is_special || address.is_loopback() || address.is_multicast() {
+    if is_special(address) {
         return Some(Refusal::Special);
     }
     (!allowed.iter().any(|net| net.contains(&address))).then_some(Refusal::NotAllowed)

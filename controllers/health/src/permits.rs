@@ -5,14 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustix::process::{Resource, getrlimit};
 use service_client::text::Text;
+use service_controllers_runtime::sockets::max_in_flight;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
-/// The maximum number of probes in flight, however high the limit on open files is. More probes would starve the leader election
-/// when CPU is scarce.
-const MAX_IN_FLIGHT: usize = 4096;
 /// The permits are divided into this many shares, and a namespace may hold at most one share. Unresponsive endpoints in one namespace then
 /// do not delay the probes of other namespaces.
 const SHARES: usize = 4;
@@ -28,8 +25,7 @@ pub(crate) struct Permits {
 impl Permits {
     /// Allows probes to use up to half of the file descriptors that the process may open.
     pub(crate) fn within_file_limit() -> Self {
-        let files = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
-        let total = (files.unwrap_or(usize::MAX) / 2).clamp(SHARES, MAX_IN_FLIGHT);
+        let total = max_in_flight().max(SHARES);
         Self { all: Arc::new(Semaphore::new(total)), share: total / SHARES }
     }
 

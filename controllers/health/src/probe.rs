@@ -7,8 +7,8 @@ use std::io;
 use std::net::SocketAddr;
 
 use http::uri::Authority;
-use rustix::io::Errno;
 use service_client::keys::USER_AGENT;
+use service_controllers_runtime::sockets::ConnectError;
 use service_tls::unverified::{self, Connection};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
@@ -39,13 +39,11 @@ pub(crate) async fn probe(target: SocketAddr, check: &HealthCheck) -> ProbeResul
 }
 
 fn classify(error: &io::Error) -> ProbeResult {
-    match Errno::from_io_error(error) {
-        Some(Errno::MFILE | Errno::NFILE | Errno::NOBUFS | Errno::NOMEM) => {
-            ProbeResult::NotSent(LocalError::NoResources)
-        }
-        Some(Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT) => ProbeResult::NotSent(LocalError::NoSourceAddress),
-        Some(Errno::CONNREFUSED | Errno::CONNRESET) => ProbeResult::Failed(Failure::Refused),
-        Some(Errno::TIMEDOUT) => ProbeResult::Failed(Failure::Timeout),
+    match error.into() {
+        ConnectError::NoResources => ProbeResult::NotSent(LocalError::NoResources),
+        ConnectError::NoSourceAddress => ProbeResult::NotSent(LocalError::NoSourceAddress),
+        ConnectError::Refused => ProbeResult::Failed(Failure::Refused),
+        ConnectError::Timeout => ProbeResult::Failed(Failure::Timeout),
         _ => ProbeResult::Failed(Failure::Unreachable),
     }
 }

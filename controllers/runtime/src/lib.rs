@@ -17,6 +17,7 @@ pub mod readiness;
 pub mod reconcile;
 pub mod report;
 mod requests;
+pub mod sockets;
 pub mod startup;
 pub mod subsets;
 

@@ -145,6 +145,12 @@ impl Runtime {
         &self.shared.reports.metrics
     }
 
+    /// The sender of Events.
+    #[must_use]
+    pub fn events(&self) -> &Reporter {
+        &self.shared.reports.events
+    }
+
     /// Runs a task for as long as the set exists.
     pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(task);
@@ -245,6 +251,14 @@ impl Runtime {
         watch
     }
 
+    /// Declares a watch that neither readiness, the election nor any controller waits for. If it fails, the log names `reader` as affected.
+    pub fn optional_watch<K: Watched>(&self, reader: &'static str) -> Watch {
+        let status = self.watch_status(K::CUSTOM.map_or(K::KIND.resource(), |custom| custom.plural));
+        drop(status.readiness.lock().take());
+        status.report.add_reader(reader);
+        Watch { guard: Guard::new(K::KIND, status.clone(), None), status }
+    }
+
     fn watch_status(&self, resource: &'static str) -> Arc<WatchStatus> {
         Arc::new(WatchStatus {
             resource,
@@ -284,7 +298,8 @@ impl Runtime {
         self.follow_selected(watch, after, Selectors::default(), handle);
     }
 
-    fn follow_selected<O: Followed>(
+    /// Like [`follow`](Self::follow), for the objects that match `selectors`.
+    pub fn follow_selected<O: Followed>(
         &mut self,
         watch: Watch,
         after: &[Watch],

@@ -331,6 +331,10 @@ impl Measured for Controllers {
         self.endpoints.services_with_kept_endpoints()
     }
 
+    fn silent_nodes(&self) -> usize {
+        self.endpoints.silent_nodes()
+    }
+
     fn queue(&self, controller: Controller) -> (usize, u64) {
         self.queues.get(&controller).map_or((0, 0), |queue| queue.depth())
     }

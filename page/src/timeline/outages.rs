@@ -313,8 +313,8 @@ impl Cause {
             (ServiceState::Kept, _) => "kubelets stopped reporting",
             (ServiceState::PortMismatch, _) => "port mismatch",
             (_, Some(node)) => {
-                let is_gone = left.is_some_and(|reason| reason.starts_with(reason::NODE_GONE));
-                return format!("Node {node} is {}", if is_gone { "gone" } else { NOT_READY });
+                let state = left.and_then(|reason| reason.split(':').next()).unwrap_or_default();
+                return state.replacen("its Node", &format!("Node {node}"), 1);
             }
             (ServiceState::Down, _) if self.is_mirrored && self.event.is_none() => "no mirrored endpoint",
             _ => pod(Kind::is_unusual)

@@ -161,14 +161,16 @@ fn static_pods_are_monitored_in_place_of_the_deployment() {
 
 #[test]
 #[ignore = "needs helm"]
-fn the_controllers_and_their_shadow_both_keep_endpoints() {
-    let flags = "--set controllers.keepEndpointsDuringNodeDisruption=true,shadow.enabled=true";
-    let chart = normalized(template(flags).unwrap());
-    for name in ["Deployment/service-controller-manager", "Deployment/service-shadow"] {
-        assert!(
-            has_flags(&pod(&chart, name)["containers"][0], "--keep-endpoints-during-node-disruption"),
-            "{name}"
-        );
+fn the_controllers_and_their_shadow_both_get_the_flags_for_node_disruptions() {
+    let values =
+        "controllers.keepEndpointsDuringNodeDisruption=true,controllers.withdrawUnreachableNodes=true";
+    let chart = normalized(template(&format!("--set {values},shadow.enabled=true")).unwrap());
+    for (name, may_watch_leases) in [("service-controller-manager", true), ("service-shadow", false)] {
+        let container = &pod(&chart, &format!("Deployment/{name}"))["containers"][0];
+        for flag in ["--keep-endpoints-during-node-disruption", "--withdraw-unreachable-nodes"] {
+            assert!(has_flags(container, flag), "{name}");
+        }
+        assert_eq!(chart[&format!("ClusterRole/{name}")].to_string().contains("leases"), may_watch_leases);
     }
 }
 

@@ -5,9 +5,10 @@ use serde::Deserialize;
 
 use super::containers::ContainerStatus;
 use super::{Entry, ObjectMeta, Time, convert, meta::pairs};
+use crate::objects::watched_node::{DaemonEndpoints, NodeAddress, kubelet_address};
 use crate::objects::{
     AllocatableWire, ConditionWire, ContainerWire, IgnoredValue, IpWire, NodeStatusWire, NodeWire,
-    PodMetaWire, PodSpecWire, PodStatusWire, PodWire, list,
+    PodMetaWire, PodSpecWire, PodStatusWire, PodWire, WatchedNode, list,
 };
 use crate::protobuf::DecodeError;
 
@@ -290,6 +291,10 @@ struct NodeStatus {
     allocatable: Vec<Resource>,
     #[prost(message, repeated, tag = 4)]
     conditions: Vec<Condition>,
+    #[prost(message, repeated, tag = 5)]
+    addresses: Vec<NodeAddress>,
+    #[prost(message, optional, tag = 6)]
+    daemon_endpoints: Option<DaemonEndpoints>,
 }
 
 #[derive(Message)]
@@ -304,6 +309,13 @@ struct Resource {
 struct Quantity {
     #[prost(string, tag = 1)]
     text: String,
+}
+
+impl From<Node> for WatchedNode {
+    fn from(node: Node) -> Self {
+        let kubelet = kubelet_address(&node.status.addresses, node.status.daemon_endpoints.as_ref());
+        Self { node: node.into(), kubelet }
+    }
 }
 
 impl From<Node> for NodeWire {

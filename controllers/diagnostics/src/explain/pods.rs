@@ -234,11 +234,17 @@ fn message(
             let explanation = if pod.terminating { "terminating".to_owned() } else { cause() };
             format!("{explanation}, but the Service sets publishNotReadyAddresses")
         }
+        Reason::ConditionNotTrue if pod.ready => {
+            format!("Ready, but possibly withdrawn because its node {node} does not answer")
+        }
         Reason::ConditionNotTrue => cause(),
         Reason::ReadinessGate if node_failure.is_some() => cause(),
         Reason::ReadinessGate => {
             let unmet_gates = detail.map(|detail| detail.unmet_gates.join(", ")).unwrap_or_default();
             format!("readiness gate {unmet_gates} is not True")
+        }
+        Reason::Terminating if rules.withdrawn().any(|other| other.name == pod.name) => {
+            "terminating".to_owned()
         }
         Reason::Terminating if pod.ready || rules.can_be_kept(pod) => {
             "terminating; receives traffic only if no endpoint is ready".to_owned()

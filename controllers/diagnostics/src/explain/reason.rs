@@ -16,7 +16,7 @@ pub enum Reason {
     Ready,
     /// The pod is not ready or is being deleted, but it receives traffic because the Service sets `publishNotReadyAddresses` or its endpoints are kept.
     Published,
-    /// A condition of the pod, such as Ready or ContainersReady, is not True, so it receives no traffic.
+    /// A condition of the pod, such as Ready or ContainersReady, is not True, or the pod is withdrawn, so it receives no traffic.
     ConditionNotTrue,
     /// A readiness gate of the pod is not True, so it receives no traffic.
     ReadinessGate,

@@ -21,6 +21,7 @@ use crate::endpointslice::plan::{self, SlicePlan};
 use crate::kept;
 use crate::mirroring;
 use crate::requests::slices::SliceWrite;
+use crate::silent;
 use crate::slices::changes_traffic;
 use crate::stale_nodes::assume_all_exist;
 use crate::state::State;
@@ -97,7 +98,7 @@ impl SliceController {
         let service_state = keys.entry(key.clone()).or_default();
         if !service.selects_pods() {
             service_state.begin_plan_without_pods();
-            service_state.keeps_endpoints = false;
+            service_state.depends_on_all_pods = false;
             return PlannedWrites::without_selector(
                 service,
                 &slices,
@@ -109,11 +110,14 @@ impl SliceController {
             *nodes_are_stale || index.nodes.contains_key(node)
         });
         kept::warn(attempt, index, &rules);
-        // While endpoints are kept, a change of one pod can change the conditions of all the others.
-        if !rules.kept().is_empty() || service_state.keeps_endpoints {
+        if self.0.api.is_shadow() {
+            silent::warn_of_assumption(attempt, &rules);
+        }
+        if std::mem::replace(&mut service_state.depends_on_all_pods, rules.depends_on_all_pods())
+            || rules.depends_on_all_pods()
+        {
             service_state.plan_all_pods();
         }
-        service_state.keeps_endpoints = !rules.kept().is_empty();
 
         let changed_pods = service_state.begin_plan(service, &namespace.pods);
         let live: Vec<Arc<Slice>> = slices.iter().filter(|slice| !slice.deleting).cloned().collect();

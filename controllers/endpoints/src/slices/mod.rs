@@ -90,10 +90,10 @@ impl Context {
         let mut stored = Vec::new();
         let mut result = Ok(());
         for (stage, writes) in order::stages(&writes) {
-            // Kept endpoints stay until the endpoint that replaces them is stored.
+            // Kept and withdrawn endpoints stay until the endpoint that replaces them is stored.
             if result.is_err()
                 && !self.api.is_shadow()
-                && (stage.requires_success() || self.state.lock().depends_on_kept_endpoints(key))
+                && (stage.requires_success() || self.state.lock().depends_on_doubtful_endpoints(key))
             {
                 break;
             }

@@ -15,7 +15,7 @@ use super::server::{Sim, named_port, node, service};
 use crate::kept::count_services;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Status {
+pub(super) enum Status {
     Ready,
     Unconfirmed,
     /// Unconfirmed, and then deleted.
@@ -31,7 +31,7 @@ enum Status {
     WithoutPort,
 }
 
-fn pod(number: usize, status: Status) -> Value {
+pub(super) fn pod(number: usize, status: Status) -> Value {
     let condition = |kind, is_true| json!({"type": kind, "status": if is_true { "True" } else { "False" }});
     let mut ready = condition("Ready", !matches!(status, Unconfirmed | Evicted | GateUnmet | Failing));
     if status == Failing {
@@ -47,7 +47,7 @@ fn pod(number: usize, status: Status) -> Value {
     })
 }
 
-fn apply(sim: &Sim, pod: Value) {
+pub(super) fn apply(sim: &Sim, pod: Value) {
     sim.context.update(|state| state.apply_watched_pod(&serde_json::from_value(pod).unwrap()));
 }
 
@@ -61,7 +61,7 @@ fn enable(sim: &Sim) {
 }
 
 /// A Service with these pods, in slices of two endpoints.
-fn sim_with(pods: &[Status]) -> Sim {
+pub(super) fn sim_with(pods: &[Status]) -> Sim {
     let mut sim = Sim::new(2);
     enable(&sim);
     let mut web = service("web", "web");
@@ -85,12 +85,12 @@ fn pods_in_slices(sim: &Sim, condition: fn(&EndpointConditionsWire) -> Option<bo
     names
 }
 
-fn ready_in_slices(sim: &Sim) -> Vec<String> {
+pub(super) fn ready_in_slices(sim: &Sim) -> Vec<String> {
     pods_in_slices(sim, |conditions| conditions.ready)
 }
 
 /// The ready pods, on which the slices, their hints and the Endpoints object must agree.
-fn ready(sim: &Sim) -> Vec<String> {
+pub(super) fn ready(sim: &Sim) -> Vec<String> {
     for endpoint in sim.slices_of("web").flat_map(|slice| &slice.endpoints) {
         assert_eq!(Some(endpoint.hints.is_some()), endpoint.conditions.ready);
     }

@@ -18,6 +18,7 @@ mod packing;
 mod readers;
 mod reports;
 mod server;
+mod silent;
 mod spellings;
 mod stability;
 mod triggers;

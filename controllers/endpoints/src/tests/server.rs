@@ -7,7 +7,7 @@ use service_client::api::{Answer, RequestError, Resource, Verb, Write};
 use service_client::objects::{
     ConditionWire, ContainerPortWire, ContainerWire, EndpointsWire, IdentityWire, IntOrText, IpWire,
     MetaWire, NodeWire, ObjectKind, Pairs, PodMetaWire, PodSpecWire, PodStatusWire, PodWire, ServicePortWire,
-    ServiceSpecWire, ServiceWire, SliceWire,
+    ServiceSpecWire, ServiceWire, SliceWire, TrafficPolicies,
 };
 use service_controllers_runtime::report::note::Note;
 
@@ -231,7 +231,7 @@ impl Sim {
     }
 
     pub(crate) fn service(&mut self, service: ServiceWire) {
-        self.context.update(|state| state.apply_service(&service));
+        self.context.update(|state| state.apply_service(&service, TrafficPolicies::default()));
         self.services.insert(service.metadata.name.clone(), service);
     }
 
@@ -337,7 +337,9 @@ impl Sim {
         self.context = self.outbox.new_process(self.context.max_per_slice, addresses);
         self.interrupt_watches();
         self.context.update(|state| {
-            self.services.values().for_each(|service| state.apply_service(service));
+            self.services
+                .values()
+                .for_each(|service| state.apply_service(service, TrafficPolicies::default()));
             self.nodes.values().for_each(|node| state.apply_node(node));
             self.pods.values().for_each(|pod| state.apply_pod(pod));
         });

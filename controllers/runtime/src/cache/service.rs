@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::{AddressType, Interners, NamedPort, Protocol, Seconds, seconds};
 use crate::keys;
-use crate::objects::{IntOrText, ServiceWire};
+use crate::objects::{IntOrText, ServiceWire, TrafficPolicies};
 use crate::text::{Address, Labels, Text, Uid};
 
 /// The `targetPort` of a Service's port.
@@ -191,12 +191,17 @@ impl Service {
 pub struct ServiceDetails {
     /// The annotation [`keys::KEEP_ENDPOINTS`], in any letter case.
     pub keep_endpoints: Option<Result<bool, ParseBoolError>>,
+    /// Whether either traffic policy is `Local`.
+    pub has_local_policy: bool,
 }
 
 impl ServiceDetails {
-    pub(crate) fn read(wire: &ServiceWire) -> Self {
+    pub(crate) fn read(wire: &ServiceWire, policies: TrafficPolicies) -> Self {
         let keep_endpoints = annotation(wire, keys::KEEP_ENDPOINTS);
-        Self { keep_endpoints: keep_endpoints.map(|text| text.to_ascii_lowercase().parse()) }
+        Self {
+            keep_endpoints: keep_endpoints.map(|text| text.to_ascii_lowercase().parse()),
+            has_local_policy: policies.is_internal_local || policies.is_external_local,
+        }
     }
 }
 

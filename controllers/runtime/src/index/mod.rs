@@ -9,6 +9,7 @@ pub(crate) mod listing;
 pub mod oddities;
 pub mod pods;
 pub(crate) mod reasons;
+mod silent;
 pub mod sizes;
 pub mod slice_set;
 pub mod slices;
@@ -32,7 +33,7 @@ use self::verdict::EndpointOptions;
 use crate::cache::{Interners, Node, Pod, Service, ServiceDetails, SliceManager};
 #[allow(deprecated)]
 pub use crate::compat::events;
-use crate::objects::{NodeWire, PodDetails, PodWire, ServiceWire, WatchedPod};
+use crate::objects::{NodeWire, PodDetails, PodWire, ServiceWire, TrafficPolicies, WatchedPod};
 use crate::text::{Labels, Text};
 
 /// The cached objects of one namespace.
@@ -132,6 +133,8 @@ pub struct Index {
     nodes_without_zone: usize,
     /// The Nodes whose `Ready` condition is `False` or `Unknown`.
     unready_nodes: BTreeSet<Text>,
+    /// Only a process that checks for silent Nodes has this.
+    checked_nodes: Option<silent::CheckedNodes>,
     /// The IP addresses that are allocated to Services, each with its Service.
     pub addresses: BTreeMap<IpAddr, Parent>,
     /// Each zone's share of the cluster's CPU. It is kept current only while a Service has `topology-mode: Auto`.
@@ -227,6 +230,7 @@ impl Index {
         let Some((name, old)) = self.nodes.remove_entry(name) else { return NodeChange::default() };
         self.nodes_without_zone -= usize::from(old.zone.is_none());
         self.unready_nodes.remove(&name);
+        self.forget_kubelet(&name);
         let services = self.services_with_pod_on(&name);
         NodeChange { name, services, gone: true, moved: false, shares: self.update_zone_shares() }
     }
@@ -262,11 +266,16 @@ impl Index {
 
     /// Stores a Service.
     pub fn apply_service(&mut self, wire: &ServiceWire) -> ServiceChange {
+        self.apply_service_with(wire, TrafficPolicies::default())
+    }
+
+    /// Stores a Service that has these traffic policies.
+    pub fn apply_service_with(&mut self, wire: &ServiceWire, policies: TrafficPolicies) -> ServiceChange {
         let new = Arc::new(Service::read(wire, &mut self.shared));
         let name = Arc::clone(&new.name);
         let (namespace, ns_cache) = self.open_namespace(&wire.metadata.namespace);
         let old = ns_cache.services.insert(Arc::clone(&name), Arc::clone(&new));
-        let details = ServiceDetails::read(wire);
+        let details = ServiceDetails::read(wire, policies);
         if details == ServiceDetails::default() {
             ns_cache.service_details.remove(&name);
         } else {

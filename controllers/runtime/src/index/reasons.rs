@@ -3,7 +3,7 @@
 use service_client::objects::{NodeWire, PodDetails};
 
 use self::reason::{
-    COMPLETED, DELETED, FAILED, NO_ADDRESS, NODE_GONE, NODE_NOT_READY, TERMINATED, TERMINATING,
+    COMPLETED, DELETED, FAILED, NO_ADDRESS, NODE_GONE, NODE_NOT_READY, NODE_SILENT, TERMINATED, TERMINATING,
 };
 use super::Index;
 use crate::cache::{Endpoint, Pod, Service, Target};
@@ -35,6 +35,8 @@ pub mod reason {
     pub const NODE_GONE: &str = "its Node is gone";
     /// Neither the pod nor its Node is ready.
     pub const NODE_NOT_READY: &str = "its Node is not ready";
+    /// The pod is Ready, but was withdrawn because its Node is silent.
+    pub const NODE_SILENT: &str = "its Node does not answer";
     /// The Service needs an IPv4 endpoint, and the pod has only an IPv6 address.
     pub const NO_IPV4: &str = "no IPv4 address";
     /// The Service needs an IPv6 endpoint, and the pod has only an IPv4 address.
@@ -61,7 +63,7 @@ pub mod reason {
         #[must_use]
         pub fn of(reason: &str) -> Self {
             match reason.split_once(": ").unwrap_or((reason, "")) {
-                (NODE_GONE | NODE_NOT_READY, _) => Self::NodeFailure,
+                (NODE_GONE | NODE_NOT_READY | NODE_SILENT, _) => Self::NodeFailure,
                 (FAILED | COMPLETED | NO_IPV4 | NO_IPV6, _) => Self::Fault,
                 _ if super::is_probe_reason(reason) => Self::Probe,
                 (_, "" | "ContainerCreating" | "PodInitializing") => Self::Routine,
@@ -133,7 +135,7 @@ impl Index {
             _ if pod.can_be_endpoint() && !has_family => {
                 Some("no address in the Service's IP family".to_owned())
             }
-            reason => reason.filter(|reason| reason != NOT_READY && reason != COMPLETED),
+            reason => reason.filter(|reason| ![NOT_READY, COMPLETED, NODE_SILENT].contains(&reason.as_str())),
         }
     }
 
@@ -156,6 +158,7 @@ impl Index {
             (node.is_some_and(|node| !self.nodes.contains_key(node)), NODE_GONE, None),
             (pod.terminating, TERMINATING, None),
             (!pod.ready && is_node_unready, NODE_NOT_READY, None),
+            (pod.ready && self.is_on_silent_node(pod), NODE_SILENT, None),
             (pod.ips.is_empty(), NO_ADDRESS, container_reason),
             (awaits_kubelet, NOT_READY, Some("no new report from its kubelet")),
             (!pod.ready, NOT_READY, container_reason),

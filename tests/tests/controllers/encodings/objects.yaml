@@ -15,6 +15,7 @@ nodes:
       capacity: {cpu: "4"}
       allocatable: {cpu: 3900m, memory: 1Gi}
       addresses: [{type: InternalIP, address: 192.0.2.1}, {type: Hostname, address: full}]
+      daemonEndpoints: {kubeletEndpoint: {Port: 10250}}
       conditions:
         - {type: Ready, status: "True", lastHeartbeatTime: "2026-02-01T00:00:00Z", lastTransitionTime: "2026-01-01T00:00:00Z"}
 pods:

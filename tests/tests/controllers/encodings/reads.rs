@@ -103,6 +103,7 @@ async fn lists_and_watches_agree() {
     compare::<objects::EndpointPodWire>(&server, false).await;
     compare::<objects::WatchedPod>(&server, false).await;
     compare::<objects::NodeWire>(&server, false).await;
+    compare::<objects::WatchedNode>(&server, false).await;
     compare::<objects::ServiceWire>(&server, false).await;
     compare::<objects::WatchedService>(&server, false).await;
     compare::<Lean<Service>>(&server, false).await;

@@ -37,7 +37,7 @@ use crate::index::endpoints::EndpointsObject;
 use crate::index::slice_set::SliceSet;
 use crate::keys;
 use crate::objects::{
-    AddressWire, EndpointsWire, IpAddressWire, MetaWire, NodeWire, ServiceWire, SliceWire, SubsetWire,
+    AddressWire, EndpointsWire, IpAddressWire, MetaWire, NodeWire, SliceWire, SubsetWire, WatchedService,
     partial,
 };
 use crate::subsets::{Subset, SubsetAddress};
@@ -348,7 +348,7 @@ impl Snapshot {
     }
 
     fn add_service(&mut self, json: &[u8]) -> Result<(), serde_json::Error> {
-        let wire: ServiceWire = read(json)?;
+        let WatchedService { service: wire, policies, .. } = read(json)?;
         let key = (wire.metadata.namespace.clone(), wire.metadata.name.clone());
         // Every Service is kept, because any Service may use an address or port that the subject requests. Services outside the subject
         // may arrive as PartialObjectMetadata, when only their names are needed.
@@ -357,7 +357,7 @@ impl Snapshot {
         object.metadata.managed_fields = None;
         object.spec.iter_mut().for_each(fill_cluster_ips);
         if is_in_subject {
-            self.index.apply_service(&wire);
+            self.index.apply_service_with(&wire, policies);
             // The Service's history is also the history of its addresses and node ports.
             let described = match self.subject {
                 Subject::Address(ip) => claims::has(&object, Value::Address(ip)).then(|| ip.to_string()),

@@ -3,7 +3,11 @@
 //! When a kubelet cannot reach the API server, Kubernetes marks its pods as unready, although they probably still run. Such a pod is
 //! *unconfirmed*. With `--keep-endpoints-during-node-disruption`, unconfirmed pods count as Ready for as long as no pod that is known to
 //! be Ready can take their traffic. Their endpoints are then *kept*.
+//!
+//! With `--withdraw-unreachable-nodes`, the pods on silent Nodes do not serve, even if they are Ready. They are then *withdrawn*. If too few
+//! other pods would remain, the Service *falls back* to the rules without that flag.
 
+use foldhash::HashSet;
 use smallvec::SmallVec;
 
 use super::{Conditions, LeftOut, endpoints_address};
@@ -12,17 +16,22 @@ use crate::index::{Index, Namespace};
 use crate::objects::PodDetails;
 use crate::text::Address;
 
+/// At most this many pods are withdrawn for each one that remains, so the load on a pod at most triples.
+const MAX_WITHDRAWN_PER_POD: usize = 2;
+
 /// The settings with which pods become endpoints. The defaults give the same endpoints as upstream's controllers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EndpointOptions {
     /// `--keep-endpoints-during-node-disruption`
     pub keep_during_node_disruption: bool,
+    /// `--withdraw-unreachable-nodes`
+    pub withdraw_unreachable_nodes: bool,
 }
 
 impl EndpointOptions {
     /// The default options.
-    pub const DEFAULT: Self = Self { keep_during_node_disruption: false };
+    pub const DEFAULT: Self = Self { keep_during_node_disruption: false, withdraw_unreachable_nodes: false };
 
     /// The part of a pod's details that the rules read. If it changes, the pod's Services must be reconciled.
     #[must_use]
@@ -46,6 +55,10 @@ pub struct EndpointRules<'a> {
     may_keep: bool,
     /// The IP families in which endpoints are kept, each with the pods of those endpoints.
     kept: SmallVec<[(AddressType, Vec<&'a Pod>); 2]>,
+    /// The names of the pods on silent Nodes.
+    silent: HashSet<&'a str>,
+    /// The IP families in which those pods are withdrawn.
+    withdrawn_in: SmallVec<[AddressType; 2]>,
 }
 
 impl<'a> EndpointRules<'a> {
@@ -61,15 +74,20 @@ impl<'a> EndpointRules<'a> {
         let mut rules = Self {
             namespace: index.namespace(&service.namespace),
             may_keep: index.options.keep_during_node_disruption && !is_exempt(index, service),
+            silent: index.pods_on_silent_nodes(service),
             ..Self::with_defaults(service)
         };
-        if rules.may_keep {
-            for &family in service.slice_families() {
-                let pods = rules.pods_to_keep(family, &node_exists);
-                if !pods.is_empty() {
-                    rules.kept.push((family, pods));
+        for &family in service.slice_families() {
+            if !rules.silent.is_empty() {
+                rules.withdrawn_in.push(family);
+                rules.keep(family, &node_exists);
+                if rules.enough_pods_remain(family, &node_exists) {
+                    continue;
                 }
+                rules.withdrawn_in.pop();
+                rules.kept.retain(|(kept, _)| *kept != family);
             }
+            rules.keep(family, &node_exists);
         }
         rules
     }
@@ -77,7 +95,14 @@ impl<'a> EndpointRules<'a> {
     /// The rules with the default options, for a Service whose pods are not in an [`Index`].
     #[must_use]
     pub fn with_defaults(service: &'a Service) -> Self {
-        Self { service, namespace: None, may_keep: false, kept: SmallVec::new() }
+        Self {
+            service,
+            namespace: None,
+            may_keep: false,
+            kept: SmallVec::new(),
+            silent: HashSet::default(),
+            withdrawn_in: SmallVec::new(),
+        }
     }
 
     /// The conditions of a pod's endpoint in one IP family. `node_exists` is whether the pod's Node exists.
@@ -104,7 +129,7 @@ impl<'a> EndpointRules<'a> {
             return Err(LeftOut::NoAddressOfFamily);
         }
         let is_kept = self.kept.iter().any(|(kept, _)| *kept == family) && self.can_be_kept(pod);
-        let serving = pod.ready || is_kept;
+        let serving = (pod.ready || is_kept) && !self.is_withdrawn(pod, family);
         let terminating = pod.terminating;
         Ok(Conditions { ready: publishes_unready || (serving && !terminating), serving, terminating })
     }
@@ -156,21 +181,79 @@ impl<'a> EndpointRules<'a> {
     #[must_use]
     pub fn can_be_kept(&self, pod: &Pod) -> bool {
         let details = self.namespace.and_then(|namespace| namespace.pod_details.get(&pod.name));
-        self.may_keep && !pod.ready && details.is_some_and(|pod| pod.is_unconfirmed) && self.has_port(pod)
+        // An evicted pod on a silent Node is almost certainly dead, and stays until its Node is deleted.
+        let is_lost = pod.terminating && self.silent.contains(&*pod.name);
+        self.may_keep
+            && !pod.ready
+            && details.is_some_and(|pod| pod.is_unconfirmed)
+            && self.has_port(pod)
+            && !is_lost
     }
 
-    /// The search ends at the first Ready pod, so it costs a healthy Service almost nothing.
-    fn pods_to_keep(&self, family: AddressType, node_exists: impl Fn(&str) -> bool) -> Vec<&'a Pod> {
-        let Some(namespace) = self.namespace else { return Vec::new() };
-        let pods = || namespace.pods.pods_of(&self.service.name).map(|pod| &**pod);
-        let verdict = |pod: &Pod| self.conditions(pod, pod.node.as_deref().is_some_and(&node_exists), family);
+    /// The Ready pods that are withdrawn in at least one IP family.
+    pub fn withdrawn(&self) -> impl Iterator<Item = &'a Pod> {
+        let names = self.silent.iter().filter(|_| !self.withdrawn_in.is_empty());
+        let pods = names.filter_map(|name| self.namespace?.pods.pod_of(&self.service.name, name));
+        pods.map(|pod| &**pod).filter(|pod| pod.ready && pod.can_be_endpoint())
+    }
+
+    /// Whether a change of one pod can change the conditions of the others.
+    #[must_use]
+    pub fn depends_on_all_pods(&self) -> bool {
+        !self.kept.is_empty() || !self.silent.is_empty()
+    }
+
+    fn is_withdrawn(&self, pod: &Pod, family: AddressType) -> bool {
+        self.withdrawn_in.contains(&family) && self.silent.contains(&*pod.name)
+    }
+
+    /// The pods that are endpoints in an IP family, each with its conditions according to the rules so far.
+    fn endpoints(
+        &self,
+        family: AddressType,
+        node_exists: impl Fn(&str) -> bool,
+    ) -> impl Iterator<Item = (&'a Pod, Conditions)> {
+        let pods =
+            self.namespace.into_iter().flat_map(|namespace| namespace.pods.pods_of(&self.service.name));
+        pods.filter_map(move |pod| {
+            Some((&**pod, self.conditions(pod, pod.node.as_deref().is_some_and(&node_exists), family).ok()?))
+        })
+    }
+
+    /// Decides which pods are kept. The search ends at the first pod that serves, so it costs a healthy Service almost nothing.
+    fn keep(&mut self, family: AddressType, node_exists: impl Fn(&str) -> bool) {
+        let endpoints = || self.endpoints(family, &node_exists);
         // A terminating pod counts too, because proxies fall back to it. DNS returns the pods of a headless Service whatever their ports.
-        let takes_traffic =
-            |pod: &Pod| pod.ready && verdict(pod).is_ok() && (self.service.headless || self.has_port(pod));
-        if pods().any(takes_traffic) {
-            return Vec::new();
+        let takes_traffic = |(pod, endpoint): (&Pod, Conditions)| {
+            endpoint.serving && (self.service.headless || self.has_port(pod))
+        };
+        if self.may_keep && !endpoints().any(takes_traffic) {
+            let pods = endpoints().map(|(pod, _)| pod);
+            let pods: Vec<&Pod> =
+                pods.filter(|pod| self.can_be_kept(pod) && !self.is_withdrawn(pod, family)).collect();
+            self.kept.extend((!pods.is_empty()).then_some((family, pods)));
         }
-        pods().filter(|pod| self.can_be_kept(pod) && verdict(pod).is_ok()).collect()
+    }
+
+    /// Whether the pods that are not withdrawn can take the traffic. Each port is judged on its own, because pods can lack named ports.
+    fn enough_pods_remain(&self, family: AddressType, node_exists: impl Fn(&str) -> bool) -> bool {
+        let mut any_serves = false;
+        let is_load_bearable = self.service.ports.iter().all(|port| {
+            let (mut ready, mut terminating, mut withdrawn) = (0, 0, 0);
+            for (pod, endpoint) in self
+                .endpoints(family, &node_exists)
+                .filter(|(pod, _)| port.target_number(&pod.named_ports).is_some())
+            {
+                ready += usize::from(endpoint.ready);
+                terminating += usize::from(endpoint.serving && endpoint.terminating);
+                withdrawn += usize::from(pod.ready && !endpoint.serving);
+            }
+            // Proxies use terminating endpoints only if none is ready.
+            let remaining = if ready > 0 { ready } else { terminating };
+            any_serves |= remaining > 0;
+            withdrawn <= MAX_WITHDRAWN_PER_POD * remaining
+        });
+        is_load_bearable && any_serves
     }
 
     /// Whether the pod has any of the Service's target ports. A headless Service need not have ports.

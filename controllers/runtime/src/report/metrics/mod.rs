@@ -43,6 +43,11 @@ pub trait Measured: Send + Sync {
     fn services_with_kept_endpoints(&self) -> usize {
         0
     }
+
+    /// The number of silent Nodes.
+    fn silent_nodes(&self) -> usize {
+        0
+    }
     /// The number of keys that wait in a controller's queue, and the total number of keys that were ever added to it.
     fn queue(&self, controller: Controller) -> (usize, u64);
 }

@@ -81,6 +81,12 @@ impl Collector for Source {
             "Services that send traffic only to pods whose kubelets have stopped reporting",
             measured.services_with_kept_endpoints(),
         )?;
+        encode_gauge(
+            &mut encoder,
+            "service_controller_silent_nodes",
+            "Nodes that neither renew their Lease nor answer, so that their pods are withdrawn",
+            measured.silent_nodes(),
+        )?;
         encode_oddities(&mut encoder, &measured.oddities())
     }
 }
