@@ -14,7 +14,7 @@ export function explanation(value, tree) {
     value.origin?.message && h("p", null, value.origin.message),
     value.frees && h("p", null, value.frees),
     section("Findings", value.findings, finding),
-    section("Pods", pods(value), podLine, value.counts && countsText(value.counts)),
+    section("Pods", pods(value), podLine, value.counts && countsText(value.counts, value.service)),
     section("Near misses", lacksPods(value) && value.nearMisses, (miss) => [miss.message, ` (${miss.pods.first.join(", ")}${miss.pods.count > miss.pods.first.length ? ", …" : ""})`]),
     section("Addresses", objects(value.addresses), (one) => [h("strong", { class: "mono" }, one.address), ` ${one.origin.message}`]),
     section("Ports", objects(value.ports), portLine),
@@ -86,8 +86,11 @@ export function breakable(text) {
   return text.split(/(?<=\/)/).flatMap((part, at) => (at > 0 ? [h("wbr"), part] : [part]));
 }
 
-function countsText({ selected, ready, notReady, leftOut }) {
-  return `${count(selected, "pod")} selected: ${number(ready)} ready, ${number(notReady)} not ready, ${number(leftOut)} excluded`;
+function countsText({ selected, ready, notReady, leftOut, byReason }, service) {
+  // These pods are ready endpoints, although they are not ready themselves.
+  const published = byReason?.Published ?? 0;
+  const unready = published > 0 ? `${number(published)} ${service?.publishNotReadyAddresses ? "published anyway" : "kept"}, ` : "";
+  return `${count(selected, "pod")} selected: ${number(ready - published)} ready, ${unready}${number(notReady)} not ready, ${number(leftOut)} excluded`;
 }
 
 function podLine({ name, state, message, zone, families }) {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use service_tests::servers::{
     account::Account,
-    external_controllers::{ENDPOINTS, ExternalControllers, OWN, PODS, SERVICES, SLICES},
+    external_controllers::{ENDPOINTS, EVENTS, ExternalControllers, OWN, PODS, SERVICES, SLICES},
 };
 use tokio::process::Command;
 
@@ -177,6 +177,35 @@ async fn explain_gives_the_same_result_for_a_server_and_its_dump() {
     assert!(!text.contains('\u{1b}'));
     let yaml = run_explain(&["-o", "yaml"], dumped).await.out;
     assert!(yaml.starts_with("addresses:") && yaml.contains("\nkind: ServiceExplanation\n"), "{yaml}");
+    cluster.stop().await.unwrap();
+}
+
+/// The kubelet's `Killing` Event is not a warning, so it needs a request of its own.
+#[tokio::test]
+async fn explain_and_check_read_why_the_kubelet_killed_a_container() {
+    let (cluster, dir) = (start().await, tempfile::tempdir().unwrap());
+    let namespace = &cluster.server.namespace;
+    let container = json!({"name": "c", "image": "i", "imageID": "", "ready": false, "restartCount": 0, "state": {"terminated": {"exitCode": 1}}});
+    cluster
+        .send(
+            "PATCH",
+            &format!("{PODS}/gated/status"),
+            &json!({"status": {"containerStatuses": [container]}}),
+        )
+        .await
+        .unwrap();
+    let event = json!({"metadata": {"name": "kill"}, "type": "Normal", "reason": "Killing", "lastTimestamp": "2026-01-01T00:00:00Z",
+        "message": "Container c failed startup probe, will be restarted", "involvedObject": {"kind": "Pod", "namespace": namespace, "name": "gated"}});
+    cluster.send("POST", EVENTS, &event).await.unwrap();
+    for arguments in [&["explain", "svc/shop"][..], &["check"]] {
+        let mut command = Command::new(BINARY);
+        command.args(arguments).args(["-n", namespace]).env("KUBECONFIG", kubeconfig(&cluster, dir.path()));
+        let output = command.output().await.unwrap();
+        assert!(
+            String::from_utf8_lossy(&output.stdout).contains("; cause: Startup probe failed"),
+            "{output:?}"
+        );
+    }
     cluster.stop().await.unwrap();
 }
 

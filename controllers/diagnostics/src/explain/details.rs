@@ -60,13 +60,13 @@ impl From<PodDetailWire> for PodDetail {
     fn from(wire: PodDetailWire) -> Self {
         let conditions = wire.status.conditions.unwrap_or_default();
         let is_true = |name: &str| conditions.iter().any(|c| c.type_ == name && c.status == "True");
-        let unmet_gates = wire.spec.readiness_gates.into_iter().map(|gate| gate.condition_type);
+        let unmet_gates = wire.spec.readiness_gates.iter().map(|gate| gate.condition_type.clone());
         let ready = conditions.iter().find(|condition| condition.type_ == "Ready");
         let containers =
             wire.status.init_container_statuses.iter().chain(&wire.status.container_statuses).flatten();
         Self {
             uid: wire.metadata.uid,
-            exits: containers.filter_map(|status| Exit::read(status, ready)).collect(),
+            exits: containers.filter_map(|status| Exit::read(status, ready, &wire.spec)).collect(),
             container: failing_container(&wire.status.init_container_statuses.unwrap_or_default(), true)
                 .or_else(|| failing_container(&wire.status.container_statuses.unwrap_or_default(), false)),
             unmet_gates: unmet_gates.filter(|gate| !is_true(gate)).collect(),

@@ -9,12 +9,14 @@ use super::code::Code;
 pub(crate) enum Fix {
     Recreate,
     ScaleUp,
+    CheckReplicas,
     InspectWorkload,
     InspectNode,
     NamePortInOtherPods,
     ReservePorts,
     UseSameNamespace,
     CheckOnCluster,
+    CheckElection,
     AnnotateSlice,
     ConvertEndpoints,
     RepairHealthControllerPod,
@@ -43,6 +45,9 @@ impl Fix {
                 "Keep the field's current value, or delete and recreate the object to change it."
             }
             Self::ScaleUp => "Scale the workload up. The selector is correct.",
+            Self::CheckReplicas => {
+                "Check whether the workload is scaled to 0 or cannot create pods. Change spec.selector only if the workload's pods have other labels."
+            }
             Self::InspectWorkload => {
                 "See the workload's conditions and Events in `kubectl describe`. The selector is correct."
             }
@@ -57,6 +62,9 @@ impl Fix {
                 "Put the Service and its pods in the same namespace, or correct spec.selector."
             }
             Self::CheckOnCluster => "Run `check` on the cluster once the pods exist.",
+            Self::CheckElection => {
+                "Check the application's leader election, or the operator that sets the label. Keep the label in the selector, or traffic would reach pods with the wrong role."
+            }
             Self::AnnotateSlice => {
                 "Move the annotation to the Service's hand-written EndpointSlices. For pods, use a readiness probe."
             }

@@ -90,11 +90,12 @@ fn pod_findings(snapshot: &Snapshot, namespace: &str, pod: &Pod, services: &[Pod
                 slice,
             ));
         }
-        if let Some(service) = snapshot.index.service(namespace, service) {
-            findings.extend(nodes::kept_endpoints(snapshot, service));
-        }
+        let cached = snapshot.index.service(namespace, service);
+        findings.extend(cached.and_then(|service| nodes::kept_endpoints(snapshot, service)));
+        let is_published_unready = !pod.ready && cached.is_some_and(|service| service.publish_not_ready);
         let message = format!("Service {service}: {}.", verdict.message);
-        let finding = match verdict.state {
+        let state = if is_published_unready { verdict.state.max(PodState::NotReady) } else { verdict.state };
+        let finding = match state {
             PodState::LeftOut => Code::LeftOut.problem(message),
             PodState::NotReady => match snapshot.killing_probe(namespace, &pod.name) {
                 Some(probe) => {

@@ -20,6 +20,42 @@ pub(super) struct PodDetailWire {
 pub(super) struct PodSpecDetail {
     #[serde(deserialize_with = "list")]
     pub readiness_gates: Vec<PodReadinessGate>,
+    #[serde(deserialize_with = "list")]
+    pub containers: Vec<ContainerDetail>,
+    #[serde(deserialize_with = "list")]
+    pub init_containers: Vec<ContainerDetail>,
+    pub termination_grace_period_seconds: Option<i64>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct ContainerDetail {
+    pub name: String,
+    pub liveness_probe: Option<ProbeWire>,
+    pub startup_probe: Option<ProbeWire>,
+}
+
+/// The timing of a probe, with the API server's defaults.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct ProbeWire {
+    pub initial_delay_seconds: i32,
+    pub period_seconds: i32,
+    pub timeout_seconds: i32,
+    pub failure_threshold: i32,
+    pub termination_grace_period_seconds: Option<i64>,
+}
+
+impl Default for ProbeWire {
+    fn default() -> Self {
+        Self {
+            initial_delay_seconds: 0,
+            period_seconds: 10,
+            timeout_seconds: 1,
+            failure_threshold: 3,
+            termination_grace_period_seconds: None,
+        }
+    }
 }
 
 /// The metadata fields that record who changed an object.

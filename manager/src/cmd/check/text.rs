@@ -15,23 +15,32 @@ use crate::paint::{Paint, Style};
 pub(super) fn report(report: &CheckReport, scope: &str, paint: Paint) -> String {
     let mut out = findings(&report.findings, paint);
     for unread in &report.unread {
-        let _ = writeln!(out, "Not read: {}: {}", file_and_line(&unread.file, unread.line), unread.message);
+        out += &line(
+            paint,
+            0,
+            &format!("Not read: {}: {}", file_and_line(&unread.file, unread.line), unread.message),
+        );
     }
     let has_details = !out.is_empty() || report.unchecked_selectors > 0;
     let mut summary = summary(report);
     if has_details {
         for gap in gaps(report) {
-            let _ = writeln!(out, "Unknown ({}): {}; {}.", gap.kind, printable(&gap.why), gap.means);
+            out += &line(paint, 0, &format!("Unknown ({}): {}; {}.", gap.kind, gap.why, gap.means));
         }
     } else if gaps(report).next().is_some() {
         let kinds: BTreeSet<&str> = gaps(report).map(|gap| gap.kind).collect();
         let _ = write!(summary, " Unknown: {}.", Vec::from_iter(kinds).join(", "));
     }
     if report.findings.iter().all(|finding| finding.severity != Severity::Problem) {
-        let _ = writeln!(out, "{}", printable(scope));
+        out += &line(paint, 0, scope);
     }
-    let _ = writeln!(out, "{}", paint.text(Style::Bold, &summary));
+    let _ = writeln!(out, "{}", paint.wrapped(Style::Bold, 0, &summary));
     out
+}
+
+/// Indents a line, and wraps it on a terminal.
+fn line(paint: Paint, indent: usize, text: &str) -> String {
+    format!("{:indent$}{}\n", "", paint.wrapped(Style::Plain, indent, text))
 }
 
 /// The gaps in the input: facts that the check needed but could not read. In a gap, `why` is the cause and `means` is the consequence.
@@ -104,11 +113,13 @@ pub(in crate::cmd) fn findings(findings: &[Diagnostic], paint: Paint) -> String 
         if let Some(first) = locations.first() {
             let _ = write!(object, " ({first})");
         }
-        let _ = writeln!(out, "{label}: {}\n  {}", printable(&object), printable(&finding.message));
+        let _ = writeln!(out, "{label}: {}", printable(&object));
+        out += &line(paint, 2, &finding.message);
         if locations.len() > 1 {
-            let _ = writeln!(out, "  Also in: {}", printable(&locations[1..].join(", ")));
+            out += &line(paint, 2, &format!("Also in: {}", locations[1..].join(", ")));
         }
-        let _ = writeln!(out, "  Fix: {}\n", finding.fix);
+        out += &line(paint, 2, &format!("Fix: {}", finding.fix));
+        out.push('\n');
     }
     out
 }

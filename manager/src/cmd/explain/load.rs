@@ -25,6 +25,8 @@ const MAX_PODS_IN_OTHER_NAMESPACES: usize = 200;
 /// The maximum number of selectors that are tried in other namespaces.
 const MAX_SEARCHES: usize = 20;
 const NAMESPACES: &str = "/api/v1/namespaces";
+/// The field selectors of the Events that name causes. The kubelet's `Killing` Event, which names a failed probe, is not a warning.
+const CAUSE_EVENTS: [&str; 2] = ["type=Warning", "type=Normal,reason=Killing"];
 
 /// API group, kind and resource.
 type Resource = (&'static str, &'static str, &'static str);
@@ -395,8 +397,9 @@ fn cluster_scoped_requests() -> Vec<ObjectRequest> {
 
 fn namespaced_requests(namespace: Option<&str>) -> Vec<ObjectRequest> {
     let kinds = [Kind::Service, Kind::Pod, Kind::EndpointSlice, Kind::Endpoints];
-    let warnings = ObjectRequest::all(Kind::Event, namespace).selected("fieldSelector", "type=Warning");
-    kinds.into_iter().map(|kind| ObjectRequest::all(kind, namespace)).chain([warnings]).collect()
+    let events = CAUSE_EVENTS
+        .map(|fields| ObjectRequest::all(Kind::Event, namespace).selected("fieldSelector", fields));
+    kinds.into_iter().map(|kind| ObjectRequest::all(kind, namespace)).chain(events).collect()
 }
 
 /// Finds the Service selectors that match no pod in `namespace`. For each, returns a request that searches all namespaces for such pods.
@@ -520,8 +523,10 @@ fn follow_up_requests(snapshot: &Snapshot) -> (Vec<ObjectRequest>, Vec<ObjectReq
     let namespace_index = snapshot.index.namespace(namespace);
     if namespace_index.is_some_and(|namespace_index| namespace_index.pods.pods_of(name).any(|pod| !pod.ready))
     {
-        let events = ObjectRequest::all(Kind::Event, Some(namespace));
-        optional.push(events.selected("fieldSelector", "involvedObject.kind=Pod,type=Warning"));
+        optional.extend(CAUSE_EVENTS.map(|fields| {
+            ObjectRequest::all(Kind::Event, Some(namespace))
+                .selected("fieldSelector", &format!("involvedObject.kind=Pod,{fields}"))
+        }));
     }
     (required, optional)
 }

@@ -193,6 +193,110 @@ fn the_probe_that_kills_a_container_is_named(#[case] edits: &[&str], #[case] exp
     assert_first(&objects, "", &format!("Problem NoReadyEndpoint: {expected}"));
 }
 
+/// The container runs from 10:00:00 until `exit`. Its probes kill it after three failures, ten seconds apart. Each Event is written as
+/// `time count message`.
+#[rstest]
+#[case::threshold_reached("10:05:12 1", &["10:05:10 3 Liveness probe failed: 404"], "probable cause: Liveness")]
+#[case::slow_shutdown("10:05:40 137", &["10:05:10 3 Liveness probe failed: 404"], "probable cause: Liveness")]
+#[case::ran_on("10:25:10 1", &["10:05:10 3 Liveness probe failed: 404"], "last warning")]
+#[case::started_long_ago("10:25:10 2", &["10:00:10 3 Startup probe failed: 404"], "last warning")]
+#[case::one_failure("10:05:12 1", &["10:05:10 1 Liveness probe failed: 404"], "last warning")]
+#[case::exits_before_the_threshold("10:00:03 2", &["09:50:00 9 Liveness probe failed: 404"], "last warning")]
+#[case::earlier_run("10:00:25 2", &["09:50:00 9 Liveness probe failed: 404"], "probable cause: Liveness")]
+#[case::earlier_run_survived("10:00:25 2", &["09:50:00 1 Liveness probe failed: 404"], "last warning")]
+#[case::stated("10:00:25 1", &["10:00:24 1 Container main failed startup probe, will be restarted"], "; cause: Startup probe failed, so the kubelet killed container main.")]
+#[case::stated_for_a_sidecar("10:00:25 1", &["10:00:24 1 Init container main failed liveness probe"], "; cause: Liveness")]
+#[case::stated_and_quoted(
+    "10:00:25 0",
+    &["10:00:24 1 Container main failed startup probe", "10:00:04 1 Startup probe failed: 404", "10:00:25 9 Liveness probe failed: 500"],
+    "; cause: Startup probe failed: 404, so"
+)]
+#[case::stated_earlier("10:00:25 1", &["09:50:00 1 Container main failed startup probe"], "probable cause: Startup")]
+#[case::stated_earlier_but_crashes_now("10:00:03 1", &["09:50:00 1 Container main failed startup probe"], "last warning")]
+#[case::stopped_for_another_reason("10:00:25 0", &["10:00:24 1 Container main definition changed, will be restarted"], "last warning")]
+fn a_probe_is_blamed_only_if_the_times_fit(
+    #[case] exit: &str,
+    #[case] events: &[&str],
+    #[case] expected: &str,
+) {
+    let (time, code) = exit.split_once(' ').unwrap();
+    let pod = POD.replace("[{ports", "[{name: main, livenessProbe: {exec: {}}, startupProbe: {exec: {}}, ports").replace(
+        "'True'}]",
+        &format!(
+            "'False'}}], containerStatuses: [{{name: main, state: {{waiting: {{reason: CrashLoopBackOff}}}}, \
+             lastState: {{terminated: {{exitCode: {code}, startedAt: '2026-01-01T10:00:00Z', finishedAt: '2026-01-01T{time}Z'}}}}}}]"
+        ),
+    );
+    let events = events.iter().chain(&["10:30:00 1 Back-off"]).enumerate().map(|(number, event)| {
+        let [time, count, message] = event.splitn(3, ' ').collect::<Vec<_>>().try_into().unwrap();
+        let kind = if message.contains("ontainer") { "Normal, reason: Killing" } else { "Warning" };
+        format!(
+            "{{apiVersion: v1, kind: Event, metadata: {{name: e{number}}}, type: {kind}, message: '{message}', count: {count}, \
+             lastTimestamp: '2026-01-01T{time}Z', involvedObject: {{kind: Pod, namespace: default, name: web-5d-x}}}}"
+        )
+    });
+    let objects: Vec<String> = [STORED_SERVICE.to_owned(), pod].into_iter().chain(events).collect();
+    assert_first(&objects.join("\n"), "", &format!("Problem NoReadyEndpoint: {expected}"));
+}
+
+const UNREADY: &str = "'True' => 'False'";
+const PUBLISHED: &str = "type: NodePort => type: NodePort, publishNotReadyAddresses: true";
+const NAMED_PORT: &str = "port: 80, => port: 80, targetPort: http,";
+const OTHER_POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: web-5d-y, namespace: default, uid: q, labels: {app: web}}, \
+    spec: {nodeName: n1, containers: [{ports: [{containerPort: 80}]}]}, status: {podIP: 10.1.0.2, conditions: [{type: Ready, status: \"True\"}]}}";
+const CUSTOM_SLICE: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {name: a, namespace: default, \
+    uid: e, labels: {kubernetes.io/service-name: web}}, ports: [{port: 80}], endpoints: [{addresses: [192.0.2.1]}]}";
+
+#[rstest]
+#[case::published("", &[UNREADY, PUBLISHED], "Problem NoReadyEndpoint: Unready pods still receive traffic")]
+#[case::peers("", &[UNREADY, PUBLISHED, "10.96.0.9 => None", "NodePort => ClusterIP", ", nodePort: 30080 => "], "Note NoReadyEndpoint: each other")]
+#[case::some_published(OTHER_POD, &[UNREADY, PUBLISHED], "Warning PodsNotReady: 1 of 2")]
+#[case::published_and_serving("", &[PUBLISHED, "uid: p => uid: p, deletionTimestamp: '2026-01-01T00:00:00Z'"], "")]
+#[case::only_unready_pods_have_the_port(OTHER_POD, &[UNREADY, NAMED_PORT], "Problem NamedPortMissing: No ready pod")]
+#[case::headless_without_the_port("", &[NAMED_PORT, "name: http => name: a", "10.96.0.9 => None", "NodePort => ClusterIP", ", nodePort: 30080 => "], "Warning NamedPortMissing: http")]
+#[case::other_family(CUSTOM_SLICE, &["selector: {app: web},  => ", "Type: IPv4 => Type: IPv6", "192.0.2.1 => '2001:db8::1'"], "Problem NoReadyEndpoint: No IPv4")]
+#[case::other_backends(CUSTOM_SLICE, &[UNREADY], "Warning NoReadyEndpoint: EndpointSlice a")]
+fn a_service_is_broken_if_no_working_backend_gets_its_traffic(
+    #[case] other: &str,
+    #[case] edits: &[&str],
+    #[case] expected: &str,
+) {
+    let objects = super::codes::edited(&[STORED_SERVICE, POD, other], edits);
+    let snapshot = input(Subject::All, &objects, "").finish(0);
+    let service = explain::of_service(&snapshot, "default", "web", &Settings::default()).unwrap();
+    let first = service.findings.iter().find(|found| found.fix.is_some());
+    let (label, fragment) = expected.split_once(": ").unwrap_or_default();
+    assert_eq!(first.map(|found| format!("{} {}", found.severity, found.reason)).unwrap_or_default(), label);
+    assert!(first.is_none_or(|found| found.message.contains(fragment)), "{first:?}");
+    let pod = explain::of_pod(&snapshot, "default", "web-5d-x", &Settings::default()).unwrap();
+    assert_eq!(pod.findings.iter().any(|found| found.reason == "NotReady"), edits.contains(&UNREADY));
+}
+
+/// The pod in another namespace belongs to another installation of the same application.
+#[rstest]
+#[case::not_elected("role: master", "", "election")]
+#[case::failover("role: master", "role: replica", "election")]
+#[case::no_replica("role: replica", "role: primary", "election")]
+#[case::flag("vault-active: 'true'", "vault-active: 'false'", "election")]
+#[case::renamed_role("role: master", "role: primary", "spec.selector")]
+#[case::typo("role: master", "role: mastr", "spec.selector")]
+#[case::other_label("tier: a", "", "spec.selector")]
+fn removing_a_role_from_a_selector_is_not_advised(
+    #[case] wanted: &str,
+    #[case] label: &str,
+    #[case] fix: &str,
+) {
+    let with = |object: &str, label: &str| object.replace("app: web", &format!("app: web, {label}"));
+    for elsewhere in [String::new(), with(POD, wanted).replace("default", "staging")] {
+        let found = report(&[with(STORED_SERVICE, wanted), with(POD, label), elsewhere].join("\n"), "")
+            .findings
+            .remove(0);
+        assert_eq!(format!("{} {}", found.severity, found.code), "Problem NoPods");
+        assert!(found.fix.contains(fix), "{found:?}");
+        assert_eq!(found.message.contains("at run time"), fix == "election", "{found:?}");
+    }
+}
+
 #[test]
 fn restarts_and_events_on_endpoints_are_notes() {
     let pod = POD.replace("podIP", "containerStatuses: [{restartCount: 12}], podIP");

@@ -33,7 +33,7 @@ const PUBLISH_NOT_READY: &str = "type: NodePort => type: NodePort, publishNotRea
 #[case(&[UNREACHABLE, MARKED_NOT_READY, "{nodeName => {readinessGates: [{conditionType: a}], nodeName"], "Problem NoReadyEndpoint: its node n1")]
 #[case(&[UNREACHABLE], "Warning NodeNotReady: 1 ready endpoint (web-5d-x) may be lost: node n1 is not ready")]
 #[case(&[NOT_READY], "Warning NodeNotReady: Ready is False")]
-#[case(&[UNREACHABLE, MARKED_NOT_READY, PUBLISH_NOT_READY], "Warning NodeNotReady: web-5d-x")]
+#[case(&[UNREACHABLE, MARKED_NOT_READY, PUBLISH_NOT_READY], "Problem NoReadyEndpoint: its node n1")]
 fn a_failed_node_is_named_as_the_cause(#[case] edits: &[&str], #[case] expected: &str) {
     let objects = edited(&[STORED_SERVICE, POD, NODE], edits);
     assert_first(&objects, "", expected);
@@ -77,17 +77,43 @@ fn a_published_endpoint_on_a_failed_node_is_reported(#[case] edits: &[&str]) {
 #[case(&[UNREACHABLE, MARKED_NOT_READY, EVICTED], "Problem EndpointsKept")]
 #[case(&[NOT_READY, CRASHING], "Problem NoReadyEndpoint")]
 fn a_service_with_kept_endpoints_is_never_healthy(#[case] edits: &[&str], #[case] expected: &str) {
-    let mut snapshot = input(Subject::All, &edited(&[STORED_SERVICE, POD, NODE, SLICE], edits), "").finish(0);
+    let event = "{apiVersion: v1, kind: Event, type: Warning, reason: EndpointsKept, involvedObject: {kind: Service, namespace: default, name: web}}";
+    let mut snapshot =
+        input(Subject::All, &edited(&[STORED_SERVICE, POD, NODE, SLICE, event], edits), "").finish(0);
     snapshot.index.options.keep_during_node_disruption = true;
     let settings = Settings::default();
-    let first = check(&snapshot, &Scope::default(), &settings).findings.remove(0);
+    let found = check(&snapshot, &Scope::default(), &settings).findings;
+    let first = &found[0];
     assert_eq!(format!("{} {}", first.severity, first.code), expected);
+    assert_eq!(found.iter().any(|found| found.code == "WarningEvent"), first.code != "EndpointsKept");
 
     let of_pod = explain::of_pod(&snapshot, "default", "web-5d-x", &settings).unwrap().findings;
     let of_slice = explain::of_slice(&snapshot, "default", "web-1", &settings).unwrap().findings;
     for findings in [of_pod, of_slice] {
         assert_eq!(findings[0].reason == "EndpointsKept", first.code == "EndpointsKept");
     }
+}
+
+#[rstest]
+#[case::withdrawn(true, &[], true)]
+#[case::without_the_flag(false, &[], false)]
+#[case::exempt(true, &["type: NodePort => type: NodePort, internalTrafficPolicy: Local"], false)]
+#[case::too_few_remain(true, &["nodeName: n1}] => conditions: {ready: false, serving: false}, targetRef: {kind: Pod, namespace: default, name: web-5d-x}}]"], false)]
+fn a_ready_pod_that_does_not_serve_is_possibly_withdrawn(
+    #[case] has_flag: bool,
+    #[case] edits: &[&str],
+    #[case] expected: bool,
+) {
+    let other = POD.replace("web-5d-x", "web-5d-y").replace("10.1.0.1", "10.1.0.2");
+    let idle = "{addresses: [10.1.0.2], conditions: {ready: false, serving: false}, targetRef: {kind: Pod, namespace: default, name: web-5d-y}}";
+    let slice = SLICE.replace("endpoints: [", &format!("endpoints: [{idle}, "));
+    let mut snapshot =
+        input(Subject::All, &edited(&[STORED_SERVICE, POD, &other, NODE, &slice], edits), "").finish(0);
+    snapshot.index.options.withdraw_unreachable_nodes = has_flag;
+    let found = check(&snapshot, &Scope::default(), &Settings::default()).findings;
+    let is_reported =
+        found.iter().any(|found| found.message.contains("web-5d-y: Ready, but possibly withdrawn"));
+    assert_eq!(is_reported, expected, "{found:?}");
 }
 
 #[test]

@@ -41,7 +41,7 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let pool_findings = case.lookup.balancers.of_service(case.key, case.object);
     // A pool finding already names the cause, so a finding about the Service's last warning Event would add nothing.
     if pool_findings.is_empty() {
-        findings.extend(load_balancer(case));
+        findings.extend(load_balancer(case, findings));
     }
     findings.extend(pool_findings);
     findings.extend(scheduler(case));
@@ -86,9 +86,14 @@ fn is_superseded(case: &Case<'_, '_>, reason: &str) -> bool {
     )
 }
 
-fn load_balancer(case: &Case<'_, '_>) -> Option<Finding> {
+/// The finding about a missing external address or the last warning Event. An Event that repeats one of the `earlier` findings is ignored.
+fn load_balancer(case: &Case<'_, '_>, earlier: &[Finding]) -> Option<Finding> {
+    let is_repeated = |reason: &str| {
+        let code = if reason == "TopologyAwareHintsDisabled" { Code::HintsWithheld.name() } else { reason };
+        earlier.iter().any(|finding| finding.reason == code)
+    };
     let event = case.snapshot.last_warning(&ObjectId::service(case.key));
-    let event = event.filter(|event| !is_superseded(case, &event.reason));
+    let event = event.filter(|event| !is_superseded(case, &event.reason) && !is_repeated(&event.reason));
     let event =
         event.map(|event| format!("Last warning, at {}: {}: {}", event.time, event.reason, event.message));
     let has_address = case.explanation.addresses.iter().any(|address| address.role != "ClusterIP");

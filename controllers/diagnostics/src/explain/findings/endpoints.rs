@@ -7,13 +7,13 @@ use service_allocators::pools::Value;
 
 use super::absence::{Absent, Confidence};
 use super::{Application, Case, selector};
-use crate::cache::{Hinting, Port, TargetPort};
+use crate::cache::{Hinting, Port, SliceManager, TargetPort};
 use crate::explain::code::Code;
 use crate::explain::details::format_port;
 use crate::explain::finding::Finding;
 use crate::explain::kind::Kind;
 use crate::explain::related::ObjectId;
-use crate::explain::report::SliceState;
+use crate::explain::report::{Severity, SliceFacts, SliceState};
 use crate::keys;
 use crate::subsets::Subset;
 use crate::words::{counted, listed};
@@ -66,6 +66,21 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
             Code::HintsWithheld
                 .warning(format!("{} endpoints have no topology hints: {}.", hints.family, hints.message))
         }));
+    }
+}
+
+/// Turns the problem that no pod serves into a warning if a slice of another manager has a ready endpoint, which proxies use too.
+pub(super) fn allow_for_custom_slices(case: &Case<'_, '_>, findings: &mut [Finding]) {
+    let mut slices = case.explanation.slices.iter();
+    let Some(slice) = slices.find(|slice| slice.state == SliceState::NotOurs && slice.ready > 0) else {
+        return;
+    };
+    for finding in findings {
+        if [Code::NoPods.name(), Code::NoReadyEndpoint.name()].contains(&finding.reason) {
+            finding.severity = finding.severity.max(Severity::Warning);
+            finding.message =
+                format!("{} EndpointSlice {} has other ready endpoints.", finding.message, slice.name);
+        }
     }
 }
 
@@ -163,9 +178,11 @@ fn check_cluster_ip_as_endpoint(case: &Case<'_, '_>) -> Option<Finding> {
 fn check_published_endpoints(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let object = case.snapshot.index.endpoints(&case.key.0, &case.key.1);
     let subsets = manual_subsets(case);
+    // Upstream never deletes the slices of a Service that has lost its selector, and proxies go on using them.
+    let keeps_old_slices = !case.service.selects_pods() && !case.is_changed();
     // Mirrored slices are skipped, because they only repeat the Endpoints object, and that object may be newer.
     let slices = case.explanation.slices.iter().filter(|slice| {
-        slice.state != SliceState::ToDelete
+        (slice.state != SliceState::ToDelete || keeps_old_slices)
             && (object.is_none() || slice.managed_by.as_deref() != Some(keys::MIRROR_MANAGER))
     });
     let ready =
@@ -195,15 +212,56 @@ fn check_published_endpoints(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
         }
         return;
     }
-    let describe = |port: &Port| {
-        format_port(&port.name, &port.port.unwrap_or_default().to_string(), port.protocol.name())
-    };
-    let mut endpoint_ports: Vec<String> = slices.clone().flat_map(|slice| slice.ports.clone()).collect();
-    endpoint_ports.extend(subsets.iter().flat_map(|subset| &subset.ports).map(describe));
     // The name of a headless Service resolves to the endpoints' addresses regardless of their ports, so the ports need not match.
-    if case.explanation.service.headless || (subsets.is_empty() && slices.count() == 0) {
-        return;
+    if !case.explanation.service.headless && (!subsets.is_empty() || slices.clone().count() > 0) {
+        check_families(case, &slices.filter(|slice| is_serving(case, slice)).collect::<Vec<_>>(), findings);
     }
+}
+
+/// Whether a slice has an endpoint that is ready, and not only because of `publishNotReadyAddresses`.
+fn is_serving(case: &Case<'_, '_>, slice: &SliceFacts) -> bool {
+    let in_namespace = case.snapshot.index.namespace(&case.key.0).into_iter();
+    let mut of_pods = in_namespace.flat_map(|objects| objects.slices_of(SliceManager::Slices, &case.key.1));
+    of_pods.find(|cached| *cached.name == slice.name).map_or(slice.ready > 0, |cached| {
+        cached.endpoints.iter().any(|endpoint| endpoint.is_ready() && endpoint.serving != Some(false))
+    })
+}
+
+/// Checks that each IP family has a serving endpoint for each port. `slices` are those with a serving endpoint.
+fn check_families(case: &Case<'_, '_>, slices: &[&SliceFacts], findings: &mut Vec<Finding>) {
+    // The IP families of a manifest depend on the cluster, and other managers may publish names instead of addresses.
+    let accepts_any = case.is_new() || slices.iter().any(|slice| slice.family == "FQDN");
+    let (families, mut unserved) = (case.service.slice_families(), Vec::new());
+    for family in families {
+        let slices = slices.iter().filter(|slice| accepts_any || slice.family == family.name());
+        let subsets = manual_subsets(case).iter().filter(|subset| {
+            let mut ips = subset.ready.iter().map(|address| &address.ip);
+            ips.any(|ip| accepts_any || ip.is_ipv6().is_none() || family.holds(ip))
+        });
+        if slices.clone().count() + subsets.clone().count() == 0 {
+            unserved.push(family.name());
+            continue;
+        }
+        let describe = |port: &Port| {
+            format_port(&port.name, &port.port.unwrap_or_default().to_string(), port.protocol.name())
+        };
+        let ports = slices
+            .flat_map(|slice| slice.ports.clone())
+            .chain(subsets.flat_map(|subset| &subset.ports).map(describe));
+        check_endpoint_ports(case, &ports.collect::<Vec<_>>(), findings);
+    }
+    let message = || format!("No {} endpoint is both ready and serving.", unserved.join(" or "));
+    if !unserved.is_empty() {
+        let is_down = unserved.len() == families.len();
+        findings.push(if is_down {
+            Code::NoReadyEndpoint.problem(message())
+        } else {
+            Code::NoEndpointsOfFamily.warning(message())
+        });
+    }
+}
+
+fn check_endpoint_ports(case: &Case<'_, '_>, endpoint_ports: &[String], findings: &mut Vec<Finding>) {
     for port in &case.service.ports {
         let protocol = port.protocol.name();
         let has_name = |endpoint_port: &&String| {
@@ -220,7 +278,7 @@ fn check_published_endpoints(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
         };
         let message = if same_name.is_empty() {
             let available =
-                if endpoint_ports.is_empty() { "no ports".to_owned() } else { listed(&endpoint_ports) };
+                if endpoint_ports.is_empty() { "no ports".to_owned() } else { listed(endpoint_ports) };
             format!(
                 "The Service needs an endpoint port {port_description} ({protocol}), but the endpoints have {available}."
             )
@@ -232,7 +290,7 @@ fn check_published_endpoints(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
         };
         let code =
             if case.service.selects_pods() { Code::NamedPortMissing } else { Code::EndpointPortMismatch };
-        findings.push(code.problem(message));
+        findings.extend(Some(code.problem(message)).filter(|finding| !findings.contains(finding)));
     }
 }
 

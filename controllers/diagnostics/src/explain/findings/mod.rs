@@ -268,6 +268,7 @@ pub(super) fn of_service(
         workloads::check(&case, &mut findings);
         isolation::check(&case, &mut findings);
     }
+    endpoints::allow_for_custom_slices(&case, &mut findings);
     findings.extend(nodes::check(&case));
     endpoints::check(&case, &mut findings);
     findings.extend(headless_label::of_service(snapshot, key));
@@ -359,7 +360,7 @@ fn with_object_prefix(id: &ObjectId, finding: &Finding) -> Finding {
 fn group_by_ports<'s>(snapshot: &'s Snapshot, service: &Service, pods: &[&'s Pod]) -> Vec<Backends<'s>> {
     let mut groups: Vec<Backends<'s>> = Vec::new();
     let mut positions: HashMap<&[NamedPort], usize> = HashMap::default();
-    for pod in pods.iter().copied().filter(|pod| !pod.terminating) {
+    for pod in pods.iter().copied().filter(|pod| !pod.terminating || service.publish_not_ready) {
         let ports = snapshot.ports_of(&service.namespace, pod);
         let position = *positions.entry(ports).or_insert(groups.len());
         match groups.get_mut(position) {

@@ -6,7 +6,7 @@ use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
 use crate::explain::reason::Reason;
 use crate::explain::related::ObjectId;
-use crate::explain::report::{PodState, PodVerdict};
+use crate::explain::report::{PodState, PodVerdict, Severity};
 use crate::words::{counted, listed};
 
 pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
@@ -20,9 +20,10 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
                 .warning(format!("Pods are bound to nodes that do not exist: {}.", listed(on_missing_nodes))),
         );
     }
+    let working = pods.iter().filter(|pod| is_working(case, pod));
     for family in &case.explanation.service.families {
-        let mut verdicts = pods.iter().flat_map(|pod| &pod.families);
-        if case.explanation.counts.ready > 0
+        let mut verdicts = working.clone().flat_map(|pod| &pod.families);
+        if working.clone().next().is_some()
             && !verdicts.any(|verdict| verdict.family == *family && verdict.state == PodState::Ready)
         {
             findings
@@ -34,28 +35,49 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     findings.extend(check_mixed_releases(case));
 }
 
+/// Whether a pod is a ready endpoint only because of `publishNotReadyAddresses`.
+fn is_published_unready(case: &Case<'_, '_>, pod: &PodVerdict) -> bool {
+    let cached = || case.snapshot.index.namespace(&case.key.0)?.pods.get(&pod.name);
+    case.service.publish_not_ready
+        && pod.state == PodState::Ready
+        && cached().is_some_and(|(pod, _)| !pod.ready)
+}
+
+fn is_working(case: &Case<'_, '_>, pod: &PodVerdict) -> bool {
+    pod.state == PodState::Ready && !is_published_unready(case, pod)
+}
+
 fn check_readiness(case: &Case<'_, '_>) -> Option<Finding> {
-    let (pods, counts) = (&case.explanation.pods, &case.explanation.counts);
+    let pods = &case.explanation.pods;
     let is_failing = |pod: &&PodVerdict| {
-        pod.state != PodState::Ready && !matches!(pod.reason, Reason::Terminating | Reason::TerminalPhase)
+        !is_working(case, pod) && !matches!(pod.reason, Reason::Terminating | Reason::TerminalPhase)
     };
-    let failing = pods.iter().find(is_failing);
-    let pod = if counts.ready > 0 { failing } else { failing.or(pods.first()) }?;
+    let (failing, any_works) = (pods.iter().find(is_failing), pods.iter().any(|pod| is_working(case, pod)));
+    let pod = if any_works { failing } else { failing.or(pods.first()) }?;
     let (name, cause) = (&pod.name, cause(case, pod));
-    let finding = match (counts.ready, counts.selected) {
-        (0, 1) => Code::NoReadyEndpoint.problem(format!("The only pod, {name}, is not ready: {cause}.")),
-        (0, total) => {
+    let mut finding = match (any_works, pods.len()) {
+        (false, 1) => Code::NoReadyEndpoint.problem(format!("The only pod, {name}, is not ready: {cause}.")),
+        (false, total) => {
             Code::NoReadyEndpoint.problem(format!("None of the {total} pods is ready. {name}: {cause}."))
         }
-        (_, total) => {
+        (true, total) => {
             let (count, total) = (pods.iter().filter(is_failing).count(), counted(total, "pod"));
             let verb = if count == 1 { "is" } else { "are" };
             Code::PodsNotReady.warning(format!("{count} of {total} {verb} not ready. {name}: {cause}."))
         }
     };
+    if pods.iter().any(|pod| is_published_unready(case, pod)) {
+        if case.explanation.service.headless {
+            finding.severity = Severity::Note;
+            finding.message += " The pods of a headless Service may be waiting for each other.";
+        } else {
+            finding.message += " Unready pods still receive traffic.";
+        }
+    }
     let cached = case.pods.iter().find(|cached| *cached.name == **name);
     let node_failure = cached.and_then(|pod| case.snapshot.node_failure_of(&case.service.namespace, pod));
-    Some(if node_failure.is_some() { finding.with_fix(Fix::InspectNode) } else { finding })
+    let is_withdrawn = pod.reason == Reason::ConditionNotTrue && cached.is_some_and(|pod| pod.ready);
+    Some(if node_failure.is_some() || is_withdrawn { finding.with_fix(Fix::InspectNode) } else { finding })
 }
 
 /// Describes why a pod is not ready, from its status and its warning Events. The status alone does not say why a probe or a mount

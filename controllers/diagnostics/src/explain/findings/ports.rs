@@ -9,6 +9,7 @@ use crate::explain::code::Code;
 use crate::explain::details::{describe_port, format_port};
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
+use crate::explain::report::{PodState, Severity};
 use crate::target_ports;
 use crate::words::{counted, listed};
 
@@ -18,7 +19,10 @@ const SIDECAR_PORTS: [i32; 6] = [3500, 4191, 15020, 15021, 15090, 20200];
 
 pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     for (port, spec) in case.service.ports.iter().zip(service_api::service::ports(case.spec())) {
-        findings.extend(check_target_port(case, port, spec.port));
+        // The name of a headless Service resolves to its pods, whichever ports they have.
+        let worst = if case.explanation.service.headless { Severity::Warning } else { Severity::Problem };
+        let finding = check_target_port(case, port, spec.port);
+        findings.extend(finding.map(|finding| Finding { severity: finding.severity.max(worst), ..finding }));
         findings.extend(check_duplicate_port_name(case, port));
         findings.extend(check_crossed_ports(case, port, spec.port));
         let mut targets = case.backends.iter().filter_map(|group| target_ports::number(port, group.ports));
@@ -77,7 +81,11 @@ fn check_target_port(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Op
             let message = format!(
                 "Port {number} targets the {protocol} port named \"{name}\", which is missing on {affected_pods}: {pod} declares {declared}."
             );
-            if is_selected_by_mistake(case, port, group, &with_port) {
+            let mut ready = case.explanation.pods.iter().filter(|pod| pod.state == PodState::Ready).peekable();
+            let missing = format!("{name}/{protocol}");
+            if ready.peek().is_some() && ready.all(|pod| pod.missing_ports.contains(&missing)) {
+                Code::NamedPortMissing.problem(format!("{message} No ready pod has it.")).with_fix(Fix::NamePortInOtherPods)
+            } else if is_selected_by_mistake(case, port, group, &with_port) {
                 Code::MixedBackends.warning(message)
             } else {
                 Code::NamedPortMissing.warning(message).with_fix(Fix::NamePortInOtherPods)

@@ -20,6 +20,7 @@ use crate::words::listed;
 
 /// The maximum number of candidates scored per index entry. This limits the cost of a suggestion, and never suppresses the finding itself.
 const MAX_CANDIDATES: usize = 50;
+const SET_AT_RUN_TIME: &str = "The application may set that label at run time.";
 
 /// Something that a selector may have been meant to match: either a group of pods with the same labels, or a workload's pod template.
 struct Candidate<'a> {
@@ -191,7 +192,11 @@ fn no_match_finding(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labe
         .chain(likely_intended)
         .min_by_key(|(_, other)| !related.are_in_same_folder(&id, &other.id()));
     let describe = |other: &Candidate<'_>| related.unambiguous_name(other.namespace, &other.description);
-    let hint = match intended.or(similar.first()) {
+    // On a cluster, a missing role is an outage, but the selector is not its cause.
+    let is_live = case.pods_known && !case.is_new();
+    let awaits_role =
+        similar.iter().find(|(_, other)| is_live && may_set_labels_at_run_time(case, selector, other, true));
+    let hint = match awaits_role.or(intended).or(similar.first()) {
         Some((0, other)) => {
             let labels =
                 if other.labels.is_empty() { "no labels".to_owned() } else { format_labels(other.labels) };
@@ -210,6 +215,10 @@ fn no_match_finding(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labe
     let confidences = similar.iter().map(|(score, other)| confidence(case, selector, *score, other));
     let best_confidence = confidences.max().unwrap_or(Confidence::None);
 
+    if awaits_role.is_some() {
+        let finding = Code::NoPods.problem(format!("{hint} {SET_AT_RUN_TIME}")).with_fix(Fix::CheckElection);
+        return adjust_for_missing_pods(best_confidence, finding);
+    }
     let elsewhere =
         index.match_in_any_namespace(selector).filter(|other| case.pods_known || other.lacks_service());
     if let Some(other) =
@@ -237,17 +246,26 @@ fn no_match_finding(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labe
             Code::NoPods.problem(cause).with_fix(Fix::UseSameNamespace),
         );
     }
-    if let Some((_, other)) = intended.or(similar.first()).filter(|_| case.is_new() || !case.pods_known)
-        && may_add_labels_at_run_time(case, selector, other)
+    if let Some((_, other)) = intended.or(similar.first()).filter(|_| !is_live)
+        && may_set_labels_at_run_time(case, selector, other, false)
     {
-        return unverified_note(format!("{hint} The application may set that label at run time."));
+        return unverified_note(format!("{hint} {SET_AT_RUN_TIME}"));
     }
     if (intended.is_none() && !case.pods_known)
         || similar.iter().any(|(_, other)| is_rejected_for_labels(case, selector, other))
     {
         return None;
     }
-    adjust_for_missing_pods(best_confidence, Code::NoPods.problem(hint))
+    // If no workload is visible and no pod is similar, the selector may well be correct.
+    let lacks_evidence = is_live
+        && related.templates.is_empty()
+        && intended.is_none()
+        && similar.iter().all(|(score, _)| *score == 0);
+    let finding = Code::NoPods.problem(hint);
+    adjust_for_missing_pods(
+        best_confidence,
+        if lacks_evidence { finding.with_fix(Fix::CheckReplicas) } else { finding },
+    )
 }
 
 /// How strongly the input suggests that the Service is meant for a workload.
@@ -302,18 +320,36 @@ fn is_likely_intended(case: &Case<'_, '_>, selector: &Labels, score: usize, othe
                 && other.template.is_some_and(|template| declares_target_port(case, template))))
 }
 
-/// Whether the candidate's pods may add the missing labels at run time, as replicated databases do after an election.
-fn may_add_labels_at_run_time(case: &Case<'_, '_>, selector: &Labels, other: &Candidate<'_>) -> bool {
-    const ROLES: [&str; 7] = ["active", "leader", "master", "primary", "replica", "slave", "standby"];
+/// Whether the candidate's pods may set the missing labels at run time, as replicated databases do after an election. If the pods are
+/// running (`is_live`), they may also have another role at the moment.
+fn may_set_labels_at_run_time(
+    case: &Case<'_, '_>,
+    selector: &Labels,
+    other: &Candidate<'_>,
+    is_live: bool,
+) -> bool {
+    const ROLES: [&[&str]; 2] = [
+        &["active", "leader", "master", "primary"],
+        &["follower", "replica", "secondary", "slave", "standby"],
+    ];
     let runs_kubectl =
         case.snapshot.related.self_labeling.contains(&(case.key.0.clone(), other.description.clone()));
-    let may_be_added = |key: &str, value: &str| {
-        runs_kubectl || ROLES.iter().any(|role| value == *role || key.to_lowercase().ends_with(role))
+    let is_role = |key: &str, value: &str| {
+        ROLES.into_iter().flatten().any(|role| value == *role || key.to_lowercase().ends_with(role))
     };
-    (runs_kubectl || selector.iter().len() > 1)
-        && selector.iter().all(|(key, wanted)| {
-            other.labels.get(key).map_or_else(|| may_be_added(key, wanted), |value| value == wanted)
-        })
+    selector.iter().all(|(key, wanted)| match other.labels.get(key) {
+        None => runs_kubectl || (selector.iter().len() > 1 && is_role(key, wanted)),
+        Some(value) if value == wanted => true,
+        Some(value) => {
+            let is_synonym =
+                ROLES.iter().any(|words| words.contains(&&**value) && words.contains(&&**wanted));
+            is_live && is_role(key, wanted) && !is_synonym && !is_misspelled(value, wanted)
+        }
+    })
+}
+
+fn is_misspelled(value: &str, wanted: &str) -> bool {
+    value.eq_ignore_ascii_case(wanted) || osa_distance(value, wanted) <= 2
 }
 
 /// The similarity score for a label that matches the selector exactly.
@@ -324,9 +360,7 @@ const NEAR_MATCH_SCORE: usize = 7;
 fn similarity(selector: &Labels, service: &str, candidate: &Candidate<'_>) -> usize {
     let label_score = |(key, wanted): &(Text, Text)| match candidate.labels.get(key) {
         Some(value) if value == wanted => EXACT_MATCH_SCORE,
-        Some(value) if value.eq_ignore_ascii_case(wanted) || osa_distance(value, wanted) <= 2 => {
-            NEAR_MATCH_SCORE
-        }
+        Some(value) if is_misspelled(value, wanted) => NEAR_MATCH_SCORE,
         _ if candidate.labels.iter().any(|(_, value)| value == wanted) => NEAR_MATCH_SCORE,
         Some(value) if value.contains(&**wanted) || wanted.contains(&**value) => 2,
         _ => 0,

@@ -196,11 +196,11 @@ impl Snapshot {
             event.message = format!("{} (see kubectl describe pod)", event.reason);
         }
         for failure in self.probe_failures.values_mut().flatten() {
-            failure.event.message = format!("{} (see kubectl describe pod)", failure.summary);
+            failure.message = format!("{} (see kubectl describe pod)", failure.probe.summary());
         }
     }
 
-    /// Quotes the Event of the probe for which the kubelet has probably killed a container of this pod. A deletion or a failed
+    /// Quotes the Event of the probe for which the kubelet has, or probably has, killed a container of this pod. A deletion or a failed
     /// Node takes precedence as the cause.
     pub(in crate::explain) fn killing_probe(&self, namespace: &str, name: &str) -> Option<String> {
         let (cached, _) = self.index.namespace(namespace)?.pods.get(name)?;
@@ -209,8 +209,7 @@ impl Snapshot {
         }
         let key = (namespace.to_owned(), name.to_owned());
         let (pod, failures) = (self.pods.get(&key)?, self.probe_failures.get(&key)?);
-        let event = pod.exits.iter().find_map(|exit| exit.cause(&pod.uid, failures))?;
-        Some(format!("probable cause: {}", event.message.trim_end().trim_end_matches(['.', ':'])))
+        pod.exits.iter().find_map(|exit| exit.cause(&pod.uid, failures))
     }
 
     /// Completes the index. Call this once all objects are added. If the Nodes were not read, every node named by a pod or slice is

@@ -180,16 +180,23 @@ impl Page {
         if counts.selected == 0 {
             return;
         }
+        // These pods are ready endpoints, although they are not ready themselves.
+        let published = counts.by_reason.get(&Reason::Published).copied().unwrap_or(0);
+        let why = if explanation.service.publish_not_ready_addresses { "published anyway" } else { "kept" };
         self.heading(&format!(
-            "PODS: {} selected, {} ready, {} not ready, {} excluded",
-            counts.selected, counts.ready, counts.not_ready, counts.left_out
+            "PODS: {} selected, {} ready, {}{} not ready, {} excluded",
+            counts.selected,
+            counts.ready - published,
+            if published > 0 { format!("{published} {why}, ") } else { String::new() },
+            counts.not_ready,
+            counts.left_out
         ));
         let mut pods: Vec<&PodVerdict> = explanation.pods.iter().collect();
         // Faulty pods come first. The sort is stable, so each group stays ordered by name.
         pods.sort_by_key(|pod| {
             (
                 std::cmp::Reverse(pod.state),
-                pod.missing_ports.is_empty(),
+                pod.reason == Reason::Ready,
                 !pod.families.iter().any(|f| f.pending.is_some()),
             )
         });
@@ -372,8 +379,8 @@ const SLICE_COLUMNS: &str = "NAME FAMILY STATE READY PORTS DETAILS";
 
 fn pod_row(pod: &PodVerdict) -> Row {
     let style = match pod.state {
-        PodState::Ready => Style::Green,
-        PodState::NotReady => Style::Yellow,
+        PodState::Ready if pod.reason != Reason::Published => Style::Green,
+        PodState::Ready | PodState::NotReady => Style::Yellow,
         PodState::LeftOut => Style::Red,
     };
     let mut details = pod.message.clone();
