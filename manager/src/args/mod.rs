@@ -47,6 +47,7 @@ pub(crate) use proxy::ProxyFlag;
 pub use proxy::{DetectLocalMode, InsteadArgs, ProxyArgs, RuleArgs, RuleFormat, RunningArgs};
 pub use ranges::{RangeError, ServiceRanges};
 pub use reference::reference;
+pub(crate) use run::DEFAULT_SECURE_PORT;
 pub use run::{
     DiffArgs, LeaseArgs, LeaseError, LedgerArgs, RateArgs, RepairMode, RunArgs, ServingArgs, SyncArgs,
 };

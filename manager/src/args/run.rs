@@ -84,12 +84,15 @@ pub struct DiffArgs {
     pub logging: LoggingArgs,
 }
 
+/// The secure port of kube-controller-manager, which is our default too.
+pub(crate) const DEFAULT_SECURE_PORT: u16 = 10257;
+
 /// The HTTPS port for metrics, health checks and the web UI.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Secure port")]
 pub struct ServingArgs {
     /// HTTPS port for /metrics, /livez, /readyz and /debug; 0 picks a free port.
-    #[arg(long, env = "SCM_SECURE_PORT", value_name = "PORT", default_value_t = 10257)]
+    #[arg(long, env = "SCM_SECURE_PORT", value_name = "PORT", default_value_t = DEFAULT_SECURE_PORT)]
     pub secure_port: u16,
     /// Address to listen on; 0.0.0.0 or :: for all addresses of both families.
     #[arg(long, env = "SCM_BIND_ADDRESS", value_name = "ADDRESS", default_value = "127.0.0.1")]

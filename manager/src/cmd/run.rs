@@ -12,6 +12,7 @@ use service_controllers::{
     leadership::Leadership,
     lease::Candidate,
     report::{
+        log::FailureLog,
         metrics::Metrics,
         reconcile::{Listener, Listeners},
     },
@@ -21,7 +22,7 @@ use service_page::{Page, Reconciles};
 use super::{CommandError, controllers, explain::ClusterExplainer, lab::connect_address, shadow};
 use crate::{
     admin::{self, Access, Certificate, Shown as AdminState},
-    args::{LeaseArgs, RunArgs, ServingArgs},
+    args::{DEFAULT_SECURE_PORT, LeaseArgs, RunArgs, ServingArgs},
     cluster::{self, Watched},
     otlp, page,
     process_metrics::ProcessMetrics,
@@ -48,7 +49,13 @@ pub(super) async fn run(
     let certificate = certificate(&args.serving)?;
     let ServingArgs { bind_address, secure_port, .. } = args.serving;
     let tls = certificate.server_config_with(|suite| upstream.allows_in_tls12(suite))?;
-    let admin = admin::bind(bind_address, secure_port, tls).await?;
+    let admin = match admin::bind(bind_address, secure_port, Arc::clone(&tls)).await {
+        // The history needs no port, and another shadow process or a local cluster may have the default one.
+        Err(_) if args.shadow && secure_port == DEFAULT_SECURE_PORT => {
+            admin::bind(bind_address, 0, tls).await?
+        }
+        bound => bound?,
+    };
     tracing::info!(address = %admin.address(), "{}", service_controllers::report::format::LISTENING);
     let mut registry = Registry::default();
     registry.register_collector(Box::new(ProcessMetrics));
@@ -56,6 +63,11 @@ pub(super) async fn run(
     settings.metrics = Metrics::register(&mut registry);
     if args.shadow {
         settings.metrics.watches().health().expect_missing_kinds();
+        // The history needs neither, and a user of a managed cluster often may not read them.
+        settings.failures = Arc::new(FailureLog::with_optional(&["servicecidrs", "ipaddresses"]));
+    } else {
+        // Only `--withdraw-unreachable-nodes` watches Leases.
+        settings.failures = Arc::new(FailureLog::with_optional(&["leases"]));
     }
     let gauges = Gauges::register(&mut registry);
     let watched =

@@ -42,9 +42,17 @@ pub struct Failure<'a, E> {
 #[derive(Debug, Default)]
 pub struct FailureLog {
     failures: Mutex<Failures>,
+    /// The resources that the process can do without.
+    optional: &'static [&'static str],
 }
 
 impl FailureLog {
+    /// Creates a log that warns only once if the watch of one of these resources is denied.
+    #[must_use]
+    pub fn with_optional(resources: &'static [&'static str]) -> Self {
+        Self { optional: resources, ..Self::default() }
+    }
+
     /// Records failed requests. `retry_in` is the time until they are retried.
     ///
     /// Returns whether the subject needs an Event, which is true at the start of an incident and periodically while the incident lasts.
@@ -67,9 +75,25 @@ impl FailureLog {
         let report = self.failures.lock().failed(subject, &causes, Instant::now());
         report.ended.iter().for_each(log_end);
         for (failure, action) in failures.iter().zip(report.log_actions) {
-            log_failure(subject, failure, action, retry_in);
+            log_failure(
+                subject,
+                failure,
+                self.without_needless_reminder(subject, failure.cause, action),
+                retry_in,
+            );
         }
         report.needs_event
+    }
+
+    fn without_needless_reminder(&self, subject: &Origin, cause: &Cause, action: LogAction) -> LogAction {
+        match (subject, cause, action) {
+            (Origin::Watch(resource, _), Cause::Denied(_), LogAction::Reminder(_))
+                if self.optional.contains(resource) =>
+            {
+                LogAction::DebugOnly
+            }
+            _ => action,
+        }
     }
 
     /// Records that a request of a subject succeeded, and nothing is left to retry.
@@ -186,6 +210,17 @@ fn rounded(time: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_denial_of_an_optional_resource_gets_no_reminder() {
+        let (log, denied) = (FailureLog::with_optional(&["servicecidrs"]), Cause::Denied("list".into()));
+        let reminder = LogAction::Reminder(Span { lasted: Duration::from_mins(5), tries: 9, affected: 1 });
+        let action =
+            |resource, action| log.without_needless_reminder(&Origin::Watch(resource, None), &denied, action);
+        assert_eq!(action("servicecidrs", LogAction::Start), LogAction::Start);
+        assert_eq!(action("servicecidrs", reminder), LogAction::DebugOnly);
+        assert_eq!(action("pods", reminder), reminder);
+    }
 
     #[test]
     fn durations_are_rounded() {
