@@ -126,7 +126,7 @@ impl Stretch {
         };
         Self {
             start_is_known: start_is_known && late_publication.is_none(),
-            only_lost_its_slices: report.removes_slice,
+            only_lost_its_slices: report.removes_slice && cause.service_change.is_none(),
             cause: Some(Box::new(cause)),
             ..stretch
         }

@@ -228,9 +228,10 @@ impl SliceReport {
 
 /// The fields `event` and `changed` of a line from any release.
 pub(super) fn event_and_change<'a>(line: &LogLine<'a>) -> (&'a str, Option<&'a str>) {
-    match line.field("event") {
-        Some(event) => (event, line.field("changed")),
-        None => older_triggers::event_and_change(line),
+    match (line.field("event"), line.field("changed")) {
+        (None, None) => older_triggers::event_and_change(line),
+        // Shadow mode knows the change, but no event.
+        (event, changed) => (event.unwrap_or_default(), changed),
     }
 }
 

@@ -130,14 +130,17 @@ impl Verdicts {
         let previous = self.verdict();
         if let Some(current) = self.current.as_mut().filter(|current| current.verdict.state == verdict.state)
         {
-            let narrow_since =
-                self.narrowed.map(|(_, since)| since).or(current.verdict.family.map(|_| current.start));
-            match narrow_since {
-                None => return self.narrowed = Some((verdict, at)),
-                Some(since) if verdict.family.is_none() && at - since < MAX_FAMILY_DELAY => {
-                    return (current.verdict, self.narrowed) = (verdict, None);
+            match (self.narrowed.take(), current.verdict.family) {
+                (None, None) => return self.narrowed = Some((verdict, at)),
+                (None, Some(_)) if verdict.family.is_none() && at - current.start < MAX_FAMILY_DELAY => {
+                    return current.verdict = verdict;
                 }
-                Some(_) => {}
+                // One family has really recovered in between, however briefly.
+                (Some((narrow, since)), _) => {
+                    let rest = current.split_off(narrow, since);
+                    self.ended.push(std::mem::replace(current, rest));
+                }
+                (None, Some(_)) => {}
             }
         }
         self.end(

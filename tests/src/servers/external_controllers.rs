@@ -144,6 +144,11 @@ impl ExternalControllers {
         Ok((response.code, String::from_utf8_lossy(&response.body).into_owned()))
     }
 
+    /// Sends the controllers a signal, given by name.
+    pub async fn signal(&self, name: &str) -> Result<(), LaunchError> {
+        Ok(self.controllers.signal(name).await?)
+    }
+
     /// Kills the controllers, and returns the server.
     pub async fn kill(self) -> Result<ApiServer, ServerError> {
         self.controllers.kill().await.map_err(LaunchError::from)?;

@@ -1,5 +1,6 @@
 //! A plain-HTTP proxy in front of a server. It counts the successful writes and records the attributes of all requests. It forwards
-//! requests unchanged except for adding the token, and generates its own response only if the server is unreachable.
+//! requests unchanged except for adding the token, and generates its own response only if the server is unreachable. A test can hold back
+//! the events of a watch.
 
 use std::{
     collections::BTreeSet,
@@ -11,13 +12,22 @@ use std::{
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt as _, Either, Full};
-use hyper::{body::Incoming, client::conn::http1::SendRequest, service::service_fn};
+use http_body_util::{BodyExt as _, Either, Full, StreamBody, combinators::UnsyncBoxBody};
+use hyper::{
+    body::{Frame, Incoming},
+    client::conn::http1::SendRequest,
+    service::service_fn,
+};
 use hyper_util::rt::TokioIo;
-use tokio::{net::TcpListener, sync::Mutex as AsyncMutex, task::JoinSet};
+use tokio::{
+    net::TcpListener,
+    sync::{Mutex as AsyncMutex, watch},
+    task::JoinSet,
+};
 
 use crate::{
     case::Writes,
+    faults::matrix::responses::expired_event,
     servers::{
         http::{HttpError, Target},
         permissions::RequestAttributes,
@@ -37,11 +47,23 @@ struct Statistics {
     list_requests: usize,
 }
 
+/// What happens to the events of watches.
+#[derive(Clone, Copy, Debug)]
+pub enum Flow {
+    /// All events are forwarded.
+    Open,
+    /// The events of this resource wait until the flow changes.
+    Held(&'static str),
+    /// The held events of this resource are lost, and their watch ends with "410 Expired".
+    Expired(&'static str),
+}
+
 /// A running proxy. Dropping it stops it.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
     statistics: Arc<Mutex<Statistics>>,
+    flow: watch::Sender<Flow>,
     task: tokio::task::JoinHandle<()>,
 }
 
@@ -57,8 +79,14 @@ impl Proxy {
             requests: BTreeSet::new(),
             list_requests: 0,
         }));
-        let task = tokio::spawn(serve(listener, target, Arc::clone(&statistics)));
-        Ok(Self { address, statistics, task })
+        let flow = watch::Sender::new(Flow::Open);
+        let task = tokio::spawn(serve(listener, target, Arc::clone(&statistics), flow.subscribe()));
+        Ok(Self { address, statistics, flow, task })
+    }
+
+    /// Holds back or releases the events of watches.
+    pub fn set_flow(&self, flow: Flow) {
+        self.flow.send_replace(flow);
     }
 
     /// The URL at which clients reach the proxy.
@@ -97,7 +125,12 @@ fn lock(statistics: &Mutex<Statistics>) -> MutexGuard<'_, Statistics> {
     statistics.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn serve(listener: TcpListener, target: Target, statistics: Arc<Mutex<Statistics>>) {
+async fn serve(
+    listener: TcpListener,
+    target: Target,
+    statistics: Arc<Mutex<Statistics>>,
+    flow: watch::Receiver<Flow>,
+) {
     // Aborting this task drops the set, which closes every connection.
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
@@ -105,6 +138,7 @@ async fn serve(listener: TcpListener, target: Target, statistics: Arc<Mutex<Stat
             target: target.clone(),
             idle_connection: AsyncMutex::new(None),
             statistics: Arc::clone(&statistics),
+            flow: flow.clone(),
         });
         connections.spawn(async move {
             let service = service_fn(move |request| {
@@ -120,19 +154,22 @@ async fn serve(listener: TcpListener, target: Target, statistics: Arc<Mutex<Stat
     }
 }
 
-type Body = Either<Incoming, Full<Bytes>>;
+type Body = Either<Incoming, UnsyncBoxBody<Bytes, hyper::Error>>;
 
 /// Forwards the requests of one client connection. Each relay has its own connection to the server.
 struct Relay {
     target: Target,
     idle_connection: AsyncMutex<Option<SendRequest<Full<Bytes>>>>,
     statistics: Arc<Mutex<Statistics>>,
+    flow: watch::Receiver<Flow>,
 }
 
 impl Relay {
     async fn respond(&self, request: Request<Incoming>) -> Response<Body> {
         let write = counted_write(&request);
+        let mut watched = None;
         if let Some(attributes) = RequestAttributes::of(request.method(), request.uri()) {
+            watched = (attributes.verb == "watch").then(|| attributes.resource.clone());
             let mut statistics = lock(&self.statistics);
             statistics.list_requests += usize::from(attributes.verb == "list");
             statistics.requests.insert(attributes);
@@ -146,14 +183,38 @@ impl Relay {
                     *statistics.writes.entry(resource).or_default().entry(verb.to_owned()).or_default() += 1;
                     statistics.last_write = Instant::now();
                 }
-                response.map(Either::Left)
+                match watched {
+                    Some(resource) => self.control(response, resource),
+                    None => response.map(Either::Left),
+                }
             }
             Err(error) => {
-                let mut response = Response::new(Either::Right(Full::from(error.to_string())));
+                let body = Full::from(error.to_string()).map_err(|never| match never {});
+                let mut response = Response::new(Either::Right(body.boxed_unsync()));
                 *response.status_mut() = StatusCode::BAD_GATEWAY;
                 response
             }
         }
+    }
+
+    /// Applies the [`Flow`] to the response of a watch.
+    fn control(&self, response: Response<Incoming>, resource: String) -> Response<Body> {
+        let content_type = response.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let expired = expired_event(content_type.unwrap_or_default());
+        let (parts, body) = response.into_parts();
+        let frames =
+            futures::stream::unfold(Some((body, self.flow.clone(), resource, expired)), async |state| {
+                let (mut body, mut flow, resource, expired) = state?;
+                let frame = body.frame().await?;
+                let is_held = |flow: &Flow| matches!(flow, Flow::Held(held) if *held == resource);
+                let was_held = is_held(&flow.borrow());
+                let current = *flow.wait_for(|flow| !is_held(flow)).await.ok()?;
+                if was_held && matches!(current, Flow::Expired(lost) if lost == resource) {
+                    return Some((Ok(Frame::data(expired)), None));
+                }
+                Some((frame, Some((body, flow, resource, expired))))
+            });
+        Response::from_parts(parts, Either::Right(StreamBody::new(frames).boxed_unsync()))
     }
 
     async fn forward(&self, request: Request<Incoming>) -> Result<Response<Incoming>, HttpError> {

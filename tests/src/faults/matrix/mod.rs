@@ -13,7 +13,7 @@
 mod cell;
 mod injector;
 mod outcome;
-mod responses;
+pub(crate) mod responses;
 mod side;
 
 use std::path::{Path, PathBuf};

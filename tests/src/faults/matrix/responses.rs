@@ -40,7 +40,7 @@ pub(super) fn expired_watch() -> Response<Bytes> {
 }
 
 /// Returns the error event that ends an expired watch, encoded in the given content type.
-pub(super) fn expired_event(content_type: &str) -> Bytes {
+pub(crate) fn expired_event(content_type: &str) -> Bytes {
     if !content_type.contains("protobuf") {
         return format!("{}\n", json!({"type": "ERROR", "object": status(410)})).into();
     }

@@ -1,5 +1,9 @@
 //! Computes the timeline of a Service's endpoints from the controllers' log, and compares it with the slices that the API server had.
 
+mod rig;
+mod shadow;
+mod verdicts;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,9 +45,17 @@ async fn start(server: ApiServer) -> ExternalControllers {
     controllers
 }
 
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
 async fn create_pod(server: &ApiServer, service: &str, number: u32) {
+    create_pod_on(server, service, number, "n").await;
+}
+
+async fn create_pod_on(server: &ApiServer, service: &str, number: u32, node: &str) {
     let metadata = json!({"name": format!("{service}-{number}"), "labels": {"app": service}, "finalizers": ["example.test/hold"]});
-    let spec = json!({"nodeName": "n", "containers": [{"name": "c", "image": "i"}]});
+    let spec = json!({"nodeName": node, "containers": [{"name": "c", "image": "i", "ports": [{"name": "http", "containerPort": 80}]}]});
     server.send("POST", PODS, &json!({"metadata": metadata, "spec": spec})).await.unwrap();
 }
 
@@ -59,12 +71,16 @@ fn running(number: u32, is_ready: bool) -> Value {
     json!({"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}], "conditions": [{"type": "Ready", "status": ready}]})
 }
 
+fn log_line(source: usize, line: &Line) -> LogLine<'_> {
+    let (at, message, fields) = (line.time.as_millisecond(), line.message.as_str(), &line.fields[..]);
+    LogLine { at, level: line.level, message, fields, source, number: 0 }
+}
+
 /// Builds a timeline from lines, each with the number of its file.
 fn build<'a>(lines: impl IntoIterator<Item = (usize, &'a Line)>, namespace: &str, service: &str) -> Timeline {
     let mut builder = Builder::new(namespace, service);
     for (source, line) in lines {
-        let (at, message, fields) = (line.time.as_millisecond(), line.message.as_str(), &line.fields[..]);
-        builder.push(&LogLine { at, level: line.level, message, fields, source, number: 0 });
+        builder.push(&log_line(source, line));
     }
     builder.build(None)
 }
@@ -144,6 +160,7 @@ impl Workload {
 struct Snapshot {
     /// The resource version of each slice, and the states of its pods.
     slices: BTreeMap<String, (u64, BTreeMap<String, State>)>,
+    objects: BTreeMap<String, Value>,
 }
 
 impl Snapshot {
@@ -151,16 +168,20 @@ impl Snapshot {
         let slice = &event["object"];
         let states = slice["endpoints"].as_array().into_iter().flatten().map(|endpoint| {
             let state = match &endpoint["conditions"] {
-                conditions if conditions["ready"] == true => State::Ready,
-                conditions if conditions["terminating"] == true => State::Terminating,
+                conditions if conditions["ready"] == true && conditions["serving"] != false => State::Ready,
+                conditions if conditions["ready"] != true && conditions["terminating"] == true => {
+                    State::Terminating
+                }
                 _ => State::NotReady,
             };
-            (endpoint["targetRef"]["name"].as_str().unwrap().to_owned(), state)
+            (endpoint["targetRef"]["name"].as_str().unwrap_or_default().to_owned(), state)
         });
         let [name, version] = ["name", "resourceVersion"].map(|key| slice["metadata"][key].as_str().unwrap());
         if event["type"] == "DELETED" {
             self.slices.remove(name);
+            self.objects.remove(name);
         } else {
+            self.objects.insert(name.to_owned(), slice.clone());
             self.slices.insert(name.to_owned(), (version.parse().unwrap(), states.collect()));
         }
     }
@@ -174,7 +195,12 @@ impl Snapshot {
     }
 
     fn ready(&self) -> usize {
-        self.states().filter(|(_, state)| **state == State::Ready).count()
+        let endpoints = self.objects.values().flat_map(|slice| items(&slice["endpoints"]));
+        endpoints.filter(|endpoint| endpoint["conditions"]["ready"] == true).count()
+    }
+
+    fn is_up(&self) -> bool {
+        self.states().any(|(_, state)| *state == State::Ready)
     }
 }
 
@@ -224,7 +250,7 @@ fn value_at<T: Copy>(spans: &[Span<T>], at: Millis) -> Option<T> {
     spans.iter().find(|span| (span.start..span.end).contains(&at)).map(|span| span.value)
 }
 
-/// Compares the first and the last instant of each snapshot with a timeline. Returns at how many instants the count is known.
+/// Compares the first and the last instant of each snapshot with a timeline. Returns at how many instants the state is known.
 fn compare(timeline: &Timeline, truths: &[Truth<'_>], context: &str) -> usize {
     let mut known = 0;
     for (at, truth) in truths.iter().flat_map(|(start, end, truth)| [(*start, truth), (end - 1, truth)]) {
@@ -232,26 +258,34 @@ fn compare(timeline: &Timeline, truths: &[Truth<'_>], context: &str) -> usize {
             assert!(is_right, "wrong {what} at {at}: {truth:?}\n{timeline:?}\n{context}");
         };
         let in_outage = timeline.outages.iter().any(|outage| (outage.start..outage.end).contains(&at));
-        check(!in_outage || truth.ready() == 0, "outage");
+        check(!in_outage || !truth.is_up(), "outage");
+        check(
+            truth.is_up() || !timeline.is_always_up() || !(timeline.start..timeline.end).contains(&at),
+            "denial",
+        );
         if let Some(count) = timeline.ready.first().and_then(|count| value_at(&count.spans, at)).flatten() {
             check(
                 (count.ready as usize, count.total as usize) == (truth.ready(), truth.states().count()),
                 "count",
             );
-            check(in_outage || count.ready > 0, "list of outages");
+        }
+        if let Some(state) = value_at(&timeline.states, at) {
+            check((rig::word(state) == "up") == truth.is_up(), "state");
+            check(in_outage || truth.is_up(), "list of outages");
             known += 1;
         }
         for row in timeline.rows.iter().filter(|_| (timeline.start..timeline.end).contains(&at)) {
             let drawn = value_at(&row.spans, at);
             let actual = truth.states().find(|(name, _)| **name == row.name).map(|(_, state)| *state);
-            check(drawn == Some(State::Unknown) || drawn == actual, &row.name);
+            // A blank means "not in the log".
+            check(matches!(drawn, None | Some(State::Unknown)) || drawn == actual, &row.name);
         }
     }
     known
 }
 
 /// Checks timelines from parts of `log`, in which each line has the number of its process. Returns how many instants of the complete log
-/// have a known count, and how many there are.
+/// have a known state, and how many there are.
 fn check_parts(
     workload: &mut Workload,
     log: &[(usize, Line)],
@@ -261,6 +295,14 @@ fn check_parts(
     let Workload { service, random, .. } = workload;
     let truths = date(snapshots, log, service);
     let own_lines = log.iter().filter(|(_, line)| line.field("service").is_none_or(|name| name == service));
+    // A verdict begins just before its line is written, by a time that depends on the load. `was_ms` refers to that earlier instant.
+    let claimed = own_lines.clone().filter_map(|(_, line)| {
+        Some(line.time.as_millisecond() - line.field("was_ms")?.parse::<Millis>().ok()?)
+    });
+    let last_certain =
+        |start: Millis, end| claimed.clone().filter(|at| (start + 2..end).contains(at)).min().unwrap_or(end);
+    let certain: Vec<_> =
+        truths.iter().map(|&(start, end, truth)| (start, last_certain(start, end), truth)).collect();
     let context = own_lines
         .map(|line| format!("{} {line:?}", line.1.time.as_millisecond()))
         .collect::<Vec<_>>()
@@ -281,10 +323,10 @@ fn check_parts(
             timeline,
             "{file_length} lines in each file of\n{context}"
         );
-        compare(&timeline, &truths, &context);
+        compare(&timeline, &certain, &context);
 
         // A line that ends an outage proves that outage, even if it is the first line.
-        for (_, end, _) in truths.iter().filter(|(.., truth)| truth.ready() == 0 && truth.version() > 0) {
+        for (_, end, _) in truths.iter().filter(|(.., truth)| !truth.is_up() && truth.version() > 0) {
             let is_proof = |line: &&Line| {
                 line.time.as_millisecond() == *end
                     && line.field("service") == Some(service)
@@ -296,13 +338,11 @@ fn check_parts(
 
         let since = random.random_range(timeline.start - 100..timeline.end + 100);
         let until = random.random_range(since..timeline.end + 200);
-        compare(&timeline.clone().between(Some(since), Some(until)), &truths, &context);
-        let last_count =
-            timeline.ready.iter().flat_map(|count| &count.spans).rev().find_map(|span| span.value);
+        compare(&timeline.clone().between(Some(since), Some(until)), &certain, &context);
         let later = timeline.clone().between(Some(timeline.end + 1), None);
         assert_eq!(
             later.outages.is_empty(),
-            last_count.is_none_or(|count| count.ready > 0),
+            timeline.states.last().is_none_or(|span| rig::word(span.value) == "up"),
             "{timeline:?}\n{context}"
         );
     }
@@ -311,8 +351,8 @@ fn check_parts(
     let writes: Vec<_> = by_process().filter(|(_, line)| line.field("id").is_some()).collect();
     let (rotated, first) = writes[random.random_range(0..writes.len())];
     let rest = by_process().filter(|(process, line)| *process != rotated || line.time >= first.time);
-    compare(&build(rest, namespace, service), &truths, &context);
-    (compare(&build(by_process(), namespace, service), &truths, &context), 2 * truths.len())
+    compare(&build(rest, namespace, service), &certain, &context);
+    (compare(&build(by_process(), namespace, service), &certain, &context), 2 * certain.len())
 }
 
 /// Controller processes run one after another, and each is killed. Pods also change between them.
@@ -350,7 +390,7 @@ async fn a_timeline_of_any_part_of_the_log_agrees_with_a_watch() {
         }
         server.stop().await.unwrap();
     }
-    println!("the complete logs give the count at {known} of {instants} instants");
+    println!("the complete logs give the state at {known} of {instants} instants");
     assert!(known * 2 > instants);
 }
 
@@ -386,6 +426,7 @@ async fn an_outage_names_a_missing_ip_family_and_pods_that_serve_while_terminati
     let spec =
         json!({"ipFamilyPolicy": "RequireDualStack", "selector": {"app": "web"}, "ports": [{"port": 80}]});
     server.send("POST", SERVICES, &service("web", &spec)).await.unwrap();
+    controllers.until_logged(&["0 of 0 ready in IPv4"]).await.unwrap();
     create_pod(server, "web", 1).await;
     set_status(server, "web", 1, running(1, true)).await;
     controllers.until_logged(&["1 of 1 ready in IPv4"]).await.unwrap();
@@ -393,10 +434,10 @@ async fn an_outage_names_a_missing_ip_family_and_pods_that_serve_while_terminati
     controllers.until_logged(&["ready -> terminating"]).await.unwrap();
 
     let timeline = timeline_of(&controllers.output(), &server.namespace);
-    let last_outage =
-        |family| timeline.outages.iter().rfind(|outage| outage.family.as_deref() == Some(family)).unwrap();
-    assert!(last_outage("IPv6").description.ends_with("web-1 (no IPv6 address)"), "{timeline:?}");
-    assert!(last_outage("IPv4").description.ends_with("terminating pods could still serve"), "{timeline:?}");
+    let [.., one_family, both] = &timeline.outages[..] else { panic!("{timeline:?}") };
+    assert_eq!((one_family.family.as_deref(), both.family.as_deref()), (Some("IPv6"), None), "{timeline:?}");
+    assert!(one_family.description.ends_with("web-1 (no IPv6 address)"), "{timeline:?}");
+    assert!(both.description.ends_with("terminating pods could still serve"), "{timeline:?}");
     controllers.stop().await.unwrap();
 }
 
