@@ -4,6 +4,7 @@
 //! allocating. The `…Wire` types exist only while one watch event is processed; the caches convert them to smaller types.
 
 pub mod kind;
+mod kubelet;
 pub(crate) mod lenient;
 pub mod messages;
 pub mod partial;

@@ -2,7 +2,10 @@
 
 use serde::Deserialize;
 
-use super::{IdentityWire, MetaWire, ObjectKind, ServiceSpecWire, ServiceWire, Watched, messages};
+use super::{
+    IdentityWire, MetaWire, ObjectKind, Pairs, ServicePortWire, ServiceSpecWire, ServiceWire, Watched, list,
+    messages,
+};
 use crate::protobuf::{Decoder, decode};
 
 /// A Service, with the fields that the released [`ServiceWire`] cannot gain.
@@ -39,13 +42,22 @@ struct JsonService {
     spec: JsonSpec,
 }
 
+/// This repeats the fields of [`ServiceSpecWire`], because `#[serde(flatten)]` would lose the position of an error.
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", default)]
 struct JsonSpec {
+    r#type: String,
+    #[serde(rename = "clusterIP")]
+    cluster_ip: String,
+    #[serde(deserialize_with = "list")]
+    ip_families: Vec<String>,
+    selector: Option<Pairs>,
+    #[serde(deserialize_with = "list")]
+    ports: Vec<ServicePortWire>,
+    publish_not_ready_addresses: bool,
+    traffic_distribution: Option<String>,
     internal_traffic_policy: Option<String>,
     external_traffic_policy: Option<String>,
-    #[serde(flatten)]
-    others: ServiceSpecWire,
 }
 
 impl From<JsonService> for WatchedService {
@@ -54,7 +66,16 @@ impl From<JsonService> for WatchedService {
             spec.internal_traffic_policy.as_deref(),
             spec.external_traffic_policy.as_deref(),
         );
-        Self { service: ServiceWire { metadata, spec: spec.others }, policies }
+        let spec = ServiceSpecWire {
+            r#type: spec.r#type,
+            cluster_ip: spec.cluster_ip,
+            ip_families: spec.ip_families,
+            selector: spec.selector,
+            ports: spec.ports,
+            publish_not_ready_addresses: spec.publish_not_ready_addresses,
+            traffic_distribution: spec.traffic_distribution,
+        };
+        Self { service: ServiceWire { metadata, spec }, policies }
     }
 }
 

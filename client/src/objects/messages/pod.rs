@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 use super::containers::ContainerStatus;
 use super::{Entry, ObjectMeta, Time, convert, meta::pairs};
-use crate::objects::watched_node::{DaemonEndpoints, NodeAddress, kubelet_address};
+use crate::objects::kubelet::{DaemonEndpoints, NodeAddress, kubelet_address};
 use crate::objects::{
     AllocatableWire, ConditionWire, ContainerWire, IgnoredValue, IpWire, NodeStatusWire, NodeWire,
     PodMetaWire, PodSpecWire, PodStatusWire, PodWire, WatchedNode, list,
