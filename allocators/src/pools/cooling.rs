@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 
 use k8s_openapi::api::core::v1::Service;
-use service_api::crds::nodeport::{NodePortSpec, Purpose};
 use service_api::service::{ports, protocol, spec_of};
 
 use super::{Key, Kind, Seconds};
+pub(crate) use crate::port::references::PortUse;
 use crate::service_key::ServiceKey;
 
 /// The maximum number of released values that a pool remembers. Beyond that, the value that was released first is treated as if it had
@@ -27,25 +27,6 @@ pub(crate) struct Release {
     /// The position of a node port among the node ports of its Service. If `port_use` is unknown, the position decides which port gets
     /// the node port back. `port_use` is unknown after a restart if the pool's status has no `coolingPorts`.
     pub(super) position: usize,
-}
-
-/// What a released node port was used for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum PortUse {
-    Unknown,
-    HealthCheck,
-    Port { name: Option<String>, port: i32, protocol: String },
-}
-
-impl PortUse {
-    /// The use that a NodePort records. It lacks the number of the Service's port, for which zero stands in.
-    pub(crate) fn of(spec: &NodePortSpec) -> Self {
-        if spec.purpose == Purpose::HealthCheck {
-            return Self::HealthCheck;
-        }
-        let protocol = spec.protocols.first().cloned().unwrap_or_default();
-        Self::Port { name: spec.port_names.first().cloned(), port: 0, protocol }
-    }
 }
 
 impl Release {

@@ -6,14 +6,32 @@
 use std::collections::BTreeMap;
 
 use service_api::crds::NodePort;
-use service_api::crds::nodeport::{PortParent, port_of};
+use service_api::crds::nodeport::{NodePortSpec, PortParent, Purpose, port_of};
 
 use super::{PortLedger, Protocols, ServiceKey};
-use crate::pools::PortUse;
 
 /// The name of a NodePort is its port number followed by one of these suffixes. The suffix names a protocol if Services may share the
 /// number.
 const NAME_SUFFIXES: [&str; 4] = ["", "-sctp", "-tcp", "-udp"];
+
+/// What a released node port was used for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum PortUse {
+    Unknown,
+    HealthCheck,
+    Port { name: Option<String>, port: i32, protocol: String },
+}
+
+impl PortUse {
+    /// The use that a NodePort records. It lacks the number of the Service's port, for which zero stands in.
+    pub(crate) fn of(spec: &NodePortSpec) -> Self {
+        if spec.purpose == Purpose::HealthCheck {
+            return Self::HealthCheck;
+        }
+        let protocol = spec.protocols.first().cloned().unwrap_or_default();
+        Self::Port { name: spec.port_names.first().cloned(), port: 0, protocol }
+    }
+}
 
 /// The references of NodePort objects and Services to node ports.
 #[derive(Debug, Clone, Default)]

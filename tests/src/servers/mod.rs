@@ -2,6 +2,7 @@
 
 pub mod account;
 pub mod api_server;
+pub(crate) mod error_responses;
 pub mod external_controllers;
 pub mod http;
 pub mod invariants;

@@ -27,8 +27,8 @@ use tokio::{
 
 use crate::{
     case::Writes,
-    faults::matrix::responses::expired_event,
     servers::{
+        error_responses::expired_event,
         http::{HttpError, Target},
         permissions::RequestAttributes,
     },

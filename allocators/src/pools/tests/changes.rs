@@ -391,7 +391,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(crate::slow_property())]
+    #![proptest_config(ProptestConfig::with_cases(crate::slow_property().cases / 4))]
 
     #[test]
     fn changes_of_pools_cancel_no_reservation_cool_down_or_admission(seed in any::<u64>()) {

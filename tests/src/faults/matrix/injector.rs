@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::cell::{ANY_VERB, Cell, Fault};
-use super::responses::{expired_event, expired_watch, rejection};
+use crate::servers::error_responses::{expired_event, expired_watch, rejection};
 use crate::servers::http::{Client, HttpError, Target};
 use crate::servers::permissions::RequestAttributes;
 

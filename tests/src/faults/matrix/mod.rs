@@ -13,7 +13,6 @@
 mod cell;
 mod injector;
 mod outcome;
-pub(crate) mod responses;
 mod side;
 
 use std::path::{Path, PathBuf};

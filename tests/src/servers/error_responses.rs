@@ -1,4 +1,4 @@
-//! Builds the error responses that the fault-injecting proxy sends. They imitate the responses of kube-apiserver.
+//! Builds the error responses that the test proxies send. They imitate the responses of kube-apiserver.
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -25,7 +25,7 @@ fn response(code: u16, content_type: &'static str, body: Bytes) -> Response<Byte
 
 /// Returns the response to a rejected request. A 429 imitates API Priority and Fairness, which sends a plain-text body and puts the retry
 /// delay only in a header.
-pub(super) fn rejection(code: u16) -> Response<Bytes> {
+pub(crate) fn rejection(code: u16) -> Response<Bytes> {
     if code != 429 {
         return response(code, JSON, status(code).to_string().into());
     }
@@ -35,7 +35,7 @@ pub(super) fn rejection(code: u16) -> Response<Bytes> {
 }
 
 /// Returns the response to a new watch whose resource version has expired. The status is 200, and the only event is the error.
-pub(super) fn expired_watch() -> Response<Bytes> {
+pub(crate) fn expired_watch() -> Response<Bytes> {
     response(200, JSON, expired_event(JSON))
 }
 
