@@ -15,6 +15,7 @@ use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::{NOT_READY, PodUpdate};
 use service_controllers_runtime::report::format::{EndpointState, SLICES_CHANGED, print_newest, reason};
 use service_controllers_runtime::report::reconcile::EndpointChanges;
+use tokio::time::Instant;
 
 use super::changes::{self, Change, Changed, endpoints_of};
 use super::states::Described;
@@ -35,6 +36,7 @@ pub(super) struct Causes {
     reasons: HashMap<Text, VecDeque<(u64, Option<String>)>>,
     /// The resource version and the description of a changed selector or `targetPort` that no write has followed yet.
     service_change: Option<(u64, Text)>,
+    service_changed_at: Option<Instant>,
     /// The versions of the slices before and after the write that last changed the verdict.
     cause_between: Range<u64>,
     /// The endpoints that left with that write, and whose reason has not arrived yet.
@@ -205,13 +207,14 @@ impl Logger<'_> {
             self.log_without_write(name, None, line, true);
         } else {
             causes.service_change = Some((version, change));
+            causes.service_changed_at = Some(Instant::now());
         }
     }
 
-    /// A change of the Service that no write has followed soon must not be blamed for a later one.
-    pub(super) fn forget_service_change(&mut self, name: &Name) {
+    /// A change of the Service that no write has followed soon must not be blamed for a later one. A change after `until` stays.
+    pub(super) fn forget_service_change(&mut self, name: &Name, until: Instant) {
         if let Some(causes) = self.log.services.get_mut(name).and_then(|logged| logged.causes.as_mut()) {
-            causes.service_change = None;
+            causes.service_change.take_if(|_| causes.service_changed_at <= Some(until));
         }
     }
 

@@ -95,9 +95,10 @@ impl Logger<'_> {
     pub(crate) fn tick(&mut self) {
         self.check_for_interruption(false);
         self.resume_after_interruption();
-        while let Some((_, name)) = self.log.awaiting_slices.pop_front_if(|(due, _)| *due <= Instant::now()) {
+        while let Some((due, name)) = self.log.awaiting_slices.pop_front_if(|(due, _)| *due <= Instant::now())
+        {
             self.log_verdict(&name, None);
-            self.forget_service_change(&name);
+            self.forget_service_change(&name, due - SLICE_DELAY);
         }
     }
 
