@@ -403,7 +403,8 @@ async fn a_rejected_write_is_logged_in_one_line() {
     let is_startup_line = |line: &str| line.contains("caches") || line.contains("started to publish pods");
     let lines: Vec<_> =
         lines.iter().filter(|line| line.contains("slice") && !is_startup_line(line)).collect();
-    assert_eq!(lines.len(), 1, "{lines:#?}");
+    assert_eq!(lines.len(), 2, "{lines:#?}");
+    assert!(lines[1].contains("state=\"down\""), "a Service without a slice is down: {lines:#?}");
     for part in [
         "WARN missing RBAC permission",
         "controller=\"endpointslice-controller\" namespace=\"n\" service=\"web\" trigger=\"start of the controller\"",

@@ -65,7 +65,9 @@ impl OutageLog {
             verdicts.delete(at, report);
         } else {
             let transitions = older::transitions(report);
-            let before = report.state.is_none().then(|| report.readiness_before(&transitions)).flatten();
+            let before = (report.state.is_none() && !verdicts.is_known())
+                .then(|| report.readiness_before(&transitions))
+                .flatten();
             if let Some(before) = before.and_then(|before| older::verdict(&before)) {
                 verdicts.infer(at, before);
             }

@@ -237,6 +237,7 @@ impl Stretch {
             length => format!("; terminating pods could still serve for {} of it", describe_length(length)),
         };
         let is_routine = cause.is_new_service
+            && !cause.is_recreated()
             && matches!(state, ServiceState::Down | ServiceState::NoneServing)
             && !is_open_ended
             && end - start <= MAX_ROUTINE_START
@@ -250,7 +251,7 @@ impl Stretch {
             is_routine,
             ending,
             description: format!("{subject} {period}; {}{serving}", explanations.join("; then ")),
-            reason: cause.summarize(state, end),
+            reason: cause.summarize(state, start, end),
             node: cause.failed_node().map(str::to_owned),
             cause: explanation,
             waiting,
@@ -259,6 +260,11 @@ impl Stretch {
 }
 
 impl Cause {
+    /// A reinstalled Service already has clients, so its start continues their outage.
+    fn is_recreated(&self) -> bool {
+        self.previous == Some(ServiceState::Deleted)
+    }
+
     /// Says how the outage began.
     fn describe(&self, state: ServiceState) -> String {
         let effect = match (state, &self.left[..]) {
@@ -296,7 +302,7 @@ impl Cause {
     }
 
     /// The cause in a few words. The latest unusual reason matters most, because a failed rollout begins with a routine one.
-    fn summarize(&self, state: ServiceState, end: Millis) -> String {
+    fn summarize(&self, state: ServiceState, start: Millis, end: Millis) -> String {
         let waiting = self.waiting.iter().rev().map(|(_, entry)| entry);
         let pod = |is_wanted: fn(Kind) -> bool| {
             let entry = waiting
@@ -305,8 +311,8 @@ impl Cause {
                 .find(|entry| entry.why.is_some() && is_wanted(kind_of(entry)))?;
             Some(reason::shorten(reason_of(entry)))
         };
-        let had_no_pods =
-            self.without_pods.running_since.is_some() || self.without_pods.length(end) >= REPLACEMENT_DELAY;
+        let had_no_pods = self.without_pods.running_since.is_some()
+            || self.without_pods.length(end) >= REPLACEMENT_DELAY.max((end - start) / 2);
         let left = self.left.first().and_then(|entry| entry.why.as_deref());
         let summary = match (state, self.failed_node()) {
             (ServiceState::Deleted, _) => "deleted",
@@ -318,9 +324,11 @@ impl Cause {
             }
             (ServiceState::Down, _) if self.is_mirrored && self.event.is_none() => "no mirrored endpoint",
             _ => pod(Kind::is_unusual)
-                .or(left.filter(|_| self.service_change.is_some()))
+                .or(left.filter(|why| self.service_change.is_some() || *why == reason::NOT_SELECTED))
                 .or(self.event.as_deref().filter(|_| !self.is_new_service))
                 .or(had_no_pods.then_some("no pods"))
+                .or(self.is_recreated().then_some("recreated"))
+                .or((left == Some(reason::DELETED)).then_some("pod deleted"))
                 .or(left.filter(|reason| *reason != REMOVED))
                 .or_else(|| pod(|_| true))
                 .unwrap_or("unknown"),

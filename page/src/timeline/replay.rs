@@ -289,10 +289,11 @@ impl<'a> Replay<'a> {
             }
             self.set_count(after.family.as_deref().or(self.primary_family), since, before, report);
         }
-        // A verdict can also change without a write, so the versions prove nothing about a line that has `was`.
-        let verdict = report
-            .state
-            .map_or_else(|| older::verdict(&before), |state| report.was.is_none().then_some(state));
+        // A line with `was_ms` says itself since when the previous verdict held.
+        let verdict = match report.state {
+            Some(state) => report.was_ms.is_none().then(|| report.was.unwrap_or(state)),
+            None => older::verdict(&before),
+        };
         if let Some(verdict) = verdict {
             self.verdicts.infer(since, verdict);
         }

@@ -18,7 +18,7 @@ enum Group {
     /// Nothing is shared, so each Service gets a row.
     None,
     Node(String),
-    /// The Services of this namespace were deleted.
+    /// The Services of this namespace were deleted, and have not been recreated.
     Deleted(String),
     Kept,
     UnknownState,
@@ -28,12 +28,13 @@ enum Group {
 #[derive(Debug)]
 struct Tally {
     since: Millis,
+    until: Millis,
     times: usize,
     total: Millis,
     is_exact: bool,
     is_open: bool,
-    /// The start and the cause of the latest outage.
-    latest: (Millis, String),
+    /// The cause of the open outage, or else of the longest, after those two sort keys.
+    main: (bool, Millis, String),
 }
 
 impl Tally {
@@ -44,13 +45,15 @@ impl Tally {
             _ => &outage.reason,
         };
         let family = outage.family.as_ref().map(|family| format!("{family}: ")).unwrap_or_default();
+        let (is_open, total) = (outage.ending == Ending::Ongoing, outage.end - outage.start);
         Self {
             since: outage.start,
+            until: outage.end,
             times: 1,
-            total: outage.end - outage.start,
-            is_exact: outage.start_is_known && outage.ending != Ending::Unknown,
-            is_open: outage.ending == Ending::Ongoing,
-            latest: (outage.start, family + reason),
+            total,
+            is_exact: outage.start_is_known && !is_open && outage.ending != Ending::Unknown,
+            is_open,
+            main: (is_open, total, family + reason),
         }
     }
 
@@ -59,11 +62,13 @@ impl Tally {
             None => self,
             Some(other) => Self {
                 since: self.since.min(other.since),
-                times: self.times + other.times,
+                until: self.until.max(other.until),
+                // An outage that only changes its state counts once.
+                times: self.times + other.times - usize::from(self.since == other.until),
                 total: self.total.saturating_add(other.total),
                 is_exact: self.is_exact && other.is_exact,
                 is_open: self.is_open || other.is_open,
-                latest: self.latest.max(other.latest),
+                main: self.main.max(other.main),
             },
         };
         tallies.insert(service, sum);
@@ -107,7 +112,7 @@ pub struct OutageRow {
     pub total: String,
     /// Whether a fault lasts until the end of the log. A Service that stays deleted is not counted as one.
     pub is_open: bool,
-    /// The cause of the latest outage.
+    /// The cause of the open outage, or else of the longest.
     pub cause: String,
 }
 
@@ -119,7 +124,9 @@ impl OutageSummary {
             return false;
         }
         let group = match (outage.state, &outage.node) {
-            (ServiceState::Deleted, _) => Group::Deleted(namespace.clone()),
+            (ServiceState::Deleted, _) if outage.ending != Ending::Recovered => {
+                Group::Deleted(namespace.clone())
+            }
             (ServiceState::Kept, _) => Group::Kept,
             (ServiceState::Unknown, _) => Group::UnknownState,
             (_, Some(node)) if self.node_members < MAX_NODE_MEMBERS => Group::Node(node.clone()),
@@ -167,7 +174,7 @@ fn row(group: &Group, members: &BTreeMap<String, Tally>) -> Option<((u8, Reverse
     let longest = members.values().max_by_key(|tally| (tally.is_open, tally.total))?;
     // Most deletions are intended and never end, so they must not displace the faults.
     let (rank, is_open) = match group {
-        Group::Deleted(_) if longest.is_open => (3, false),
+        Group::Deleted(_) => (3, false),
         Group::Kept | Group::UnknownState => (2, longest.is_open),
         _ => (u8::from(!longest.is_open), longest.is_open),
     };
@@ -182,7 +189,7 @@ fn row(group: &Group, members: &BTreeMap<String, Tally>) -> Option<((u8, Reverse
         times: longest.times,
         total: if longest.is_open { length + ", open" } else { length },
         is_open,
-        cause: longest.latest.1.clone(),
+        cause: longest.main.2.clone(),
     };
     Some(((rank, Reverse(longest.total)), row))
 }

@@ -45,6 +45,8 @@ pub(super) struct Term {
     pub(super) is_interrupted: bool,
     /// Whether the start of the process is in the log. Otherwise the term may continue a term from another source.
     has_start: bool,
+    /// Whether the EndpointSlice controller has logged a line.
+    has_slice_lines: bool,
     /// The latest reconcile ID, and the time of its line.
     last_id: Option<(ReconcileId, Millis)>,
     /// Whether two IDs came from one process. If so, the log was not edited, and an unrelated ID proves that another process follows.
@@ -169,7 +171,10 @@ impl Terms {
         let has_start = std::mem::take(&mut source.has_startup_message) || is_start;
         let id = line.field("id").and_then(ReconcileId::parse);
         // The other two controllers can run in another process at the same time.
-        let slice_id = id.filter(|_| controller == Some(Controller::Slices.name()));
+        let is_slice_line = controller == Some(Controller::Slices.name());
+        let slice_id = id.filter(|_| is_slice_line);
+        // The mirroring controller can state its first verdicts before the EndpointSlice controller logs the start.
+        let is_early_verdict = !is_slice_line && line.field("state").is_some() && line.field("was").is_none();
         let continued_term = source.term.filter(|index| {
             let term = &mut self.terms[*index];
             if !has_start && term.has_related_ids && term.owns(slice_id) == Some(false) {
@@ -179,7 +184,10 @@ impl Terms {
             }
             // A term without `version_at_start` comes from release 0.5.0, and any startup message after it counts as a restart. Later
             // releases log `STARTED` at every restart, so a startup message without `STARTED` must come from another process.
-            let is_restart = is_start || (other_process_start.is_some() && term.version_at_start.is_none());
+            let is_restart = match other_process_start {
+                Some(_) => is_start || is_early_verdict || term.version_at_start.is_none(),
+                None => is_start && (term.has_slice_lines || term.is_interrupted),
+            };
             // `kubectl logs` prints the logs of several pods in any order. Resource versions never decrease, so a line with both an
             // earlier time and a lower version belongs to the log of an earlier pod.
             let is_earlier_log =
@@ -207,6 +215,9 @@ impl Terms {
         source.term = Some(index);
         source.written_version = source.written_version.max(written_version);
         let term = &mut self.terms[index];
+        term.has_slice_lines |= is_slice_line;
+        term.has_start |= is_start;
+        term.version_at_start = term.version_at_start.or(version_at_start);
         let at = term.advance(line.at);
         if line.message == INTERRUPTED {
             let length =

@@ -1,4 +1,4 @@
-//! Timelines of short logs. The seeded test in `tests/tests/controllers/timeline.rs` uses the logs of real controllers.
+//! Timelines of short logs. The seeded test in `tests/tests/controllers/timeline` uses the logs of real controllers.
 
 use std::fmt::Write as _;
 

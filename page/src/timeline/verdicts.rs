@@ -40,6 +40,10 @@ impl Verdicts {
         self.narrowed.map(|(verdict, _)| verdict).or_else(|| Some(self.current.as_ref()?.verdict))
     }
 
+    pub(super) const fn is_known(&self) -> bool {
+        self.current.is_some()
+    }
+
     pub(super) const fn is_stated(&self) -> bool {
         self.is_stated
     }
@@ -53,6 +57,9 @@ impl Verdicts {
 
     /// Starts a stretch that a later line proves, if no verdict is known. It began at `since` or earlier.
     pub(super) fn infer(&mut self, since: Millis, verdict: Verdict) {
+        if self.is_in_doubt {
+            self.end(self.known_at, Ending::Unknown);
+        }
         if self.current.is_none() {
             self.current = Some(Stretch::inferred(verdict, since.max(self.known_at)));
             self.is_in_doubt = false;

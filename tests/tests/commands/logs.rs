@@ -188,21 +188,25 @@ async fn outages_are_summed_grouped_sorted_and_filtered() {
         (24, "db", "up", ""),
         (30, "next", "resting", ""),
         (40, "next", "up", ""),
+        (40, "again", "deleted", ""),
+        (43, "again", "down", ""),
+        (44, "again", "up", ""),
         (50, long_name, "down", r"not ready: \u001b[2J in a container with a long name"),
         (52, "other", "external", ""),
     ]);
-    let expected = r"3 Services were down, and 2 Services were deleted.
+    let expected = r"4 Services were down, and 2 Services were deleted.
 The log covers 2026-01-01 14:00:00 to 14:00:52 UTC.
 
-SINCE     SERVICE     TIMES  TOTAL       CAUSE
+SINCE     SERVICE     TIMES  TOTAL         CAUSE
 14:00:50  erp/a-service-whose-name-leaves-no-room
-                      1      2 s, open   \u{1b}[2J in a container with a long
-                                         name
-14:00:03  erp/chat    2      11 s        OOMKilled
-14:00:20  2 Services  1      ≥ 4 s       Node n2 is not ready
+                      1      ≥ 2 s, open   \u{1b}[2J in a container with a long
+                                           name
+14:00:03  erp/chat    2      11 s          not ready
+14:00:20  2 Services  1      ≥ 4 s         Node n2 is not ready
     erp/chat, erp/db
-14:00:30  erp/next    1      10 s        unknown state
-14:00:01  2 Services  1      51 s, open  deleted
+14:00:40  erp/again   1      4 s           deleted
+14:00:30  erp/next    1      10 s          unknown state
+14:00:01  2 Services  1      ≥ 51 s, open  deleted
     erp/old, erp/older
 
 For one Service, use --timeline --object NAME.
@@ -242,12 +246,19 @@ For one Service, use --timeline --object NAME.
 async fn a_list_without_outages_says_what_the_log_lacks() {
     let (quiet, unknown) = (log_of_states(&[]), log_of_states(&[(1, "next", "resting", "")]));
     let restarted = quiet.clone() + &quiet.replace(":00Z", ":30Z");
+    let mirrored = "ts=2026-01-01T14:00:29Z level=info msg=\"the Service has a new state\" controller=endpointslice-mirroring-controller \
+        namespace=erp service=db state=external\n";
+    let early = mirrored.to_owned() + &quiet.replace(":00Z", ":30Z");
+    let listening = service_controllers::report::format::LISTENING;
+    let restarted_early = format!("{quiet}ts=2026-01-01T14:00:28Z level=info msg={listening:?}\n{early}");
     for (log, flag, status, expected) in [
         (quiet.as_str(), "-otext", 0, "The log shows no outage."),
         (&restarted, "-otext", 0, "It has a gap of 30 s"),
+        (&restarted_early, "-otext", 0, "It has a gap of 28 s"),
         (&unknown, "-otext", 0, "does not say whether these Services worked"),
         (&write_line(0, "slices", "a"), "-otext", 0, "It lacks the controller's start"),
         (INCIDENT, "-nother", 0, "No outage in the log matches"),
+        (INCIDENT, "--object=node/n2", 0, "It mentions no such Service."),
         (&quiet, "--since=2026-01-02", 1, "which --since or --until excludes"),
         (&write_line(0, "endpoints", "a"), "-otext", 1, "no line about EndpointSlices"),
         ("", "-ojson", 1, "no line about EndpointSlices"),
@@ -257,6 +268,7 @@ async fn a_list_without_outages_says_what_the_log_lacks() {
         has(if status == 0 { &output } else { &notes }, &[expected]);
         assert_eq!(output.is_empty(), status != 0, "{output}");
     }
+    assert!(!logs(&["--outages"], &[&early]).await.0.contains("gap"));
 }
 
 #[tokio::test]

@@ -117,7 +117,7 @@ fn an_exempt_service_gets_its_pods_back(#[case] mut spec: Value) {
         (json!({"app": "web"}), json!([{"name": "http", "port": 80, "targetPort": "http"}]));
     let metadata = json!({"namespace": "default", "name": "web", "uid": sim.services["web"].metadata.uid});
     sim.context.update(|state| {
-        state.apply_watched_service(&from_value(json!({"metadata": metadata, "spec": spec})).unwrap())
+        state.apply_watched_service(&from_value(json!({"metadata": metadata, "spec": spec})).unwrap());
     });
     sim.settle();
     assert_eq!(ready_in_slices(&sim), ["p0", "p1"]);

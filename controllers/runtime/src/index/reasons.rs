@@ -31,6 +31,8 @@ pub mod reason {
     pub const TERMINATED: &str = "terminated";
     /// The pod no longer exists.
     pub const DELETED: &str = "deleted";
+    /// The pod's labels no longer match the Service's selector.
+    pub const NOT_SELECTED: &str = "not selected";
     /// The pod's Node was deleted.
     pub const NODE_GONE: &str = "its Node is gone";
     /// Neither the pod nor its Node is ready.
@@ -114,7 +116,7 @@ impl Index {
             (service.external_name, "the Service is an ExternalName"),
             (service.selector.is_none(), "the Service has no selector"),
             (matches!(&endpoint.target, Some(Target::Pod { uid, .. }) if *uid != pod.uid), "recreated"),
-            (pods.pod_of(&key.name, name).is_none(), "not selected"),
+            (pods.pod_of(&key.name, name).is_none(), reason::NOT_SELECTED),
             (pod.can_be_endpoint() && !pod.ips.contains(endpoint.addresses.first()?), "its address changed"),
         ];
         let reason = reasons.into_iter().find_map(|(applies, reason)| applies.then(|| reason.to_owned()));
@@ -151,6 +153,8 @@ impl Index {
         // A kept pod can leave after its Node has recovered, because another pod is reported as ready first.
         let awaits_kubelet = self.options.keep_during_node_disruption && details.is_unconfirmed;
         let states = [
+            // Upstream's controller removes the endpoints of a deleted Node only when the garbage collector has failed its pods.
+            (pod_reason == Some("DeletionByPodGC"), NODE_GONE, None),
             // A deleted pod also gets a final phase, which only shows how its containers handled the termination signal.
             (pod.finished && pod.terminating, TERMINATED, None),
             (details.has_failed, FAILED, container_reason),

@@ -67,6 +67,8 @@ pub(super) struct Outages<W> {
     holders: BTreeSet<(String, String)>,
     /// Whether the log has the start of a controller, which logs the Services that are already down.
     has_start: bool,
+    /// Whether any line is about a selected Service.
+    has_match: bool,
     log: OutageLog,
     summary: OutageSummary,
     /// The text before each JSON object, or `None` for a table.
@@ -86,7 +88,7 @@ pub(super) struct Report {
 impl<W: Write> Outages<W> {
     pub(super) fn new(scope: Scope, json_prefix: Option<&'static str>, out: W) -> Self {
         let (holders, log, summary) = Default::default();
-        Self { scope, holders, has_start: false, log, summary, json_prefix, out }
+        Self { scope, holders, has_start: false, has_match: false, log, summary, json_prefix, out }
     }
 
     /// Reads the next line, and returns whether it is about a selected Service.
@@ -98,7 +100,9 @@ impl<W: Write> Outages<W> {
         }
         let ended = self.log.push(&log_line(line, source));
         self.add(&ended)?;
-        Ok(service.is_some_and(|(namespace, name)| self.selects(namespace, name)))
+        let is_match = service.is_some_and(|(namespace, name)| self.selects(namespace, name));
+        self.has_match |= is_match;
+        Ok(is_match)
     }
 
     fn selects(&self, namespace: &str, name: &str) -> bool {
@@ -150,6 +154,9 @@ impl<W: Write> Outages<W> {
                 "It lacks the controller's start, so run `check -A` for Services that were already down."
                     .to_owned(),
             );
+        }
+        if scope.objects.is_some() && !self.has_match {
+            coverage.push("It mentions no such Service. Pods and Nodes cannot be selected here.".to_owned());
         }
         let is_filtered =
             scope.namespace.is_some() || scope.objects.is_some() || scope.since.or(scope.until).is_some();
