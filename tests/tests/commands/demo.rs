@@ -40,7 +40,9 @@ fn suggestions(text: &str) -> Vec<String> {
 /// Links and commands are exempt, because they must stay in one piece.
 fn assert_fits_80_columns(text: &str) {
     let is_exempt = |line: &str| ["https://", "KUBECONFIG=", BINARY].iter().any(|part| line.contains(part));
-    for line in text.lines().filter(|line| !is_exempt(line)) {
+    // A slow command prints its progress, and erases it again.
+    let visible = text.lines().filter_map(|line| line.rsplit("\r\x1b[K").next());
+    for line in visible.filter(|line| !is_exempt(line)) {
         assert!(line.chars().count() <= 80, "{line:?} is too wide in:\n{text}");
     }
 }
