@@ -1,4 +1,4 @@
-# The endpoint controllers. Start them before you disable kube-controller-manager's; see docs/on-a-cluster.md.
+# The endpoint controllers. Start them before you disable kube-controller-manager's; see docs/move-a-cluster.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,4 +1,4 @@
-# The chart renders the files in manifests/, so its defaults are theirs. See docs/on-a-cluster.md.
+# The chart renders the files in manifests/, so its defaults are theirs. See docs/other-installations.md.
 #
 # Every component also accepts:
 #   extraArgs                        flags in the form --name=value; a flag replaces the default of the same name

@@ -130,9 +130,11 @@ impl Cluster {
         guide::retry(goal, attempt)
     }
 
-    /// Runs the commands under a heading of `docs/on-a-cluster.md`.
+    /// Runs the commands under a heading of one of the three guides for a cluster.
     pub(crate) fn run_guide_section(&self, heading: &str) -> String {
-        self.sh(&commands("on-a-cluster.md", heading))
+        let pages = ["on-a-cluster.md", "move-a-cluster.md", "other-installations.md"];
+        let page = pages.into_iter().find(|page| guide::page(page).contains(&format!("## {heading}\n")));
+        self.sh(&commands(page.expect(heading), heading))
     }
 
     pub(crate) fn install_controllers(&self) {

@@ -53,7 +53,7 @@ fn installs_carries_traffic_survives_power_cuts_and_uninstalls() {
 #[ignore = "needs root and hack/install-tools.sh, or a kind cluster"]
 fn the_kind_guide_works_on_a_helm_installation() {
     let cluster = Cluster::start();
-    let install = commands("on-a-cluster.md", "Start a new cluster");
+    let install = commands("other-installations.md", "Start a new cluster");
     // On kind, the controllers are a Deployment.
     cluster.sh(&format!("{} --set controllers.staticPod=false", install.trim_end()));
     cluster.sh(ADD_COMPONENTS);

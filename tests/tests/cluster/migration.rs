@@ -1,4 +1,4 @@
-//! Tests the migration of a stock kubeadm cluster to our components under traffic, as the guide `docs/on-a-cluster.md` describes it. Also
+//! Tests the migration of a stock kubeadm cluster to our components under traffic, as the guide `docs/move-a-cluster.md` describes it. Also
 //! tests the rollback, and the components that users try out before they migrate. Each step of the move and of the move back runs twice.
 
 use std::process::Command;
@@ -11,7 +11,7 @@ use crate::{
     verify,
 };
 
-const GUIDE: &str = "on-a-cluster.md";
+const GUIDE: &str = "move-a-cluster.md";
 const DISABLE: &str = "3. Disable upstream's endpoint controllers";
 const ENABLE: &str = "1. Enable upstream's endpoint controllers";
 const NODES: [&str; 2] = ["n1", "n2"];
@@ -140,7 +140,7 @@ fn await_controller_manager(cluster: &Cluster, controllers: &str) {
 
 fn shadows_upstream(cluster: &Cluster) {
     cluster.sh("sed -i s/--shadow-grace=30s/--shadow-grace=8s/ manifests/shadow/deployment.yaml");
-    cluster.run_guide_section("Try shadow mode first");
+    cluster.run_guide_section("Run shadow mode as a pod");
     cluster.sh("while [ $SECONDS -lt 12 ]; do
         kubectl set env deployment/web REVISION=$SECONDS; kubectl rollout status deployment/web
     done");

@@ -35,7 +35,7 @@ const CREATE_LARGE_SERVICE: &str = r#"jq -n '[range(1; 51) | {name: "p\(.)", por
 fn traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node() {
     let cluster = Cluster::start();
     cluster.sh(REQUIRE_LABEL);
-    let install = commands("on-a-cluster.md", "Start a new cluster");
+    let install = commands("other-installations.md", "Start a new cluster");
     cluster
         .sh(&format!("{} --set controllers.staticPod=false,commonLabels.team=network", install.trim_end()));
     // Pin the workload to `n1`, because the test later breaks `n2`.

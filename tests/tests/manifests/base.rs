@@ -33,7 +33,11 @@ const MONITORING: &str = include_str!("../../../manifests/monitoring/servicemoni
 const KUSTOMIZATION: &str = include_str!("../../../manifests/kustomization.yaml");
 const KIND: &str = include_str!("../../../manifests/kind.yaml");
 const DOCKERFILE: &str = include_str!("../../../Dockerfile");
-const CLUSTER_GUIDE: &str = include_str!("../../../docs/on-a-cluster.md");
+const CLUSTER_GUIDE: &str = concat!(
+    include_str!("../../../docs/on-a-cluster.md"),
+    include_str!("../../../docs/move-a-cluster.md"),
+    include_str!("../../../docs/other-installations.md")
+);
 /// kubeadm's default `--controllers` for kube-controller-manager. A `controllers` entry in `extraArgs` replaces this default (see kubeadm's
 /// `controlplane/manifests.go`).
 const KUBEADM_CONTROLLERS: [&str; 3] = ["*", "bootstrapsigner", "tokencleaner"];
