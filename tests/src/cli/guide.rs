@@ -110,6 +110,7 @@ fn is_read_only(command: &str) -> bool {
             ["kubectl", "get" | "logs" | "exec", ..]
                 | ["kubectl", "-n", _, "get" | "logs", ..]
                 | ["curl", ..]
+                | ["service-controller-manager", "proxy", "--dry-run", ..]
                 | [
                     "service-controller-manager",
                     "check" | "diff" | "explain" | "logs" | "ranges" | "simulate",

@@ -120,6 +120,10 @@ async fn the_demo_converges_and_errors_suggest_a_next_step() {
             "the upper band of 30000-32767",
         ],
     );
+    assert!(
+        guide::shows(&output, "hello clusterIP ... ServicePool demo\nlarge-... 100\nlarge-... 1"),
+        "{output}"
+    );
     let readme = guide::page("../README.md");
     let excerpt = readme.split("```").find_map(|block| block.strip_prefix("text\n")).unwrap();
     for line in excerpt.lines() {

@@ -88,8 +88,11 @@ fn the_commands_of_the_readme_work_in_order() {
     // Make kubectl fail, because a reader of the README has not installed anything yet.
     std::os::unix::fs::symlink("/bin/false", terminal.home.path().join("kubectl")).unwrap();
     let demo = readme.lines().find_map(|line| line.strip_prefix("cargo run -- ")).unwrap();
-    terminal.run(&format!("service-controller-manager {demo}"));
-    terminal.follow(guide::section(&readme, "First steps"));
+    let (_, printed) = terminal.run(&format!("service-controller-manager {demo}"));
+    // The demo also stands in for the reader's own cluster.
+    let export = printed.lines().find_map(|line| line.strip_prefix("Point kubectl at it: ")).unwrap();
+    assert!(terminal.run(&format!("{export}; mkdir ~/.kube; cp $KUBECONFIG ~/.kube/config")).0);
+    terminal.follow(guide::section(&readme, "Four uses"));
 }
 
 #[test]

@@ -74,7 +74,9 @@ fn the_documented_command_builds_first_keeps_kube_proxy_and_runs_verify_last() {
         last.starts_with("docker exec") && last.contains(" verify ") && last.ends_with(" --pools"),
         "{log}"
     );
-    assert!(read(".github/workflows/kind.yaml").contains(&format!("hack/kind-up.sh {modes}\n")));
+    for file in ["README.md", ".github/workflows/kind.yaml"] {
+        assert!(read(file).contains(&format!("hack/kind-up.sh {modes}\n")), "{file}");
+    }
 }
 
 #[rstest]
