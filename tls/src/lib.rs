@@ -18,9 +18,10 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType,
 };
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
-use rustls::{RootCertStore, ServerConfig, crypto::ring};
+use rustls::{RootCertStore, ServerConfig};
 
 pub mod expiry;
 mod private_file;
@@ -39,6 +40,15 @@ const DNS_NAMES: &[&str] = &[
     "kubernetes.default.svc",
     "kubernetes.default.svc.cluster.local",
 ];
+
+/// The algorithms of our TLS connections. They come from ring, as those of kube's client do, and include no post-quantum key exchange.
+#[expect(
+    deprecated,
+    reason = "rustls prefers AWS-LC, a large C library that every first build would have to compile"
+)]
+pub fn crypto_provider() -> CryptoProvider {
+    ring::default_provider()
+}
 
 /// Why no certificate is available.
 #[derive(Debug, thiserror::Error)]
@@ -139,7 +149,7 @@ impl Authority {
     /// Returns a server configuration with a certificate for the lab's DNS names and `addresses`. ALPN offers HTTP/2 first.
     pub fn server_config(&self, addresses: &[IpAddr]) -> Result<Arc<ServerConfig>, TlsError> {
         let (chain, key) = self.certificate(addresses)?;
-        let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let mut config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(chain, key)?;

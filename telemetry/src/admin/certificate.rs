@@ -12,7 +12,6 @@ use jiff::Timestamp;
 use parking_lot::RwLock;
 use rustls::{
     ServerConfig,
-    crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
@@ -75,7 +74,7 @@ impl Certificate {
     /// Generates a certificate for `localhost` and `addresses`. Clients cannot verify it, because its CA is discarded.
     pub fn made(addresses: &[IpAddr]) -> Result<Arc<Self>, CertificateError> {
         let (chain, key) = Authority::generate()?.certificate(addresses)?;
-        let generated = CertifiedKey::from_der(chain, key, &ring::default_provider())?;
+        let generated = CertifiedKey::from_der(chain, key, &service_tls::crypto_provider())?;
         Ok(Arc::new(Self { files: None, current: RwLock::new(Arc::new(generated)) }))
     }
 
@@ -99,7 +98,7 @@ impl Certificate {
         self: &Arc<Self>,
         allows: impl Fn(&str) -> bool,
     ) -> Result<Arc<ServerConfig>, CertificateError> {
-        let mut provider = ring::default_provider();
+        let mut provider = service_tls::crypto_provider();
         provider
             .cipher_suites
             .retain(|suite| suite.tls13().is_some() || suite.suite().as_str().is_some_and(&allows));
@@ -147,7 +146,7 @@ impl Files {
         }
         let key = PrivateKeyDer::from_pem_file(key)
             .map_err(|error| failed("--tls-private-key-file", key, &error))?;
-        let loaded = CertifiedKey::from_der(chain, key, &ring::default_provider())?;
+        let loaded = CertifiedKey::from_der(chain, key, &service_tls::crypto_provider())?;
         let credential =
             |validity| Credential::new(Usage::Serving, certificate.display(), validity, Renewal::Unknown);
         expiry.set(Validity::of_chain(&loaded.cert).map(credential));

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use rustls::{
     ClientConfig, Error, RootCertStore,
-    crypto::ring,
     pki_types::{CertificateDer, pem::PemObject},
 };
 
@@ -25,7 +24,7 @@ pub fn trusting(pem: &[u8]) -> Result<Arc<ClientConfig>, TrustError> {
     for certificate in CertificateDer::pem_slice_iter(pem) {
         roots.add(certificate?)?;
     }
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(service_tls::crypto_provider()))
         .with_safe_default_protocol_versions()?;
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))
 }

@@ -1,6 +1,5 @@
 use rustls::{
     ClientConfig, RootCertStore,
-    crypto::ring,
     pki_types::{CertificateDer, pem::PemObject as _},
 };
 use tokio::io::AsyncReadExt as _;
@@ -18,7 +17,7 @@ async fn connect(options: Options) -> client::TlsStream<TcpStream> {
     tokio::spawn(serve(listener, move || Arc::clone(&config), router, options, CancellationToken::new()));
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).unwrap()).unwrap();
-    let client = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let client = ClientConfig::builder_with_provider(Arc::new(crate::crypto_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots)

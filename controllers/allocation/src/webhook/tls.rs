@@ -20,7 +20,6 @@ use rcgen::{
 };
 use rustls::ServerConfig;
 use rustls::client::verify_server_name;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -144,7 +143,7 @@ fn server_config(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<Arc<ServerConfig>, rustls::Error> {
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(Arc::new(service_tls::crypto_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(chain, key)?;
@@ -289,7 +288,7 @@ mod tests {
         let mut roots = rustls::RootCertStore::empty();
         let authority = generated.authority.unwrap();
         roots.add(CertificateDer::from_pem_slice(authority.as_bytes()).unwrap()).unwrap();
-        let client = rustls::ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let client = rustls::ClientConfig::builder_with_provider(Arc::new(service_tls::crypto_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_root_certificates(roots)
