@@ -3,9 +3,11 @@
 //! The parser skips all other fields, above all `managedFields`, without allocating them. These types exist only while one event is
 //! handled, and contain no logic of the proxy. [`crate::track`] caches smaller types.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::collections::BTreeMap;
 
+use k8s_openapi::api;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use kube::Resource;
 use serde::{Deserialize, Deserializer};
 pub use service_client::objects::{EndpointConditionsWire as ConditionsWire, HintsWire, NamedWire};
 
@@ -40,34 +42,6 @@ fn meta<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Err
         annotations: wire.annotations,
         ..ObjectMeta::default()
     })
-}
-
-/// Implements `kube::Resource`, which kube needs to watch a kind.
-macro_rules! kind {
-    ($type:ident, $scope:ty, $kind:literal, $group:literal, $version:literal, $plural:literal) => {
-        impl kube::Resource for $type {
-            type DynamicType = ();
-            type Scope = $scope;
-            fn kind((): &()) -> Cow<'_, str> {
-                $kind.into()
-            }
-            fn group((): &()) -> Cow<'_, str> {
-                $group.into()
-            }
-            fn version((): &()) -> Cow<'_, str> {
-                $version.into()
-            }
-            fn plural((): &()) -> Cow<'_, str> {
-                $plural.into()
-            }
-            fn meta(&self) -> &ObjectMeta {
-                &self.metadata
-            }
-            fn meta_mut(&mut self) -> &mut ObjectMeta {
-                &mut self.metadata
-            }
-        }
-    };
 }
 
 /// The condition that `load-balancer-controller` sets on a Service whose addresses it assigned.
@@ -147,7 +121,8 @@ impl ServiceWire {
 }
 
 /// A `Service`.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Resource)]
+#[resource(inherit = api::core::v1::Service)]
 #[serde(from = "DecodedService")]
 pub struct ServiceWire {
     /// Metadata.
@@ -157,8 +132,6 @@ pub struct ServiceWire {
     /// The status, with the load balancer's addresses.
     pub status: ServiceStatusWire,
 }
-kind!(ServiceWire, kube::core::NamespaceResourceScope, "Service", "", "v1", "services");
-
 /// A Service's spec.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(rename_all = "camelCase", default)]
@@ -280,7 +253,8 @@ pub struct IngressWire {
 }
 
 /// An `EndpointSlice`.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Resource)]
+#[resource(inherit = api::discovery::v1::EndpointSlice)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SliceWire {
     /// Metadata.
@@ -295,15 +269,6 @@ pub struct SliceWire {
     #[serde(deserialize_with = "list")]
     pub ports: Vec<SlicePortWire>,
 }
-kind!(
-    SliceWire,
-    kube::core::NamespaceResourceScope,
-    "EndpointSlice",
-    "discovery.k8s.io",
-    "v1",
-    "endpointslices"
-);
-
 /// A port of a slice.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(default)]
@@ -341,7 +306,8 @@ pub struct EndpointWire {
 }
 
 /// A `Node`.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Resource)]
+#[resource(inherit = api::core::v1::Node)]
 #[serde(default)]
 pub struct NodeWire {
     /// Metadata.
@@ -352,8 +318,6 @@ pub struct NodeWire {
     /// Observed state.
     pub status: NodeStatusWire,
 }
-kind!(NodeWire, kube::core::ClusterResourceScope, "Node", "", "v1", "nodes");
-
 /// A Node's spec.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(rename_all = "camelCase", default)]
@@ -405,7 +369,8 @@ pub struct NodeAddressWire {
 }
 
 /// A `ServiceCIDR`.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, Resource)]
+#[resource(inherit = api::networking::v1::ServiceCIDR)]
 #[serde(default)]
 pub struct ServiceCidrWire {
     /// Metadata.
@@ -414,15 +379,6 @@ pub struct ServiceCidrWire {
     /// Desired state.
     pub spec: CidrSpecWire,
 }
-kind!(
-    ServiceCidrWire,
-    kube::core::ClusterResourceScope,
-    "ServiceCIDR",
-    "networking.k8s.io",
-    "v1",
-    "servicecidrs"
-);
-
 /// A ServiceCIDR's spec.
 #[derive(Clone, Debug, Deserialize, prost::Message)]
 #[serde(default)]

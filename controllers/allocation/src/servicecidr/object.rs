@@ -1,17 +1,15 @@
 //! A ServiceCIDR as it is read and written.
 
-use std::borrow::Cow;
-
 use ipnet::IpNet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::core::ClusterResourceScope;
+use kube::Resource;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
 
 use crate::cache::{Seconds, rfc3339};
 use crate::keys;
-use crate::objects::{IdentityWire, ObjectKind, Watched, stored};
+use crate::objects::{IdentityWire, ObjectKind, stored};
 use crate::text::Text;
 use crate::watch::stream::Followed;
 
@@ -19,7 +17,8 @@ use crate::watch::stream::Followed;
 pub(crate) const TERMINATING: &str = "Terminating";
 
 /// A ServiceCIDR. It decodes from any JSON, so that one bad object cannot fail a list.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Resource)]
+#[resource(inherit = k8s_openapi::api::networking::v1::ServiceCIDR)]
 pub struct ServiceCidr {
     /// Metadata.
     pub metadata: ObjectMeta,
@@ -66,7 +65,7 @@ impl Followed for ServiceCidr {
 }
 
 /// The controller's watch reports invalid metadata as a decoding error, so that the cache skips the object.
-impl Watched for ServiceCidr {
+impl crate::objects::Watched for ServiceCidr {
     const KIND: ObjectKind = ObjectKind::Cidrs;
 
     fn version(&self) -> &str {
@@ -84,35 +83,6 @@ impl Watched for ServiceCidr {
 
     fn decode_text(text: &str) -> Result<Self, serde_json::Error> {
         Self::decode_inline(Value::from(text))
-    }
-}
-
-impl kube::Resource for ServiceCidr {
-    type DynamicType = ();
-    type Scope = ClusterResourceScope;
-
-    fn kind((): &()) -> Cow<'_, str> {
-        ObjectKind::Cidrs.name().into()
-    }
-
-    fn group((): &()) -> Cow<'_, str> {
-        ObjectKind::Cidrs.group().into()
-    }
-
-    fn version((): &()) -> Cow<'_, str> {
-        "v1".into()
-    }
-
-    fn plural((): &()) -> Cow<'_, str> {
-        ObjectKind::Cidrs.resource().into()
-    }
-
-    fn meta(&self) -> &ObjectMeta {
-        &self.metadata
-    }
-
-    fn meta_mut(&mut self) -> &mut ObjectMeta {
-        &mut self.metadata
     }
 }
 
