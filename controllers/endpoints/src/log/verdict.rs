@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use service_client::keys::{MANAGED_BY, MIRROR_MANAGER};
 use service_controllers_runtime::cache::{AddressType, Endpoint, Service, ServicePort, Slice, TargetPort};
 use service_controllers_runtime::index::Index;
 use service_controllers_runtime::report::format::{ServiceState, Verdict};
@@ -77,7 +78,8 @@ fn state_in(
 fn has_port(service: &Service, slice: &Slice, port: &ServicePort) -> bool {
     let may_be_omitted =
         matches!(port.target, TargetPort::Name(_)) && slice.ports.iter().len() < service.ports.len();
-    (service.selects_pods() && !may_be_omitted)
+    let is_mirror = || slice.labels.get(MANAGED_BY).is_some_and(|manager| **manager == *MIRROR_MANAGER);
+    (service.selects_pods() && !may_be_omitted && !is_mirror())
         || slice.ports.iter().any(|other| other.name == port.name && other.protocol == port.protocol)
 }
 
@@ -130,6 +132,7 @@ mod tests {
     #[case(json!({}), json!({"ports": [{"name": "sql", "protocol": "UDP"}]}), "port-mismatch")]
     #[case(json!({"selector": {"a": "b"}}), json!({"ports": []}), "port-mismatch")]
     #[case(json!({"selector": {"a": "b"}}), json!({"ports": [{"name": "renamed"}]}), "up")]
+    #[case(json!({"selector": {"a": "b"}}), json!({"ports": [{}], "metadata": {"labels": {MANAGED_BY: MIRROR_MANAGER}}}), "port-mismatch")]
     fn a_service_is_judged_by_its_slices(#[case] spec: Value, #[case] slice: Value, #[case] expected: &str) {
         let merge = |mut base: Value, changes: Value| {
             base.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());

@@ -14,7 +14,7 @@ use service_controllers::explain::report::Severity;
 use service_controllers::explain::{self, Kind, Settings, Subject};
 use service_controllers::keys::{MANAGED_BY, MIRROR_MANAGER, SLICE_MANAGER};
 use service_controllers_runtime::report::format::SLICES_CHANGED;
-use service_page::timeline::{Millis, Outage, Timeline};
+use service_page::timeline::{Ending, Millis, Outage, Timeline};
 use service_tests::eventually::eventually;
 use service_tests::faults::seeds::{quick_or_full, seeds_in};
 use service_tests::servers::api_server::ApiServer;
@@ -378,7 +378,12 @@ impl World {
             let mut changes: Vec<_> = before.into_iter().chain(&step.verdicts).collect();
             changes.dedup();
             let mut changes = changes.into_iter().skip(before.is_some().into());
-            for outage in outages.iter().filter(|outage| (start..step.end).contains(&outage.start)) {
+            // The slices of a deleted Service can go before the watch of Services delivers the deletion.
+            let is_early_deletion = |outage: &Outage| {
+                present.0 == "deleted" && outage.ending == Ending::Deleted && outage.end <= step.end
+            };
+            let began = outages.iter().filter(|outage| (start..step.end).contains(&outage.start));
+            for outage in began.filter(|outage| !is_early_deletion(outage)) {
                 assert!(changes.any(|verdict| lists(outage, verdict)), "invented: {outage:?}\n{context}");
                 let during = self.steps.iter().filter(|later| later.end >= step.end);
                 let count = during.clone().filter(|later| later.end < outage.end).count() + 1;

@@ -81,10 +81,9 @@ fn check_target_port(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Op
             let message = format!(
                 "Port {number} targets the {protocol} port named \"{name}\", which is missing on {affected_pods}: {pod} declares {declared}."
             );
-            let mut ready = case.explanation.pods.iter().filter(|pod| pod.state == PodState::Ready).peekable();
-            let missing = format!("{name}/{protocol}");
-            if ready.peek().is_some() && ready.all(|pod| pod.missing_ports.contains(&missing)) {
-                Code::NamedPortMissing.problem(format!("{message} No ready pod has it.")).with_fix(Fix::NamePortInOtherPods)
+            if let Some(family) = family_without_port(case, &format!("{name}/{protocol}")) {
+                let pods = if case.service.families.len() > 1 { format!("{family} pod") } else { "pod".to_owned() };
+                Code::NamedPortMissing.problem(format!("{message} No ready {pods} has it.")).with_fix(Fix::NamePortInOtherPods)
             } else if is_selected_by_mistake(case, port, group, &with_port) {
                 Code::MixedBackends.warning(message)
             } else {
@@ -116,6 +115,16 @@ fn check_target_port(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Op
                 code.warning(message)
             }
         }
+    })
+}
+
+/// An IP family that has ready pods, all of which lack the named `port`.
+fn family_without_port(case: &Case<'_, '_>, port: &String) -> Option<&'static str> {
+    case.service.slice_families().iter().map(|family| family.name()).find(|family| {
+        let pods = case.explanation.pods.iter().filter(|pod| {
+            pod.families.iter().any(|verdict| verdict.family == *family && verdict.state == PodState::Ready)
+        });
+        pods.clone().next().is_some() && pods.clone().all(|pod| pod.missing_ports.contains(port))
     })
 }
 
