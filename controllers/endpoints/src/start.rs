@@ -58,7 +58,7 @@ impl EndpointControllers {
             max_per_subset,
         });
         let checks_nodes =
-            options.withdraw_unreachable_nodes && (slices || endpoints) && !context.api.is_shadow();
+            options.withdraw_unreachable_nodes && (slices || endpoints) && !options.infers_silent_nodes;
         context.state.lock().index.options = options;
         context.state.lock().metrics = runtime.metrics().watches().clone();
         runtime.spawn(release_held_work(Arc::clone(&context)));

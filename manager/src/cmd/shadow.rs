@@ -40,13 +40,13 @@ const POLL: Duration = Duration::from_millis(100);
 /// How long a watch or a reconcile may keep failing before `diff` gives up.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Logs each lasting difference once. Never returns.
+/// Logs each lasting difference once, on one line. Never returns.
 pub(super) async fn log_differences(differences: Arc<Differences>, client: Client, grace: Duration) {
     loop {
         sleep(REPORT_INTERVAL).await;
         differences.verify(&client, grace).await;
         let lasting = differences.lasting(grace, Instant::now());
-        explain(&client, &lasting, |_, description| tracing::warn!("{description}")).await;
+        explain(&client, &lasting, |_, lines| tracing::warn!("{}", lines.replace("\n  ", "; "))).await;
     }
 }
 
@@ -108,7 +108,9 @@ fn controller_set(args: &DiffArgs, optional: &OptionalFlags, registry: &mut Regi
         &settings,
     );
     let is_enabled_by_name = |controller| selection.mention(controller) == Some(true);
-    controllers::build_set(settings, ledger, is_enabled_by_name, optional, registry)
+    let mut set = controllers::build_set(settings, ledger, is_enabled_by_name, optional, registry);
+    set.endpoint_options.infers_silent_nodes = true;
+    set
 }
 
 fn enabled(set: &ControllerSet) -> Vec<ControllerId> {

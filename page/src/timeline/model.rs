@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 pub use service_controllers_runtime::report::format::ServiceState;
+use service_controllers_runtime::report::format::reason::Kind;
 
 /// Milliseconds since 1970, or a length of time in milliseconds.
 pub type Millis = i64;
@@ -145,7 +146,7 @@ pub struct Row {
     pub endpoints: usize,
     /// Whether the pod failed, never became ready, or was the last ready endpoint before an outage.
     pub unusual: bool,
-    /// The latest reason why the pod failed during the timeline, as in `not ready: OOMKilled`.
+    /// The latest reason why the pod failed during the timeline, as in `not ready: OOMKilled`, or a longer failure of its Node.
     pub reason: Option<String>,
     /// When `reason` applied.
     pub reason_period: Option<Period>,
@@ -164,10 +165,14 @@ impl Row {
     /// Sets `reason` and its period from `reasons`, for a timeline that lasts until `end`.
     pub(super) fn update_reason(&mut self, end: Millis) {
         let last = self.reasons.last();
-        self.reason = last.map(|reason| reason.value.clone());
-        self.reason_period = last.map(|reason| Period { start: reason.start, end: reason.end });
         self.reason_is_current = last.is_some_and(|reason| reason.end >= end)
             && self.spans.last().is_some_and(|span| span.end >= end && span.value != State::Unknown);
+        // A pod passes through other reasons while it recovers from the failure of its Node.
+        let of_node = self.reasons.iter().rfind(|reason| Kind::of(&reason.value) == Kind::NodeFailure);
+        let candidates = of_node.filter(|_| !self.reason_is_current).into_iter().chain(last);
+        let shown = candidates.max_by_key(|reason| reason.end - reason.start);
+        self.reason = shown.map(|reason| reason.value.clone());
+        self.reason_period = shown.map(|reason| Period { start: reason.start, end: reason.end });
     }
 }
 

@@ -376,6 +376,16 @@ fn a_row_has_the_latest_reason_of_the_drawn_period() {
     }
 }
 
+#[test]
+fn a_row_names_the_failure_of_its_node_instead_of_a_step_of_the_recovery() {
+    let timeline = timeline_of(&format!(
+        "{SERVICE_CREATED}\n102 wrote slices | newest=10->11 | {}\n150 wrote slices | newest=11->12 | {POD_FAILS}
+        151 wrote slices | newest=12->13 | {POD_RECOVERS}",
+        POD_FAILS.replace("not ready: OOMKilled", "its Node does not answer")
+    ));
+    assert_eq!(timeline.rows[0].reason.as_deref(), Some("its Node does not answer"));
+}
+
 #[rstest]
 #[case::routine("ContainerCreating", 103, true)]
 #[case::slow("ContainerCreating", 300, false)]

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use service_tests::servers::{
     account::Account,
     api_server::ApiServer,
-    external_controllers::{ExternalControllers, SERVICES},
+    external_controllers::{ExternalControllers, PODS, SERVICES, SLICES},
     lab::service,
 };
 use tokio::process::Command;
@@ -39,7 +39,7 @@ async fn a_lasting_difference_is_reported_and_nothing_is_written() {
     let slices = format!("{namespace}/endpointslices");
     let web = service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}));
     cluster.send("POST", SERVICES, &web).await.unwrap();
-    cluster.until_logged(&["would create", &slices]).await.unwrap();
+    cluster.until_logged(&["would create", &slices, ".addressType"]).await.unwrap();
     let writes: Vec<_> = cluster
         .proxy
         .requests()
@@ -104,4 +104,38 @@ async fn each_missing_slice_is_reported_with_its_service() {
     assert_eq!(cluster.output().matches("would create").count(), 2, "{}", cluster.output());
     assert!(!cluster.output().contains("protobuf"), "{}", cluster.output());
     cluster.stop().await.unwrap();
+}
+
+/// The role in `manifests/` does not allow the watch of Leases, which must not keep the controllers from writing.
+#[tokio::test]
+async fn a_withdrawn_pod_is_no_difference_and_only_writing_controllers_watch_leases() {
+    const WITHDRAW: &str = "--withdraw-unreachable-nodes";
+    let web = service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}));
+    let objects = [("/api/v1/nodes", json!({"metadata": {"name": "n"}})), (SERVICES, web)];
+    let flags = [CONTROLLERS, WITHDRAW, "--leader-elect=false"];
+    let writer = ExternalControllers::start(BINARY, Account::Controllers, &objects, &flags).await.unwrap();
+    for (name, ip) in [("a", "10.0.0.1"), ("b", "10.0.0.2")] {
+        let pod = json!({"metadata": {"name": name, "labels": {"app": "web"}},
+            "spec": {"nodeName": "n", "containers": [{"name": "c", "image": "i"}]}});
+        writer.send("POST", PODS, &pod).await.unwrap();
+        let status =
+            json!({"phase": "Running", "podIP": ip, "conditions": [{"type": "Ready", "status": "True"}]});
+        writer.send("PATCH", &format!("{PODS}/{name}/status"), &json!({"status": status})).await.unwrap();
+    }
+    let path = format!("{SLICES}?labelSelector=kubernetes.io%2Fservice-name%3Dweb");
+    writer.until("both endpoints", &path, |list| list["items"][0]["endpoints"][1].is_object()).await.unwrap();
+    writer.until_requested("list", "leases").await.unwrap();
+    let server = writer.kill().await.unwrap();
+
+    let mut slice = server.send("GET", &path, &Value::Null).await.unwrap()["items"][0].take();
+    slice["endpoints"][0]["conditions"] = json!({"ready": false, "serving": false, "terminating": false});
+    let path = format!("{SLICES}/{}", slice["metadata"]["name"].as_str().unwrap());
+    server.send("PATCH", &path, &json!({"endpoints": slice["endpoints"]})).await.unwrap();
+    assert_eq!(diff(&server, &["-n", &server.namespace]).await.0, Some(1));
+    assert_eq!(diff(&server, &["-n", &server.namespace, WITHDRAW]).await, (Some(0), String::new()));
+    let flags = [CONTROLLERS, WITHDRAW, "--shadow"];
+    let shadow = ExternalControllers::on(server, BINARY, Account::Shadow, &flags).await.unwrap();
+    shadow.until_logged(&["possibly withdrawn"]).await.unwrap();
+    assert!(shadow.proxy.requests().iter().all(|request| request.resource != "leases"));
+    shadow.stop().await.unwrap();
 }

@@ -10,6 +10,7 @@ use super::fix::Fix;
 use super::kind::Kind;
 use super::near::{self, single_difference};
 use super::planned::{conditions_of, hints_of};
+use super::reason::Reason;
 use super::report::others::{NearService, PodFacts, PodInService, SliceEndpoint};
 use super::report::{API_VERSION, PodState, SliceFacts, SliceState};
 use super::service::{changes, describe_slice, events, plan, unknown};
@@ -110,7 +111,12 @@ fn pod_findings(snapshot: &Snapshot, namespace: &str, pod: &Pod, services: &[Pod
             }
             PodState::Ready => Code::NamedPortMissing.warning(message),
         };
-        findings.push(if has_failed_node { finding.with_fix(Fix::InspectNode) } else { finding });
+        let is_withdrawn = pod.ready && verdict.reason == Reason::ConditionNotTrue;
+        findings.push(if has_failed_node || is_withdrawn {
+            finding.with_fix(Fix::InspectNode)
+        } else {
+            finding
+        });
     }
     findings
 }

@@ -27,11 +27,18 @@ pub struct EndpointOptions {
     pub keep_during_node_disruption: bool,
     /// `--withdraw-unreachable-nodes`
     pub withdraw_unreachable_nodes: bool,
+    /// Whether the controllers infer the silent Nodes from the slices instead of checking them. This is only for controllers that write
+    /// nothing, as in shadow mode.
+    pub infers_silent_nodes: bool,
 }
 
 impl EndpointOptions {
     /// The default options.
-    pub const DEFAULT: Self = Self { keep_during_node_disruption: false, withdraw_unreachable_nodes: false };
+    pub const DEFAULT: Self = Self {
+        keep_during_node_disruption: false,
+        withdraw_unreachable_nodes: false,
+        infers_silent_nodes: false,
+    };
 
     /// The part of a pod's details that the rules read. If it changes, the pod's Services must be reconciled.
     #[must_use]
