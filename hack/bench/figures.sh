@@ -10,6 +10,7 @@
 #   proxy          5,000 Services, next to kube-proxy
 #   load-balancer  failover, next to keepalived
 #   packet-loss    false moves under broadcast loss, next to keepalived
+#   silent-nodes   the cost of --withdraw-unreachable-nodes, next to the flag turned off
 #   health         health checks, which have no peer
 #   check          how `check` scales, which has no peer
 #   logs           how `logs` scales, which has no peer
@@ -20,7 +21,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-groups=(allocation controllers admission faults proxy load-balancer packet-loss health check logs soak)
+groups=(allocation controllers admission faults proxy load-balancer packet-loss silent-nodes health check logs soak)
 (($#)) || set -- "${groups[@]}"
 for group; do
     if [[ " ${groups[*]} " != *" $group "* ]]; then
@@ -64,6 +65,7 @@ for group; do
         hack/bench/failover.py --impaired
         ;;
     packet-loss) hack/bench/failover.py --soak 600 --busy-loops 0 --broadcast-loss 20 ;;
+    silent-nodes) hack/bench/silent_nodes.py ;;
     health) hack/bench/health.py "$SCM_BINARY" ;;
     check) hack/bench/check.py 1000 10000 ;;
     logs) hack/bench/logs.py ;;
