@@ -15,6 +15,7 @@ use super::lines::{self, Named, line_of};
 
 /// The message for an incident that ends without a successful request.
 const NO_LONGER_NEEDED: &str = "the failed request is no longer needed";
+const OPTIONAL_DENIED: &str = "missing RBAC permission; only the affected part is off, and if you need it, allow list and watch of this resource in a ClusterRole";
 
 /// The details of a failed request. Fields that are `None` are omitted from the log line.
 #[derive(Clone, Copy, Debug, Default)]
@@ -75,24 +76,24 @@ impl FailureLog {
         let report = self.failures.lock().failed(subject, &causes, Instant::now());
         report.ended.iter().for_each(log_end);
         for (failure, action) in failures.iter().zip(report.log_actions) {
-            log_failure(
-                subject,
-                failure,
-                self.without_needless_reminder(subject, failure.cause, action),
-                retry_in,
-            );
+            let (action, message) = self.adjust_if_optional(subject, failure.cause, action);
+            log_failure(subject, failure, action, message, retry_in);
         }
         report.needs_event
     }
 
-    fn without_needless_reminder(&self, subject: &Origin, cause: &Cause, action: LogAction) -> LogAction {
-        match (subject, cause, action) {
-            (Origin::Watch(resource, _), Cause::Denied(_), LogAction::Reminder(_))
-                if self.optional.contains(resource) =>
-            {
-                LogAction::DebugOnly
-            }
-            _ => action,
+    /// Returns how a failure is logged, and its message.
+    fn adjust_if_optional(
+        &self,
+        subject: &Origin,
+        cause: &Cause,
+        action: LogAction,
+    ) -> (LogAction, &'static str) {
+        let is_optional = matches!(subject, Origin::Watch(resource, _) if self.optional.contains(resource));
+        match (cause, action) {
+            (Cause::Denied(_), LogAction::Start) if is_optional => (action, OPTIONAL_DENIED),
+            (Cause::Denied(_), _) if is_optional => (LogAction::DebugOnly, OPTIONAL_DENIED),
+            _ => (action, cause.words().trouble),
         }
     }
 
@@ -158,6 +159,7 @@ fn log_failure<E: Display>(
     subject: &Origin,
     failure: &Failure<'_, E>,
     action: LogAction,
+    message: &str,
     retry_in: Option<Duration>,
 ) {
     let Failure { about, cause, why } = failure;
@@ -180,7 +182,7 @@ fn log_failure<E: Display>(
                     tries = span.map(|span| span.tries),
                     affected = span.map(|span| span.affected),
                 ],
-                cause.words().trouble
+                message
             )
         };
     }
@@ -216,7 +218,7 @@ mod tests {
         let (log, denied) = (FailureLog::with_optional(&["servicecidrs"]), Cause::Denied("list".into()));
         let reminder = LogAction::Reminder(Span { lasted: Duration::from_mins(5), tries: 9, affected: 1 });
         let action =
-            |resource, action| log.without_needless_reminder(&Origin::Watch(resource, None), &denied, action);
+            |resource, action| log.adjust_if_optional(&Origin::Watch(resource, None), &denied, action).0;
         assert_eq!(action("servicecidrs", LogAction::Start), LogAction::Start);
         assert_eq!(action("servicecidrs", reminder), LogAction::DebugOnly);
         assert_eq!(action("pods", reminder), reminder);
