@@ -96,7 +96,7 @@ impl Checker {
     async fn follow(self: Arc<Self>, node: Text, mut renewals: watch::Receiver<Option<i64>>) {
         let (mut silence, mut has_lease, mut needs_event) = (Silence::default(), true, false);
         while has_lease {
-            let was_silent = silence.is_silent;
+            let before = silence;
             tokio::select! {
                 biased;
                 renewal = renewals.changed() => {
@@ -105,9 +105,15 @@ impl Checker {
                 }
                 Some((address, answer)) = self.check(&node, silence.next_check) => silence.checked(Instant::now(), address, answer),
             }
-            if silence.is_silent != was_silent {
-                self.publish(&node, silence.is_silent);
-                needs_event = silence.is_silent;
+            if (silence.is_silent, silence.is_refusing) != (before.is_silent, before.is_refusing) {
+                if silence.is_silent != before.is_silent {
+                    log_verdict(&node, silence.is_silent);
+                    needs_event = silence.is_silent;
+                }
+                self.context.update(|state| {
+                    state.index.set_refusing(&node, silence.is_refusing);
+                    state.set_silent(&node, silence.is_silent);
+                });
             }
             // The leader may have died with the Node, so a standby emits the Event once it leads.
             needs_event = needs_event && !self.emit_event(&node);
@@ -139,16 +145,6 @@ impl Checker {
         ))
     }
 
-    fn publish(&self, node: &Text, is_silent: bool) {
-        // These lines name no controller, because the timeline would take a standby for a leader.
-        if is_silent {
-            tracing::warn!(target: TARGET, node = &**node, "a Node is silent: it neither renews its Lease nor answers, so its pods are withdrawn");
-        } else {
-            tracing::info!(target: TARGET, node = &**node, "a Node is no longer silent");
-        }
-        self.context.update(|state| state.set_silent(node, is_silent));
-    }
-
     /// Returns false if this replica does not lead.
     fn emit_event(&self, node: &Text) -> bool {
         let state = self.context.state.lock();
@@ -173,6 +169,15 @@ impl Checker {
         };
         self.events.send(note, None);
         true
+    }
+}
+
+/// These lines name no controller, because the timeline would take a standby for a leader.
+fn log_verdict(node: &str, is_silent: bool) {
+    if is_silent {
+        tracing::warn!(target: TARGET, node, "a Node is silent: it neither renews its Lease nor answers, so its pods are withdrawn");
+    } else {
+        tracing::info!(target: TARGET, node, "a Node is no longer silent");
     }
 }
 

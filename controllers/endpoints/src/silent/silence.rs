@@ -28,6 +28,8 @@ pub(super) enum Answer {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Silence {
     pub(super) is_silent: bool,
+    /// Whether the Node is silent although its host has refused the last check.
+    pub(super) is_refusing: bool,
     /// When the Node has to be checked.
     pub(super) next_check: Option<Instant>,
     /// When the next renewal is overdue, and the time between checks from then on.
@@ -45,7 +47,12 @@ impl Silence {
         let seconds = seconds.filter(|seconds| (1..=MAX_LEASE_SECONDS).contains(seconds));
         let interval = seconds.map(|seconds| Duration::from_millis(seconds * OVERDUE_MILLIS_PER_SECOND));
         let overdue = interval.map(|interval| (now + interval, interval));
-        *self = Self { is_silent: false, next_check: overdue.map(|_| now), overdue, answered: None, ..*self };
+        *self = Self {
+            next_check: overdue.map(|_| now),
+            overdue,
+            unanswered_renewals: self.unanswered_renewals,
+            ..Self::default()
+        };
     }
 
     /// Records the check that was due. `address` is `None` if the Node has none that may be checked.
@@ -66,6 +73,9 @@ impl Silence {
             (Some(answered), _) if answered != address => *self = Self::default(),
             (Some(_), _) => {
                 self.is_silent = answer == Answer::None || (self.is_silent && answer != Answer::Accepted);
+                if answer != Answer::Undecided {
+                    self.is_refusing = self.is_silent && answer == Answer::Refused;
+                }
                 self.next_check = self.next_check.map(|due| now.max(due + interval));
             }
         }
@@ -77,13 +87,14 @@ mod tests {
     use super::*;
 
     /// In `events`, `L` is a renewal, and `M` a move to another address. The others answer the next check: `a` accepted, `r` refused,
-    /// `-` none, `?` undecided. The result has `S` after each event if the Node is silent, `.` if not, and `_` if no check is due either.
+    /// `-` none, `?` undecided. The result has `S` after each event if the Node is silent, `R` if it also refuses, `.` if not, and `_` if no check is due either.
     #[rstest::rstest]
     #[case::loss_of_power(Some(40), "La--L", "..SS.")]
     #[case::stopped_kubelet(Some(40), "Larr", "....")]
     #[case::never_reachable(Some(40), "L-L-", "._._")]
     #[case::hidden_after_its_last_renewal(Some(40), "LaL-", "..._")]
-    #[case::reboot(Some(40), "Lr-ra", "..SS.")]
+    #[case::reboot(Some(40), "Lr-ra", "..SR.")]
+    #[case::outage_of_a_stopped_kubelet(Some(40), "Lar-r?-rL", "...SRRSR.")]
     #[case::shortage(Some(40), "L?La?-?", "._...SS")]
     #[case::moved(Some(40), "La-M-", "..SS_")]
     #[case::no_duration(None, "L", "_")]
@@ -111,7 +122,11 @@ mod tests {
             } else {
                 port += 1;
             }
-            if silence.is_silent { 'S' } else { silence.next_check.map_or('_', |_| '.') }
+            match silence {
+                Silence { is_refusing: true, .. } => 'R',
+                Silence { is_silent: true, .. } => 'S',
+                Silence { next_check, .. } => next_check.map_or('_', |_| '.'),
+            }
         });
         assert_eq!(states.collect::<String>(), expected);
     }

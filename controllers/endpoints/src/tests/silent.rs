@@ -68,6 +68,18 @@ fn the_pods_of_silent_nodes_serve_only_if_too_few_others_do(
     assert_eq!(Vec::from_iter(serving).join(" "), expected);
 }
 
+#[test]
+fn an_evicted_pod_is_kept_again_once_its_host_refuses_connections() {
+    let mut sim = sim_of(true, &[], &[Evicted]);
+    assert_eq!(serving(&sim).len(), 0);
+    sim.context.update(|state| {
+        state.index.set_refusing(&"host-0".into(), true);
+        state.set_silent(&"host-0".into(), true);
+    });
+    sim.settle();
+    assert_eq!(Vec::from_iter(serving(&sim)), ["p0"]);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 

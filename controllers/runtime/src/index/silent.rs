@@ -16,6 +16,8 @@ use crate::text::{Text, Uid};
 pub(super) struct CheckedNodes {
     kubelets: HashMap<Text, (SocketAddr, Uid)>,
     silent: HashSet<Text>,
+    /// The silent Nodes whose hosts refuse connections again.
+    refusing: HashSet<Text>,
 }
 
 impl Index {
@@ -66,6 +68,16 @@ impl Index {
         self.services_with_pod_on(node)
     }
 
+    /// Records whether the host of a silent Node refuses connections. Call [`Self::set_silent`] afterwards.
+    pub fn set_refusing(&mut self, node: &Text, is_refusing: bool) {
+        let refusing = &mut self.checked_nodes.get_or_insert_default().refusing;
+        if is_refusing {
+            refusing.insert(node.clone());
+        } else {
+            refusing.remove(node);
+        }
+    }
+
     /// The number of silent Nodes.
     #[must_use]
     pub fn silent_nodes(&self) -> usize {
@@ -95,9 +107,18 @@ impl Index {
         };
         let namespace = (is_possible && !is_exempt()).then(|| self.namespace(&service.namespace));
         let Some(namespace) = namespace.flatten() else { return HashSet::default() };
-        if self.checks_nodes() {
+        if let Some(nodes) = &self.checked_nodes {
+            // A host that refuses may only have been unreachable for a moment while its kubelet was stopped, so its evicted pods can be kept.
+            let may_still_run = |pod: &Pod| {
+                pod.terminating
+                    && !pod.ready
+                    && pod.node.as_ref().is_some_and(|node| nodes.refusing.contains(node))
+            };
             let pods = namespace.pods.pods_of(&service.name);
-            return pods.filter(|pod| self.is_on_silent_node(pod)).map(|pod| &*pod.name).collect();
+            return pods
+                .filter(|pod| self.is_on_silent_node(pod) && !may_still_run(pod))
+                .map(|pod| &*pod.name)
+                .collect();
         }
         let endpoints = namespace
             .slices_of(SliceManager::Slices, &service.name)
