@@ -27,13 +27,13 @@ fn walk_values(text: &str, visit: &mut dyn FnMut(&str, Position), visit_scalar: 
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
         let (line, column) = (span.start.line(), span.start.col());
         let key: &str = match &event {
-            Event::MappingEnd { .. } | Event::SequenceEnd { .. } => {
+            Event::MappingEnd | Event::SequenceEnd => {
                 path.truncate(open.pop().map_or(0, |level| level.path_length));
                 visit(&path, (line, column + 1));
                 continue;
             }
-            Event::Scalar { value, .. } => value,
-            Event::MappingStart { .. } | Event::SequenceStart { .. } | Event::Alias { .. } => "?",
+            Event::Scalar(text, ..) => text,
+            Event::MappingStart(..) | Event::SequenceStart(..) | Event::Alias(_) => "?",
             _ => continue,
         };
         if let Some(parent) = open.last_mut() {
@@ -47,15 +47,15 @@ fn walk_values(text: &str, visit: &mut dyn FnMut(&str, Position), visit_scalar: 
                 };
                 visit(&path, (line, column));
             }
-            if matches!(event, Event::Scalar { .. })
+            if matches!(event, Event::Scalar(..))
                 && (!parent.is_mapping || !parent.children.is_multiple_of(2))
             {
                 visit_scalar(&path, key);
             }
             parent.children += 1;
         }
-        let is_mapping = matches!(event, Event::MappingStart { .. });
-        if is_mapping || matches!(event, Event::SequenceStart { .. }) {
+        let is_mapping = matches!(event, Event::MappingStart(..));
+        if is_mapping || matches!(event, Event::SequenceStart(..)) {
             open.push(Level { is_mapping, path_length: path.len(), children: 0 });
         }
     }
@@ -120,9 +120,9 @@ pub(super) fn has_anchor(text: &[u8]) -> bool {
         && Parser::new_from_str(&String::from_utf8_lossy(text)).map_while(Result::ok).any(|(event, _)| {
             matches!(
                 event,
-                Event::Scalar { anchor_id: 1.., .. }
-                    | Event::MappingStart { anchor_id: 1.., .. }
-                    | Event::SequenceStart { anchor_id: 1.., .. }
+                Event::Scalar(_, _, 1.., _)
+                    | Event::MappingStart(_, 1.., _)
+                    | Event::SequenceStart(_, 1.., _)
             )
         })
 }
