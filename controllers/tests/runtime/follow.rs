@@ -1,12 +1,10 @@
 //! Tests how a watch recovers from failures, by running it against a scripted API server and checking the events that it delivers.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, Response};
-use kube::client::Body;
+use futures::{FutureExt as _, stream};
 use parking_lot::Mutex;
 use service_controllers::api::WatchError;
 use service_controllers::objects::{Lenient, ObjectKind, PodWire, Read, SliceWire, Watched};
@@ -14,56 +12,49 @@ use service_controllers::watch::guard::{Guard, Observer};
 use service_controllers::watch::outage::Outage;
 use service_controllers::watch::stream::{WatchEvent, follow};
 use tokio::sync::Notify;
-use tower::service_fn;
 
-/// The API server's responses, in order. After the last response, requests hang. A request for the current resource version (`limit=1`)
-/// does not consume a response.
-#[derive(Clone, Default)]
+use crate::server::{Request, Server, empty_list, event, hang, respond, streamed};
+
+/// An API server that sends a fixed sequence of responses. After the last response, requests hang. A request for the current resource
+/// version does not consume a response.
 struct Script {
-    responses: Arc<Mutex<VecDeque<(u16, String)>>>,
-    queries: Arc<Mutex<Vec<String>>>,
+    server: Server,
     exhausted: Arc<Notify>,
-    /// The successive responses to requests for the server's current resource version. Once they are used up, the version is `u32::MAX`.
-    current_versions: Arc<Mutex<VecDeque<u32>>>,
 }
 
 impl Script {
     fn new(responses: &[(u16, &str)]) -> Self {
-        let responses = responses.iter().map(|(code, body)| (*code, (*body).to_owned())).collect();
-        Self { responses: Arc::new(Mutex::new(responses)), ..Self::default() }
+        Self::with_current_version(None, responses)
     }
 
-    fn client(&self) -> kube::Client {
-        let script = self.clone();
-        let handler = move |request: Request<Body>| {
-            let script = script.clone();
-            async move {
-                let query = request.uri().query().unwrap_or_default();
-                if query == "limit=1" {
-                    let at = script.current_versions.lock().pop_front().unwrap_or(u32::MAX);
-                    let body = format!(r#"{{"metadata":{{"resourceVersion":"{at}"}},"items":[]}}"#);
-                    return Ok(Response::new(Body::from(body.into_bytes())));
-                }
-                let kept = query.split('&').filter(|part| !part.starts_with("timeoutSeconds"));
-                script.queries.lock().push(kept.collect::<Vec<_>>().join("&"));
-                let Some((code, body)) = script.responses.lock().pop_front() else {
-                    script.exhausted.notify_one();
-                    return std::future::pending().await;
-                };
-                Ok::<Response<Body>, Infallible>(
-                    Response::builder().status(code).body(Body::from(body.into_bytes())).unwrap(),
-                )
+    /// The first request for the server's current resource version gets `version`. After that, the version is `u32::MAX`.
+    fn with_current_version(mut version: Option<u32>, responses: &[(u16, &str)]) -> Self {
+        let mut replies: VecDeque<_> = responses.iter().map(|(code, body)| respond(*code, body)).collect();
+        let exhausted = Arc::new(Notify::new());
+        let notify = Arc::clone(&exhausted);
+        let server = Server::new(move |request| {
+            if request.is_version_check() {
+                return empty_list(version.take().unwrap_or(u32::MAX));
             }
-        };
-        kube::Client::new(service_fn(handler), "default")
+            replies.pop_front().unwrap_or_else(|| {
+                notify.notify_one();
+                hang()
+            })
+        });
+        Self { server, exhausted }
     }
-}
 
-/// Runs a watch until the script is exhausted, and returns a description of each event and failure.
-async fn collect_events(script: &Script, kind: ObjectKind) -> Vec<String> {
-    match kind {
-        ObjectKind::Slices => follow_script::<SliceWire>(script).await,
-        _ => follow_script::<PodWire>(script).await,
+    /// The queries of the lists and watches, without their timeouts.
+    fn queries(&self) -> Vec<String> {
+        let query = |request: &Request| {
+            let kept = request.query().split('&').filter(|part| !part.starts_with("timeoutSeconds"));
+            kept.collect::<Vec<_>>().join("&")
+        };
+        self.server.requests(|request| !request.is_version_check()).iter().map(query).collect()
+    }
+
+    async fn follow_pods(&self) -> Vec<String> {
+        follow_script::<PodWire>(self).await
     }
 }
 
@@ -80,6 +71,7 @@ impl Observer for FailureRecorder {
     }
 }
 
+/// Runs a watch until the script is exhausted, and returns a description of each event and failure.
 async fn follow_script<K: Watched>(script: &Script) -> Vec<String> {
     let observed = FailureRecorder::default();
     let log = Arc::clone(&observed.0);
@@ -99,7 +91,7 @@ async fn follow_script<K: Watched>(script: &Script) -> Vec<String> {
         });
     };
     let guard = Guard::new(K::KIND, Arc::new(observed.clone()), None);
-    let (outage, client) = (Outage::default(), script.client());
+    let (outage, client) = (Outage::default(), script.server.client());
     tokio::select! {
         () = follow(&client, &guard, &outage, record_event) => {}
         () = script.exhausted.notified() => {}
@@ -114,9 +106,10 @@ const EMPTY_LIST: &str = r#"{"metadata":{"resourceVersion":"5"},"items":null}"#;
 
 /// Returns one line of a watch response: an event of the type `kind` for a pod.
 fn pod_event(kind: &str, name: &str, version: u32) -> String {
-    format!(
-        r#"{{"type":"{kind}","object":{{"metadata":{{"name":"{name}","namespace":"n","resourceVersion":"{version}"}}}}}}"#
-    ) + "\n"
+    event(
+        kind,
+        format!(r#"{{"metadata":{{"name":"{name}","namespace":"n","resourceVersion":"{version}"}}}}"#),
+    )
 }
 
 #[tokio::test(start_paused = true)]
@@ -132,12 +125,9 @@ async fn a_watch_resumes_from_a_paged_list() {
         ),
         (200, &(pod_event("ADDED", "c", 8) + &pod_event("DELETED", "a", 9))),
     ]);
+    assert_eq!(script.follow_pods().await, ["list", "seen 3", "seen 4", "end", "seen 8", "gone 9"]);
     assert_eq!(
-        collect_events(&script, ObjectKind::Pods).await,
-        ["list", "seen 3", "seen 4", "end", "seen 8", "gone 9"]
-    );
-    assert_eq!(
-        *script.queries.lock(),
+        script.queries(),
         [
             "limit=200",
             "limit=200&continue=a%2Bb%3D%3D",
@@ -151,11 +141,8 @@ async fn a_watch_resumes_from_a_paged_list() {
 async fn a_bookmark_only_advances_the_version() {
     let bookmark = r#"{"type":"BOOKMARK","object":{"kind":"Pod","apiVersion":"v1","metadata":{"resourceVersion":"90"},"spec":{"containers":null}}}"#;
     let script = Script::new(&[(200, EMPTY_LIST), (200, &format!("{bookmark}\n"))]);
-    assert_eq!(collect_events(&script, ObjectKind::Pods).await, ["list", "end"]);
-    assert_eq!(
-        script.queries.lock().last().unwrap(),
-        "watch=true&allowWatchBookmarks=true&resourceVersion=90"
-    );
+    assert_eq!(script.follow_pods().await, ["list", "end"]);
+    assert_eq!(script.queries().last().unwrap(), "watch=true&allowWatchBookmarks=true&resourceVersion=90");
 }
 
 #[tokio::test(start_paused = true)]
@@ -170,7 +157,7 @@ async fn an_expired_version_triggers_a_relist() {
         (200, EMPTY_LIST),
     ]);
     assert_eq!(
-        collect_events(&script, ObjectKind::Pods).await,
+        script.follow_pods().await,
         [
             "list",
             "end",
@@ -192,7 +179,7 @@ async fn a_list_after_an_outage_is_not_delayed() {
     responses.push((200, EMPTY_LIST));
     let script = Script::new(&responses);
     let begun = tokio::time::Instant::now();
-    assert_eq!(collect_events(&script, ObjectKind::Pods).await.last().unwrap(), "end");
+    assert_eq!(script.follow_pods().await.last().unwrap(), "end");
     // The backoffs grow from 50 ms to 6.4 s, with up to 25% of jitter. One more backoff would add at least 75% of 12.8 s.
     assert!(begun.elapsed().as_secs() < 17, "{:?}", begun.elapsed());
 }
@@ -203,7 +190,7 @@ async fn a_watch_that_keeps_being_rejected_falls_back_to_relisting(#[values(403,
     let mut responses = vec![(200, EMPTY_LIST)];
     responses.extend([(code, ""); 5]);
     responses.extend([(200, NEWER_EMPTY_LIST), (code, ""), (200, NEWER_EMPTY_LIST)]);
-    let observed = collect_events(&Script::new(&responses), ObjectKind::Pods).await;
+    let observed = Script::new(&responses).follow_pods().await;
     assert_eq!(observed.iter().filter(|event| *event == "end").count(), 3, "{observed:?}");
 }
 
@@ -215,18 +202,18 @@ const LIST_EXPIRED: &str = "failed: rejected with code 410: the list expired bef
 async fn a_list_that_expires_once_is_repeated_with_pages() {
     let cycle = [FIRST_PAGE, EXPIRED, (200, NEWER_EMPTY_LIST), EXPIRED];
     let script = Script::new(&cycle.repeat(2));
-    collect_events(&script, ObjectKind::Pods).await;
-    let queries = script.queries.lock();
+    script.follow_pods().await;
+    let queries = script.queries();
     assert_eq!([&queries[2], &queries[6]], ["limit=200"; 2]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_list_that_expires_twice_is_repeated_once_without_pages() {
     let script = Script::new(&[FIRST_PAGE, EXPIRED, FIRST_PAGE, EXPIRED, (200, NEWER_EMPTY_LIST), EXPIRED]);
-    let observed = collect_events(&script, ObjectKind::Pods).await;
+    let observed = script.follow_pods().await;
     assert_eq!(observed[..6], ["list", LIST_EXPIRED, "list", LIST_EXPIRED, "list", "end"]);
     let watch = "watch=true&allowWatchBookmarks=true&resourceVersion=20";
-    assert_eq!(script.queries.lock()[2..], ["limit=200", "limit=200&continue=x", "", watch, "limit=200"]);
+    assert_eq!(script.queries()[2..], ["limit=200", "limit=200&continue=x", "", watch, "limit=200"]);
 }
 
 #[rstest::rstest]
@@ -238,30 +225,31 @@ async fn a_failed_unpaged_list_is_retried_unpaged_only_if_it_was_throttled(
     #[case] next: &str,
 ) {
     let script = Script::new(&[FIRST_PAGE, EXPIRED, FIRST_PAGE, EXPIRED, (code, "")]);
-    collect_events(&script, ObjectKind::Pods).await;
-    assert_eq!(script.queries.lock()[4..], ["", next]);
+    script.follow_pods().await;
+    assert_eq!(script.queries()[4..], ["", next]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_list_restarts_if_it_expires_before_its_first_page() {
     let script = Script::new(&[EXPIRED, EXPIRED, (200, EMPTY_LIST)]);
-    let observed = collect_events(&script, ObjectKind::Pods).await;
+    let observed = script.follow_pods().await;
     assert_eq!(observed, ["list", LIST_EXPIRED, "list", LIST_EXPIRED, "list", "end"]);
-    assert_eq!(script.queries.lock()[..3], ["limit=200"; 3]);
+    assert_eq!(script.queries()[..3], ["limit=200"; 3]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_very_long_retry_after_is_capped() {
     let long_delay = r#"{"message":"too many","details":{"retryAfterSeconds":1000000000}}"#;
-    let first = (200, r#"{"metadata":{"resourceVersion":"7","continue":"x"},"items":[]}"#);
     // The server asks for the delay before a list, between its pages, and on opening a watch.
-    let script =
-        Script::new(&[(429, long_delay), first, (429, long_delay), (200, EMPTY_LIST), (503, long_delay)]);
+    let script = Script::new(&[
+        (429, long_delay),
+        FIRST_PAGE,
+        (429, long_delay),
+        (200, EMPTY_LIST),
+        (503, long_delay),
+    ]);
     let begun = tokio::time::Instant::now();
-    assert_eq!(
-        collect_events(&script, ObjectKind::Pods).await.last().unwrap(),
-        "failed: server unavailable: too many"
-    );
+    assert_eq!(script.follow_pods().await.last().unwrap(), "failed: server unavailable: too many");
     assert!(begun.elapsed() < Duration::from_mins(20), "{:?}", begun.elapsed());
     assert!(begun.elapsed() > Duration::from_mins(15), "the server's retry delay applies, up to a limit");
 }
@@ -269,16 +257,16 @@ async fn a_very_long_retry_after_is_capped() {
 #[tokio::test(start_paused = true)]
 async fn a_list_retries_only_the_page_that_was_throttled() {
     let script = Script::new(&[
-        (200, r#"{"metadata":{"resourceVersion":"7","continue":"x"},"items":[]}"#),
+        FIRST_PAGE,
         (429, r#"{"message":"too many","details":{"retryAfterSeconds":30}}"#),
         (429, "Too many requests, please try again later.\n"),
         (200, EMPTY_LIST),
     ]);
-    let observed = collect_events(&script, ObjectKind::Pods).await;
+    let observed = script.follow_pods().await;
     let failed = |message: &str| format!("failed: server unavailable: {message}");
     let text = "Too many requests, please try again later.";
     assert_eq!(observed, ["list".to_owned(), failed("too many"), failed(text), "end".to_owned()]);
-    assert_eq!(script.queries.lock()[1..4], ["limit=200&continue=x"; 3]);
+    assert_eq!(script.queries()[1..4], ["limit=200&continue=x"; 3]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -293,11 +281,11 @@ async fn a_failed_watch_is_reported_and_resumes_after_a_backoff() {
         (200, &pod_event("ADDED", "a", 6)),
     ]);
     let begun = tokio::time::Instant::now();
-    let observed = collect_events(&script, ObjectKind::Pods).await;
+    let observed = script.follow_pods().await;
     assert_eq!(observed.iter().filter(|event| event.starts_with("failed")).count(), 5, "{observed:?}");
     assert_eq!(observed.last().unwrap(), "seen 6");
     assert!(begun.elapsed().as_secs() >= 30, "the server asked for 30 s");
-    let queries = script.queries.lock();
+    let queries = script.queries();
     assert!(queries[3..7].iter().all(|query| query.ends_with("resourceVersion=5")), "{queries:?}");
 }
 
@@ -308,7 +296,7 @@ async fn an_undecodable_object_is_reported_by_name_and_skipped() {
     let events = format!("{undecodable}\n") + &pod_event("ADDED", "b", 9);
     // The list is requested a second time, to decode each object separately.
     let script = Script::new(&[(200, list), (200, list), (200, &events)]);
-    let mut observed = collect_events(&script, ObjectKind::Pods).await;
+    let mut observed = script.follow_pods().await;
     let failure = observed.remove(1);
     assert!(failure.starts_with("failed: invalid response: invalid type: integer `7`"), "{failure}");
     assert_eq!(observed, ["list", "list", "unreadable n/bad", "seen 3", "end", "unreadable n/odd", "seen 9"]);
@@ -324,11 +312,11 @@ async fn an_undecodable_event_is_requested_again_and_reported_by_name() {
         (200, &events),
         (200, &undecodable.replace('8', "10")),
     ]);
-    let mut observed = collect_events(&script, ObjectKind::Pods).await;
+    let mut observed = script.follow_pods().await;
     let failure = observed.remove(3);
     assert!(failure.starts_with("failed: invalid response"), "{failure}");
     assert_eq!(observed, ["list", "end", "seen 6", "unreadable n/odd", "seen 9", "unreadable n/odd"]);
-    let queries = script.queries.lock();
+    let queries = script.queries();
     assert!(
         queries[2].ends_with("resourceVersion=6"),
         "the watch resumes from the last decodable event: {queries:?}"
@@ -351,10 +339,10 @@ async fn an_event_is_decoded_if_its_object_precedes_its_type() {
         (200, &format!("{expired_error}\n")),
         (200, NEWER_EMPTY_LIST),
     ]);
-    let observed = collect_events(&script, ObjectKind::Pods).await;
+    let observed = script.follow_pods().await;
     let failed = "failed: resource version expired: too old";
     assert_eq!(observed, ["list", "end", "seen 6", "seen 7", "gone 8", failed, "list", "end"]);
-    assert!(script.queries.lock()[2].ends_with("resourceVersion=9"), "the watch resumes from the bookmark");
+    assert!(script.queries()[2].ends_with("resourceVersion=9"), "the watch resumes from the bookmark");
 }
 
 #[tokio::test(start_paused = true)]
@@ -375,7 +363,7 @@ async fn a_watch_reports_an_invalid_line_and_resumes_from_the_last_event() {
             (200, &(pod_event("ADDED", "a", 6) + line + "\n" + &next_event)),
             (200, &next_event),
         ]);
-        let observed = collect_events(&script, ObjectKind::Pods).await;
+        let observed = script.follow_pods().await;
         assert!(observed[3].starts_with("failed: invalid response: "), "{line}: {observed:?}");
         // After the watch resumes, the server sends the next event again. It does not repeat the invalid line, which was not a watch event.
         assert_eq!(
@@ -383,7 +371,7 @@ async fn a_watch_reports_an_invalid_line_and_resumes_from_the_last_event() {
             ["list", "end", "seen 6", "seen 7"],
             "{line}"
         );
-        let queries = script.queries.lock();
+        let queries = script.queries();
         assert!(queries[2].ends_with("resourceVersion=6"), "{line}: {queries:?}");
     }
 }
@@ -397,7 +385,7 @@ async fn a_watch_ignores_a_truncated_last_line() {
             (200, &(pod_event("ADDED", "a", 6) + truncated)),
             (200, &next_event),
         ]);
-        let observed = collect_events(&script, ObjectKind::Pods).await;
+        let observed = script.follow_pods().await;
         assert_eq!(observed, ["list", "end", "seen 6", "seen 7"], "{truncated}");
     }
 }
@@ -406,7 +394,7 @@ async fn a_watch_ignores_a_truncated_last_line() {
 async fn a_watch_limits_the_length_of_a_line() {
     let endless = "x".repeat((64 << 20) + 1);
     let script = Script::new(&[(200, EMPTY_LIST), (200, &endless), (200, &pod_event("ADDED", "a", 6))]);
-    let observed = collect_events(&script, ObjectKind::Pods).await;
+    let observed = script.follow_pods().await;
     assert!(observed[2].ends_with("a watch event exceeds 64 MiB"), "{observed:?}");
     assert_eq!(observed.last().unwrap(), "seen 6");
 }
@@ -425,7 +413,7 @@ async fn an_error_without_a_code_is_reported_by_its_message() {
         (200, &expired_error),
         (200, NEWER_EMPTY_LIST),
     ]);
-    let observed = collect_events(&script, ObjectKind::Pods).await;
+    let observed = script.follow_pods().await;
     assert!(
         observed.iter().any(|event| event.starts_with("failed") && event.ends_with("etcd is unreachable")),
         "{observed:?}"
@@ -439,7 +427,7 @@ async fn an_error_without_a_code_is_reported_by_its_message() {
 #[tokio::test(start_paused = true)]
 async fn a_response_without_a_version_is_not_an_empty_list() {
     let script = Script::new(&[(200, "{}"), (200, r#"{"kind":"Status","metadata":{}}"#), (200, EMPTY_LIST)]);
-    let observed = collect_events(&script, ObjectKind::Pods).await;
+    let observed = script.follow_pods().await;
     let failed = "failed: invalid response: the list has no resourceVersion";
     assert_eq!(observed, ["list", failed, "list", failed, "list", "end"]);
 }
@@ -449,7 +437,7 @@ async fn relists_back_off_if_every_version_has_expired() {
     let expired_error = (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"too old"}"#);
     let script = Script::new(&[(200, EMPTY_LIST), expired_error].repeat(10));
     let begun = tokio::time::Instant::now();
-    collect_events(&script, ObjectKind::Pods).await;
+    script.follow_pods().await;
     assert!(
         begun.elapsed().as_secs() >= 15,
         "ten relists took only {:?}, so they did not back off",
@@ -469,13 +457,9 @@ fn slice_list(version: u32, slice: u32, ip: &str) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn a_restored_server_is_relisted() {
-    let script = Script::new(&[
-        (200, &slice_list(90, 80, "10.0.0.1")),
-        (200, ""),
-        (200, &slice_list(50, 40, "10.0.0.2")),
-    ]);
-    *script.current_versions.lock() = [50].into();
-    let observed = collect_events(&script, ObjectKind::Slices).await;
+    let (before, restored) = (slice_list(90, 80, "10.0.0.1"), slice_list(50, 40, "10.0.0.2"));
+    let script = Script::with_current_version(Some(50), &[(200, &before), (200, ""), (200, &restored)]);
+    let observed = follow_script::<SliceWire>(&script).await;
     assert_eq!(
         observed,
         [
@@ -492,37 +476,29 @@ async fn a_restored_server_is_relisted() {
     );
     // An event with an older resource version may be the only sign of a restore.
     let script = Script::new(&[(200, EMPTY_LIST), (200, &pod_event("ADDED", "a", 4)), (200, EMPTY_LIST)]);
-    let observed = collect_events(&script, ObjectKind::Pods).await;
+    let observed = script.follow_pods().await;
     let failed = "failed: resource version went back from 5 to 4";
     assert_eq!(observed, ["list", "end", "seen 4", failed, "list", "end"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn watches_have_different_timeouts_and_resume_without_a_list() {
-    let timeouts = Arc::new(Mutex::new(Vec::new()));
-    let requested = Arc::clone(&timeouts);
-    let server = service_fn(move |request: Request<Body>| {
-        let mut parameters = request.uri().query().unwrap().split('&');
-        let is_watch = parameters.clone().any(|pair| pair == "watch=true");
+    let watch_timeout = |request: &Request| {
+        let mut parameters = request.query().split('&');
         let timeout = parameters.find_map(|pair| pair.strip_prefix("timeoutSeconds=")?.parse::<u64>().ok());
-        let timeout = timeout.filter(|_| is_watch);
-        requested.lock().push(timeout);
-        let body = futures::stream::once(async move {
-            tokio::time::sleep(Duration::from_secs(timeout.unwrap_or(0))).await;
-            Ok::<_, Infallible>(http_body::Frame::data(bytes::Bytes::from(if is_watch {
-                ""
-            } else {
-                EMPTY_LIST
-            })))
-        });
-        async { Ok::<_, Infallible>(Response::new(http_body_util::StreamBody::new(body))) }
+        timeout.filter(|_| request.is_watch())
+    };
+    let server = Server::new(move |request| {
+        let body = if request.is_watch() { "" } else { EMPTY_LIST };
+        let timeout = tokio::time::sleep(Duration::from_secs(watch_timeout(request).unwrap_or(0)));
+        streamed(stream::once(timeout.map(move |()| Ok(body.to_owned()))))
     });
-    let (client, outage) = (kube::Client::new(server, "default"), Outage::default());
+    let (client, outage) = (server.client(), Outage::default());
     let guard = Guard::new(ObjectKind::Pods, Arc::new(()), None);
     let following = follow::<Lenient<PodWire>>(&client, &guard, &outage, drop);
     tokio::time::timeout(Duration::from_hours(1), following).await.unwrap_err();
 
-    let watches = timeouts.lock().split_off(1);
+    let watches: Vec<_> = server.requests(|_| true)[1..].iter().map(watch_timeout).collect();
     assert!(watches.iter().all(|timeout| matches!(timeout, Some(145..=290))), "{watches:?}");
     assert!(watches.iter().any(|timeout| *timeout != watches[0]), "{watches:?}");
 }

@@ -3,78 +3,53 @@
 //! The ledger tracks the allocated cluster IPs and node ports. Its "records" are the IPAddress and NodePort objects.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, Response};
-use kube::client::Body;
-use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use service_allocators::{PortSharing, ServiceKey};
 use service_controllers::ledger::{Changes, Ledger, LedgerCache, RecordKind, WatchOptions, watch_cluster};
 use service_controllers::report::metrics::{WatchMetrics, exposition};
 use tokio_util::sync::CancellationToken;
-use tower::service_fn;
 
-/// Status codes and bodies, in order.
-type Responses = VecDeque<(u16, String)>;
+use crate::server::{Reply, Server, empty_list, event, hang, list, respond};
 
-/// The responses for each kind, in order. After the last response, lists are empty and watches deliver nothing.
-#[derive(Clone, Default)]
+/// The replies for each kind, in order. After the last reply, lists are empty and watches deliver nothing.
+#[derive(Default)]
 struct Script {
-    responses: Arc<Mutex<BTreeMap<&'static str, Responses>>>,
+    replies: BTreeMap<&'static str, VecDeque<Reply>>,
     /// The successive responses to requests for the server's current resource version. Once they are used up, the version is `u32::MAX`.
-    current_versions: Arc<Mutex<VecDeque<u32>>>,
+    current_versions: VecDeque<u32>,
 }
 
 impl Script {
-    fn of(kind: &'static str, responses: impl IntoIterator<Item = (u16, String)>) -> Self {
-        Self::default().and(kind, responses)
+    fn of(kind: &'static str, replies: impl IntoIterator<Item = Reply>) -> Self {
+        Self::default().and(kind, replies)
     }
 
-    fn and(self, kind: &'static str, responses: impl IntoIterator<Item = (u16, String)>) -> Self {
-        self.responses.lock().insert(kind, responses.into_iter().collect());
+    fn and(mut self, kind: &'static str, replies: impl IntoIterator<Item = Reply>) -> Self {
+        self.replies.insert(kind, replies.into_iter().collect());
         self
     }
 
-    async fn respond(self, request: Request<Body>) -> Result<Response<Body>, Infallible> {
-        let kind = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
-        let query = request.uri().query().unwrap_or_default();
-        let respond = |code: u16, body: String| {
-            Ok(Response::builder().status(code).body(Body::from(body.into_bytes())).unwrap())
-        };
-        if query == "limit=1" {
-            let at = self.current_versions.lock().pop_front().unwrap_or(u32::MAX);
-            return respond(200, list(at, &[]).1);
-        }
-        let next = self.responses.lock().get_mut(kind.as_str()).and_then(Responses::pop_front);
-        match next {
-            Some((code, body)) => respond(code, body),
-            None if query.contains("watch=true") => std::future::pending().await,
-            None => respond(200, list(1, &[]).1),
-        }
-    }
-
-    fn client(&self) -> kube::Client {
-        let script = self.clone();
-        kube::Client::new(service_fn(move |request| script.clone().respond(request)), "default")
+    fn serve(mut self) -> Server {
+        Server::new(move |request| {
+            if request.is_version_check() {
+                return empty_list(self.current_versions.pop_front().unwrap_or(u32::MAX));
+            }
+            let next = self.replies.get_mut(request.last_segment()).and_then(VecDeque::pop_front);
+            next.unwrap_or_else(|| if request.is_watch() { hang() } else { empty_list(1) })
+        })
     }
 }
 
-fn list(version: u32, items: &[Value]) -> (u16, String) {
-    (200, json!({"metadata": {"resourceVersion": version.to_string()}, "items": items}).to_string())
+fn events(events: &[(&str, &Value)]) -> Reply {
+    respond(200, events.iter().map(|(kind, object)| event(kind, object)).collect::<String>())
 }
 
-fn events(events: &[(&str, &Value)]) -> (u16, String) {
-    let line = |(ty, object): &(&str, &Value)| format!("{{\"type\":\"{ty}\",\"object\":{object}}}\n");
-    (200, events.iter().map(line).collect())
-}
-
-fn expired() -> (u16, String) {
-    let status = json!({"kind": "Status", "status": "Failure", "code": 410, "reason": "Expired", "message": "too old"});
-    (410, status.to_string())
+fn expired() -> Reply {
+    respond(410, r#"{"kind":"Status","status":"Failure","code":410,"reason":"Expired","message":"too old"}"#)
 }
 
 fn service(name: &str, version: u32, ip: &str) -> Value {
@@ -95,28 +70,23 @@ fn node_port(port: u16, version: u32, owner: &str) -> Value {
 
 /// A ledger that watches a scripted API server.
 struct WatchedLedger {
+    server: Server,
     ledger: Ledger,
     registry: Registry,
     listed: CancellationToken,
-    shutdown: CancellationToken,
-}
-
-impl Drop for WatchedLedger {
-    fn drop(&mut self) {
-        self.shutdown.cancel();
-    }
 }
 
 impl WatchedLedger {
-    fn new(script: &Script) -> Self {
-        let (mut registry, shutdown) = (Registry::default(), CancellationToken::new());
+    fn new(script: Script) -> Self {
+        let (server, mut registry, shutdown) =
+            (script.serve(), Registry::default(), CancellationToken::new());
         let ledger = Ledger::new("30000-30009".parse().unwrap(), PortSharing::WithinService, |_: Changes| {});
         let metrics = WatchMetrics::register(&mut registry);
         let options = WatchOptions { pools: true };
         let (watches, work) =
-            watch_cluster(&script.client(), &ledger, options, metrics, Arc::default(), shutdown.clone());
+            watch_cluster(&server.client(), &ledger, options, metrics, Arc::default(), shutdown);
         tokio::spawn(work);
-        Self { ledger, registry, listed: watches.complete, shutdown }
+        Self { server, ledger, registry, listed: watches.complete }
     }
 
     /// Waits until the condition holds. The paused clock advances only while all tasks are idle.
@@ -154,7 +124,7 @@ async fn a_relist_removes_the_objects_that_it_omits() {
     let script = Script::of("services", [list(9, &[a, b.clone()]), expired(), list(12, &[b])])
         .and("ipaddresses", [list(9, &[address("10.96.0.5", 8, "b")]), expired()])
         .and("nodeports", [list(9, &[node_port(30005, 8, "b")])]);
-    let watched = WatchedLedger::new(&script);
+    let watched = WatchedLedger::new(script);
     watched.listed.cancelled().await;
     watched
         .wait_until("only Service b is cached", |cache| {
@@ -181,7 +151,7 @@ async fn a_rejected_watch_version_triggers_a_relist() {
             list(20, &[service("a", 15, "10.96.0.8"), service("b", 16, "None")]),
         ],
     );
-    let watched = WatchedLedger::new(&script);
+    let watched = WatchedLedger::new(script);
     watched.wait_until("Service b is cached", |cache| version_and_ip(cache, "b").is_some()).await;
     assert_eq!(watched.ledger.with(|cache| version_and_ip(cache, "a")), Some((15, "10.96.0.8".to_owned())));
 }
@@ -190,7 +160,7 @@ async fn a_rejected_watch_version_triggers_a_relist() {
 #[tokio::test(start_paused = true)]
 async fn a_restored_server_replaces_the_cache() {
     let (modified, created_later) = (service("a", 101, "10.96.0.8"), service("b", 95, "10.96.0.9"));
-    let script = Script::of(
+    let mut script = Script::of(
         "services",
         [
             list(100, &[service("a", 90, "10.96.0.7"), created_later]),
@@ -216,8 +186,8 @@ async fn a_restored_server_replaces_the_cache() {
         ],
     );
     // Each of the three watches requests the current version after it closes. These three requests return 50, which reveals the restore.
-    *script.current_versions.lock() = [50, 50, 50].into();
-    let watched = WatchedLedger::new(&script);
+    script.current_versions = [50, 50, 50].into();
+    let watched = WatchedLedger::new(script);
     watched
         .wait_until("the watch has resumed", |cache| {
             version_and_ip(cache, "a") == Some((51, "10.96.0.5".to_owned()))
@@ -248,7 +218,7 @@ async fn a_relist_replaces_the_cache_even_with_older_objects() {
         Script::of("services", relisted(service("a", 90, "10.96.0.7"), service("a", 40, "10.96.0.6")))
             .and("ipaddresses", relisted(address("10.96.0.8", 99, "a"), address("10.96.0.8", 30, "c")))
             .and("nodeports", relisted(node_port(30005, 99, "a"), node_port(30005, 30, "c")));
-    let watched = WatchedLedger::new(&script);
+    let watched = WatchedLedger::new(script);
     watched
         .wait_until("the restored Service", |cache| {
             version_and_ip(cache, "a") == Some((40, "10.96.0.6".to_owned()))
@@ -276,7 +246,7 @@ async fn an_undecodable_object_does_not_affect_others() {
             events(&[("MODIFIED", &undecodable), ("ADDED", &service("b", 22, "10.96.0.8"))]),
         ],
     );
-    let watched = WatchedLedger::new(&script);
+    let watched = WatchedLedger::new(script);
     watched.listed.cancelled().await;
     watched.wait_until("Service b is cached", |cache| version_and_ip(cache, "b").is_some()).await;
     watched.ledger.with(|cache| {
@@ -301,7 +271,7 @@ async fn an_undecodable_event_does_not_affect_later_ones() {
         "services",
         [list(20, &[service("a", 7, "10.96.0.7")]), events(&watch_events), events(&watch_events)],
     );
-    let watched = WatchedLedger::new(&script);
+    let watched = WatchedLedger::new(script);
     watched.wait_until("Service b is cached", |cache| version_and_ip(cache, "b").is_some()).await;
     assert_eq!(watched.ledger.with(|cache| version_and_ip(cache, "a")), Some((7, "10.96.0.7".to_owned())));
     assert_eq!(watched.counter("unreadable_objects", "services"), Some(1));
@@ -315,11 +285,11 @@ async fn a_list_without_a_version_is_ignored() {
         [
             list(9, &[service("a", 7, "10.96.0.7")]),
             expired(),
-            (200, json!({"items": []}).to_string()),
+            respond(200, json!({"items": []})),
             list(20, &[service("a", 7, "10.96.0.7"), service("b", 16, "None")]),
         ],
     );
-    let watched = WatchedLedger::new(&script);
+    let watched = WatchedLedger::new(script);
     watched.wait_until("Service a is cached", |cache| version_and_ip(cache, "a").is_some()).await;
     let service_a_is_missing = || watched.ledger.with(|cache| version_and_ip(cache, "a").is_none());
     while watched.ledger.with(|cache| version_and_ip(cache, "b").is_none()) {
@@ -333,12 +303,14 @@ async fn a_list_without_a_version_is_ignored() {
 /// A watch that closes as soon as it opens must not be reopened immediately.
 #[tokio::test(start_paused = true)]
 async fn watches_back_off_if_the_server_closes_each_one() {
-    let empty_watch = || (200, String::new());
-    let responses = [list(9, &[])].into_iter().chain(std::iter::repeat_with(empty_watch).take(10_000));
+    let empty_watch = || respond(200, "");
+    let responses = [empty_list(9)].into_iter().chain(std::iter::repeat_with(empty_watch).take(10_000));
     let script = Script::of("services", responses);
-    let watched = WatchedLedger::new(&script);
+    let watched = WatchedLedger::new(script);
     watched.listed.cancelled().await;
     tokio::time::sleep(Duration::from_mins(1)).await;
-    let unused_responses = script.responses.lock()["services"].len();
-    assert!(unused_responses > 9_950, "{} watches in a minute", 10_000 - unused_responses);
+    let requests = watched
+        .server
+        .requests(|request| request.last_segment() == "services" && !request.is_version_check());
+    assert!(requests.len() <= 50, "{} requests in a minute", requests.len());
 }

@@ -15,17 +15,9 @@ mod ranges;
 mod readings;
 mod recorded;
 mod renewal;
+mod server;
+mod setup;
 mod shadow_cidrs;
 mod standby;
 mod supervision;
 mod undecodable;
-
-use tracing::subscriber::{DefaultGuard, NoSubscriber, Subscriber};
-
-/// Sends this thread's log to `subscriber` until the guard is dropped.
-fn capture_log(subscriber: impl Subscriber + Send + Sync) -> DefaultGuard {
-    // `tracing` caches whether each log statement is enabled, and all threads share that cache. If only one subscriber exists, a test
-    // thread without a subscriber can cache "disabled" and so hide lines from this test. A second, global subscriber prevents that.
-    let _ = tracing::subscriber::set_global_default(NoSubscriber::new());
-    tracing::subscriber::set_default(subscriber)
-}

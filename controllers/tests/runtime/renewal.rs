@@ -3,13 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Method, Request, Response};
-use kube::client::Body;
+use futures::FutureExt as _;
+use http::Method;
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 use service_controllers::leadership::Leadership;
-use service_controllers::lease::{Candidate, Election, TermEnd};
+use service_controllers::lease::{Election, TermEnd};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+
+use crate::server::{Reply, Request, Server, after, connection_error, respond, retry_later};
+use crate::setup::candidate;
 
 /// The fault that affects one request.
 enum Fault {
@@ -22,6 +26,31 @@ enum Fault {
     LateResponse(Duration, u16),
 }
 
+/// Handles a request for the `stored` Lease.
+async fn serve(stored: Arc<Mutex<Value>>, request: Request, fault: Fault) -> Reply {
+    match fault {
+        Fault::Status(code) => return retry_later(code, "failed"),
+        Fault::Delay(delay) => sleep(delay).await,
+        Fault::None | Fault::LostResponse | Fault::LateResponse(..) => {}
+    }
+    let mut stored = stored.lock();
+    if request.method == Method::PUT {
+        let mut lease = request.body;
+        let version = &mut lease["metadata"]["resourceVersion"];
+        if *version != stored["metadata"]["resourceVersion"] {
+            return retry_later(409, "conflict");
+        }
+        *version = (version.as_str().unwrap().parse::<u64>().unwrap() + 1).to_string().into();
+        *stored = lease;
+    }
+    match fault {
+        Fault::LostResponse => connection_error("connection reset"),
+        Fault::LateResponse(delay, 200) => after(sleep(delay), respond(200, &*stored)),
+        Fault::LateResponse(delay, code) => after(sleep(delay), retry_later(code, "failed")),
+        _ => respond(200, &*stored),
+    }
+}
+
 /// Wins the election, and holds the Lease for up to five minutes. For each request after the election, `fault` gets the request's
 /// number and the time since the election, and returns the fault to inject.
 ///
@@ -29,65 +58,22 @@ enum Fault {
 async fn hold_lease(
     fault: impl Fn(usize, Duration) -> Fault + Send + Sync + 'static,
 ) -> (Option<TermEnd>, Vec<Method>) {
-    let stored =
-        Arc::new(Mutex::new(serde_json::json!({"metadata": {"name": "lock", "resourceVersion": "1"}})));
-    let methods = Arc::new(Mutex::new(Vec::new()));
-    let recorded = Arc::clone(&methods);
-    let elected = Instant::now();
-    let service = tower::service_fn(move |request: Request<Body>| {
-        let stored = Arc::clone(&stored);
+    let stored = Arc::new(Mutex::new(json!({"metadata": {"name": "lock", "resourceVersion": "1"}})));
+    let (elected, mut number) = (Instant::now(), 0);
+    let server = Server::new(move |request| {
         let mut fault_of_request = Fault::None;
-        if !elected.elapsed().is_zero() {
-            recorded.lock().push(request.method().clone());
-            fault_of_request = fault(recorded.lock().len(), elected.elapsed());
+        if request.time > elected {
+            number += 1;
+            fault_of_request = fault(number, elected.elapsed());
         }
-        async move {
-            let respond = |code: u16, body: String| {
-                let response = Response::builder().status(code).header("retry-after", "1");
-                Ok(response.body(Body::from(body.into_bytes())).unwrap())
-            };
-            match fault_of_request {
-                Fault::Status(code) => return respond(code, "failed".to_owned()),
-                Fault::Delay(delay) => sleep(delay).await,
-                Fault::None | Fault::LostResponse | Fault::LateResponse(..) => {}
-            }
-            if request.method() == Method::PUT {
-                let body = request.into_body().collect_bytes().await.unwrap();
-                let mut lease: serde_json::Value = serde_json::from_slice(&body).unwrap();
-                let version = &mut lease["metadata"]["resourceVersion"];
-                if *version != stored.lock()["metadata"]["resourceVersion"] {
-                    return respond(409, "conflict".to_owned());
-                }
-                *version = (version.as_str().unwrap().parse::<u64>().unwrap() + 1).to_string().into();
-                *stored.lock() = lease;
-            }
-            if matches!(fault_of_request, Fault::LostResponse) {
-                return Err(std::io::Error::other("connection reset"));
-            }
-            if let Fault::LateResponse(delay, code) = fault_of_request {
-                sleep(delay).await;
-                if code != 200 {
-                    return respond(code, "failed".to_owned());
-                }
-            }
-            respond(200, stored.lock().to_string())
-        }
+        serve(Arc::clone(&stored), request.clone(), fault_of_request).flatten().boxed()
     });
-    let candidate = Candidate {
-        namespace: "kube-system".into(),
-        name: "lock".into(),
-        identity: "me".into(),
-        duration: Duration::from_secs(15),
-        renew_deadline: Duration::from_secs(10),
-        retry_period: Duration::from_secs(2),
-    };
-    let client = kube::Client::new(service, "default");
-    let mut election = Election::new(client, candidate, Leadership::follower(), Arc::default());
+    let mut election = Election::new(server.client(), candidate(), Leadership::follower(), Arc::default());
     let shutdown = CancellationToken::new();
     assert!(election.win(&shutdown).await);
     let end = timeout(Duration::from_mins(5), election.hold(&shutdown)).await.ok();
-    let methods = methods.lock().clone();
-    (end, methods)
+    let requests = server.requests(|request| request.time > elected);
+    (end, requests.into_iter().map(|request| request.method).collect())
 }
 
 #[tokio::test(start_paused = true)]

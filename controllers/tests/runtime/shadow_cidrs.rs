@@ -3,70 +3,41 @@
 //! Our controller runs on each recorded state. Its writes are collected but not applied, and every write is a difference from upstream.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Method, Request, Response};
-use http_body_util::BodyExt as _;
 use jiff::{SignedDuration, Timestamp};
-use kube::client::Body;
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 use service_controllers::controller::Controller;
 use service_controllers::differences::{Difference, Named, RelatedObjects, name};
-use service_controllers::runtime::{Settings, start};
-use tokio_util::sync::CancellationToken;
-use tower::service_fn;
+
+use crate::server::{Server, empty_list, hang, list, retry_later};
+use crate::setup::{Running, settings};
 
 const SERVICE_CIDRS_PATH: &str = "/apis/networking.k8s.io/v1/servicecidrs";
+const THROTTLED: &str = r#"{"kind":"Status","status":"Failure","code":429,"reason":"TooManyRequests"}"#;
 
-/// An API server whose objects never change. It records the writes that it receives.
-#[derive(Clone, Default)]
-struct Server {
-    objects: BTreeMap<&'static str, Vec<Value>>,
-    writes: Arc<Mutex<BTreeMap<(String, String), Value>>>,
+#[derive(Clone)]
+struct State {
+    ranges: Vec<Value>,
+    addresses: Vec<Value>,
 }
 
-impl Server {
-    async fn respond(self, request: Request<Body>) -> Result<Response<Body>, Infallible> {
-        let (parts, body) = request.into_parts();
-        let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
-        let respond = |code: u16, body: &Value| {
-            let response = Response::builder().status(code).header("retry-after", "1");
-            Ok(response.body(Body::from(body.to_string().into_bytes())).unwrap())
-        };
-        if parts.method != Method::GET {
-            let body = body.collect().await.unwrap().to_bytes();
-            if !path.ends_with("/events") {
-                let body = serde_json::from_slice(&body).unwrap_or_default();
-                self.writes.lock().insert((parts.method.to_string(), path.to_owned()), body);
-            }
-            return respond(
-                429,
-                &json!({"kind": "Status", "status": "Failure", "code": 429, "reason": "TooManyRequests"}),
-            );
-        }
-        if query.contains("watch=true") {
-            return std::future::pending().await;
-        }
-        let kind = path.rsplit('/').next().unwrap_or_default();
-        let items = self.objects.get(kind).cloned().unwrap_or_default();
-        respond(200, &json!({"metadata": {"resourceVersion": "100"}, "items": items}))
-    }
-
-    /// Runs the controller for a minute, and returns the writes that it attempted, by method and path.
-    async fn attempted_writes(&self) -> BTreeMap<(String, String), Value> {
-        let (server, shutdown) = (self.clone(), CancellationToken::new());
-        let client = kube::Client::new(service_fn(move |request| server.clone().respond(request)), "default");
-        let settings = Settings { controllers: [Controller::Cidrs].into(), ..Settings::default() };
-        let running = tokio::spawn(start(client, settings, shutdown.clone()));
-        tokio::time::sleep(Duration::from_mins(1)).await;
-        shutdown.cancel();
-        running.await.unwrap().unwrap();
-        self.writes.lock().clone()
-    }
+/// Runs the controller for a minute on a state that never changes. Returns the writes that it attempted, by method and path.
+async fn attempted_writes(state: State) -> BTreeMap<(String, String), Value> {
+    let server = Server::new(move |request| match request.last_segment() {
+        _ if request.is_write() => retry_later(429, THROTTLED),
+        _ if request.is_watch() => hang(),
+        "servicecidrs" => list(100, &state.ranges),
+        "ipaddresses" => list(100, &state.addresses),
+        _ => empty_list(100),
+    });
+    Running::start(server.client(), settings(&[Controller::Cidrs])).stop_after(Duration::from_mins(1)).await;
+    let writes = server.requests(|request| request.is_write() && request.last_segment() != "events");
+    writes
+        .into_iter()
+        .map(|write| ((write.method.to_string(), write.uri.path().to_owned()), write.body))
+        .collect()
 }
 
 /// Builds a ServiceCIDR from its recording. If it is being deleted, its `deletionTimestamp` is set as follows:
@@ -98,8 +69,8 @@ fn address(ip: &str, service: &str) -> Value {
         "spec": {"parentRef": {"resource": "services", "namespace": "default", "name": service}}})
 }
 
-/// Returns a server for each recorded state of a case. It has the recorded ServiceCIDRs, and the IPAddresses that existed at that step.
-fn states(case: &Value) -> Vec<Server> {
+/// Returns the recorded states of a case. Each has the recorded ServiceCIDRs, and the IPAddresses that existed at that step.
+fn states(case: &Value) -> Vec<State> {
     let mut addresses = BTreeMap::from([("kubernetes".to_owned(), address("10.96.0.1", "kubernetes"))]);
     let mut states = Vec::new();
     for step in case["steps"].as_array().unwrap() {
@@ -117,8 +88,7 @@ fn states(case: &Value) -> Vec<Server> {
         let lists = step["expectObjects"].as_array().into_iter().flatten();
         states.extend(lists.filter(|list| list["path"] == SERVICE_CIDRS_PATH).map(|list| {
             let ranges = list["items"].as_array().unwrap().iter().map(service_cidr).collect();
-            let objects = [("servicecidrs", ranges), ("ipaddresses", addresses.values().cloned().collect())];
-            Server { objects: objects.into(), ..Server::default() }
+            State { ranges, addresses: addresses.values().cloned().collect() }
         }));
     }
     states
@@ -142,13 +112,11 @@ async fn the_cidr_controller_differs_from_upstream_only_as_documented() {
     let cases = cases();
     assert_eq!(cases.len(), 10);
     for (case, recorded) in &cases {
-        for (i, server) in states(recorded).iter().enumerate() {
+        for (i, state) in states(recorded).iter().enumerate() {
             checked += 1;
-            for ((method, path), body) in server.attempted_writes().await {
+            for ((method, path), body) in attempted_writes(state.clone()).await {
                 let cidr_name = path.strip_suffix("/status").unwrap_or(&path).rsplit('/').next().unwrap();
-                let live = server.objects["servicecidrs"]
-                    .iter()
-                    .find(|range| range["metadata"]["name"] == cidr_name);
+                let live = state.ranges.iter().find(|range| range["metadata"]["name"] == cidr_name);
                 let difference = Difference { method: &method, path: &path, body: &body, live };
                 // `name` finds the row of `docs/differences.md` that explains the write.
                 match name(&difference, &RelatedObjects::new()) {

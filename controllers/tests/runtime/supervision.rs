@@ -1,30 +1,24 @@
 //! Tests that no watch fails silently. The tests inject each fault for each resource of each group of controllers.
 
-use std::convert::Infallible;
-use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::stream;
-use http::{Request, Response};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{Full, StreamBody};
-use kube::client::Body;
 use prometheus_client::registry::Registry;
 use rstest::rstest;
 use serde_json::json;
-use service_allocators::PortSharing;
 use service_controllers::controller::Controller;
 use service_controllers::error::Error;
 use service_controllers::report::metrics::{Metrics, exposition};
 use service_controllers::runtime::{ControllerSet, Settings};
-use service_controllers::{allocation, health, load_balancer};
+use service_controllers::{health, load_balancer};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::Group::{Health, Ledger, LoadBalancer, Upstream};
+use crate::server::{Reply, Request, Server, empty_list, idle_watch, list, respond, streamed};
+use crate::setup::{candidate, ledger_settings};
 
 /// A group of controllers that share their watches.
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +58,7 @@ impl Group {
         set.settings.controllers.clear();
         match self {
             Upstream => set.settings.controllers = Controller::ALL.into(),
-            Ledger => set.ledger = Some(ledger_settings(settings)),
+            Ledger => set.ledger = Some(ledger_settings(settings, &[Controller::Addresses])),
             LoadBalancer => {
                 let balancer = set.load_balancer.insert(load_balancer::Settings::default());
                 balancer.metallb_namespace = Some("metallb-system".to_owned());
@@ -72,25 +66,6 @@ impl Group {
             Health => set.health = Some(health::Settings::default()),
         }
         set
-    }
-}
-
-fn ledger_settings(shared: &Settings) -> allocation::Settings {
-    allocation::Settings {
-        controllers: [Controller::Addresses].into(),
-        node_ports: "30000-32767".parse().unwrap(),
-        sharing: PortSharing::default(),
-        leadership: shared.leadership.clone(),
-        kube_api_qps: shared.kube_api_qps,
-        kube_api_burst: shared.kube_api_burst,
-        metrics: shared.metrics.clone(),
-        readiness: shared.readiness.clone(),
-        repair: allocation::Repair::default(),
-        protect: false,
-        gauges: allocation::Gauges::default(),
-        // `told` holds the listeners that receive the reports of reconciles.
-        told: shared.told.clone(),
-        failures: Arc::clone(&shared.failures),
     }
 }
 
@@ -102,41 +77,26 @@ enum Fault {
     WatchPanics,
 }
 
-fn respond(
-    request: &Request<Body>,
-    resource: &str,
-    fault: Fault,
-) -> Response<UnsyncBoxBody<Bytes, Infallible>> {
-    let json_body = |body: serde_json::Value| UnsyncBoxBody::new(Full::from(body.to_string()));
-    let list = |items| json_body(json!({"metadata": {"resourceVersion": "5"}, "items": items}));
-    let path = request.uri().path();
-    if path.contains("/leases/") {
+fn reply(request: &Request, resource: &str, fault: Fault) -> Reply {
+    if request.uri.path().contains("/leases/") {
         let spec = json!({"holderIdentity": "other", "leaseDurationSeconds": 3600});
-        return Response::new(json_body(
-            json!({"metadata": {"name": "lock", "resourceVersion": "7"}, "spec": spec}),
-        ));
+        return respond(200, json!({"metadata": {"name": "lock", "resourceVersion": "7"}, "spec": spec}));
     }
-    let is_watch = request.uri().query().is_some_and(|query| query.contains("watch=true"));
-    let fault = (path.rsplit('/').next() == Some(resource)).then_some(fault);
-    Response::new(match (fault, is_watch) {
-        (Some(Fault::WatchIsDenied), true) => {
-            return Response::builder().status(403).body(json_body(json!({"message": "denied"}))).unwrap();
-        }
-        (Some(Fault::ObjectIsUndecodable), false) => list(json!([{"metadata": 7}])),
+    match ((request.last_segment() == resource).then_some(fault), request.is_watch()) {
+        (Some(Fault::WatchIsDenied), true) => respond(403, json!({"message": "denied"})),
+        (Some(Fault::ObjectIsUndecodable), false) => list(5, &[json!({"metadata": 7})]),
         // The panic occurs in the task of the watch, because that task polls this body.
         (Some(Fault::ListPanics), false) | (Some(Fault::WatchPanics), true) => {
-            UnsyncBoxBody::new(StreamBody::new(stream::poll_fn(|_| -> Poll<_> { panic!("on purpose") })))
+            streamed(stream::poll_fn(|_| -> Poll<_> { panic!("on purpose") }))
         }
-        (_, true) => UnsyncBoxBody::new(StreamBody::new(stream::pending())),
-        (_, false) => list(json!([])),
-    })
+        (_, true) => idle_watch(),
+        (_, false) => empty_list(5),
+    }
 }
 
 fn start(set: ControllerSet, resource: &'static str, fault: Fault) -> JoinHandle<Result<(), Error>> {
-    let server = tower::service_fn(move |request| {
-        std::future::ready(Ok::<_, Infallible>(respond(&request, resource, fault)))
-    });
-    tokio::spawn(set.run(kube::Client::new(server, "default"), CancellationToken::new()))
+    let server = Server::new(move |request| reply(request, resource, fault));
+    tokio::spawn(set.run(server.client(), CancellationToken::new()))
 }
 
 /// Injects a fault for ten seconds, then returns the value of the resource's metric series and the text of `/readyz`.
@@ -189,8 +149,7 @@ async fn a_panic_stops_the_controllers(
     #[values(Fault::ListPanics, Fault::WatchPanics)] fault: Fault,
 ) {
     for resource in group.resources() {
-        let settings =
-            Settings { leader_election: is_standby.then(crate::standby::candidate), ..Settings::default() };
+        let settings = Settings { leader_election: is_standby.then(candidate), ..Settings::default() };
         let ended =
             timeout(Duration::from_secs(10), start(group.controller_set(&settings), resource, fault)).await;
         assert!(matches!(ended, Ok(Ok(Err(Error::Task(_))))), "{resource}: {ended:?}");

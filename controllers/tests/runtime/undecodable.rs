@@ -1,18 +1,14 @@
 //! Tests that an undecodable object is not mistaken for a deleted object. At start-up, the controllers must keep its dependents.
 
-use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Method, Request, Response};
-use kube::client::Body;
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 use service_controllers::controller::Controller;
 use service_controllers::index::Index;
 use service_controllers::objects::ObjectKind;
-use service_controllers::runtime::{Settings, start};
-use tokio_util::sync::CancellationToken;
+
+use crate::server::{Request, Server, hang, respond};
+use crate::setup::{Running, settings};
 
 /// An object named `web` that has only metadata and the given top-level field.
 fn object_with(field: &str, value: &Value) -> Value {
@@ -25,29 +21,19 @@ async fn startup_writes(services: &[Value], endpoints: &[Value]) -> Vec<String> 
     slice["metadata"]["labels"] = json!({"kubernetes.io/service-name": "web",
         "endpointslice.kubernetes.io/managed-by": "endpointslicemirroring-controller.k8s.io"});
     let lists = json!({"services": services, "endpoints": endpoints, "endpointslices": [slice], "pods": [], "nodes": []});
-    let writes = Arc::new(Mutex::new(Vec::new()));
-    let received = Arc::clone(&writes);
-    let server = tower::service_fn(move |request: Request<Body>| {
-        let path: Vec<&str> = request.uri().path().rsplit('/').collect();
-        if request.method() != Method::GET {
-            received.lock().push(format!("{} {}", request.method(), path[1]));
-        }
-        let list = json!({"metadata": {"resourceVersion": "5"}, "items": lists[path[0]]});
-        let is_watch = request.uri().query().is_some_and(|query| query.contains("watch=true"));
-        async move {
-            if is_watch {
-                std::future::pending::<()>().await;
-            }
-            Ok::<_, Infallible>(Response::new(Body::from(list.to_string().into_bytes())))
-        }
+    let server = Server::new(move |request| {
+        let list = json!({"metadata": {"resourceVersion": "5"}, "items": lists[request.last_segment()]});
+        if request.is_watch() { hang() } else { respond(200, list) }
     });
-    let controllers = [Controller::Slices, Controller::Endpoints, Controller::Mirrors].into();
-    let settings = Settings { controllers, ..Settings::default() };
+    let settings = settings(&[Controller::Slices, Controller::Endpoints, Controller::Mirrors]);
     let ready = settings.ready.clone();
-    let running = start(kube::Client::new(server, "n"), settings, CancellationToken::new());
-    tokio::time::timeout(Duration::from_secs(20), running).await.unwrap_err();
-    assert!(ready.is_cancelled());
-    let mut writes = writes.lock().clone();
+    let running = Running::start(server.client(), settings);
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    assert!(ready.is_cancelled() && !running.task.is_finished());
+    running.task.abort();
+    let describe =
+        |write: &Request| format!("{} {}", write.method, write.uri.path().rsplit('/').nth(1).unwrap());
+    let mut writes: Vec<String> = server.requests(Request::is_write).iter().map(describe).collect();
     writes.sort();
     writes
 }

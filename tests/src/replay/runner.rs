@@ -8,6 +8,7 @@ use std::{
 use bytes::Bytes;
 use http::{HeaderValue, Request, header};
 use http_body_util::BodyExt as _;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
@@ -378,18 +379,19 @@ fn build_request(step: &RequestStep, bindings: &Bindings) -> Result<Request<Byte
 
 /// Percent-encodes the characters of a path and query that are invalid in a request line, such as a space in a selector.
 fn percent_encode(path: &str) -> String {
-    let mut out = String::with_capacity(path.len());
-    for byte in path.bytes() {
-        if byte.is_ascii_graphic() && !br#""<>\^`{|}#"#.contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            out.push('%');
-            for digit in [byte >> 4, byte & 15] {
-                out.extend(char::from_digit(u32::from(digit), 16).map(|d| d.to_ascii_uppercase()));
-            }
-        }
-    }
-    out
+    const ESCAPED: &AsciiSet = &CONTROLS
+        .add(b' ')
+        .add(b'"')
+        .add(b'<')
+        .add(b'>')
+        .add(b'\\')
+        .add(b'^')
+        .add(b'`')
+        .add(b'{')
+        .add(b'|')
+        .add(b'}')
+        .add(b'#');
+    utf8_percent_encode(path, ESCAPED).to_string()
 }
 
 async fn read_events(mut body: hyper::body::Incoming, wanted: usize) -> Result<Value, ExchangeError> {

@@ -72,7 +72,7 @@ impl Target {
     }
 
     /// Reuses `idle_connection`, the connection of an earlier request, if the server has not closed it. Otherwise opens a new connection.
-    pub async fn reconnect(
+    async fn reconnect(
         &self,
         idle_connection: Option<SendRequest<Full<Bytes>>>,
     ) -> Result<SendRequest<Full<Bytes>>, HttpError> {
@@ -193,6 +193,16 @@ impl Client {
             Ok(sender.send_request(self.with_host_and_token(request)?).await?)
         })
         .await
+    }
+
+    /// Sends a request on behalf of a proxy's client, without a timeout. The next request waits until the response's body has been read or
+    /// dropped.
+    pub(crate) async fn forward(&self, request: Request<Bytes>) -> Result<Response<Incoming>, HttpError> {
+        let mut idle_connection = self.idle_connection.lock().await;
+        let mut sender = self.target.reconnect(idle_connection.take()).await?;
+        let response = sender.send_request(self.with_host_and_token(request)?).await?;
+        *idle_connection = Some(sender);
+        Ok(response)
     }
 
     /// Sends a GET request, and returns the status code and the body as JSON.

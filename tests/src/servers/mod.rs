@@ -12,4 +12,5 @@ pub mod permissions;
 pub mod process;
 pub mod proxy;
 pub mod real_server;
+pub(crate) mod relay;
 pub mod tls;

@@ -2,35 +2,22 @@
 //! requests unchanged except for adding the token, and generates its own response only if the server is unreachable. A test can hold back
 //! the events of a watch.
 
-use std::{
-    collections::BTreeSet,
-    convert::Infallible,
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Instant,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use bytes::Bytes;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt as _, Either, Full, StreamBody, combinators::UnsyncBoxBody};
-use hyper::{
-    body::{Frame, Incoming},
-    client::conn::http1::SendRequest,
-    service::service_fn,
-};
-use hyper_util::rt::TokioIo;
-use tokio::{
-    net::TcpListener,
-    sync::{Mutex as AsyncMutex, watch},
-    task::JoinSet,
-};
+use http::{Method, Request, Response, StatusCode, header};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::{Frame, Incoming};
+use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::{
     case::Writes,
     servers::{
         error_responses::expired_event,
-        http::{HttpError, Target},
+        http::{Client, HttpError, Target},
         permissions::RequestAttributes,
+        relay::{Body, Closed, Handler, Relay, with_boxed_body},
     },
 };
 
@@ -61,149 +48,105 @@ pub enum Flow {
 /// A running proxy. Dropping it stops it.
 #[derive(Debug)]
 pub struct Proxy {
-    address: SocketAddr,
-    statistics: Arc<Mutex<Statistics>>,
+    relay: Relay,
+    state: Arc<ProxyState>,
+}
+
+#[derive(Debug)]
+struct ProxyState {
+    statistics: Mutex<Statistics>,
     flow: watch::Sender<Flow>,
-    task: tokio::task::JoinHandle<()>,
 }
 
 impl Proxy {
     /// Listens on a free port of the loopback interface.
     pub async fn start(target: Target) -> Result<Self, HttpError> {
-        let failed = |error| HttpError::Connect("127.0.0.1:0".to_owned(), error);
-        let listener = TcpListener::bind("127.0.0.1:0").await.map_err(failed)?;
-        let address = listener.local_addr().map_err(failed)?;
-        let statistics = Arc::new(Mutex::new(Statistics {
+        let statistics = Mutex::new(Statistics {
             writes: Writes::new(),
             last_write: Instant::now(),
             requests: BTreeSet::new(),
             list_requests: 0,
-        }));
-        let flow = watch::Sender::new(Flow::Open);
-        let task = tokio::spawn(serve(listener, target, Arc::clone(&statistics), flow.subscribe()));
-        Ok(Self { address, statistics, flow, task })
+        });
+        let state = Arc::new(ProxyState { statistics, flow: watch::Sender::new(Flow::Open) });
+        let failed = |error| HttpError::Connect("127.0.0.1:0".to_owned(), error);
+        Ok(Self { relay: Relay::start(target, Arc::clone(&state)).await.map_err(failed)?, state })
     }
 
     /// Holds back or releases the events of watches.
     pub fn set_flow(&self, flow: Flow) {
-        self.flow.send_replace(flow);
+        self.state.flow.send_replace(flow);
     }
 
     /// The URL at which clients reach the proxy.
     pub fn url(&self) -> String {
-        format!("http://{}", self.address)
+        self.relay.url.clone()
     }
 
     /// Returns the time of the last successful write, or the time at which the proxy started if there was no write.
     pub fn last_write(&self) -> Instant {
-        lock(&self.statistics).last_write
+        self.state.statistics.lock().last_write
     }
 
     /// Returns the attributes of all requests since the start.
     pub fn requests(&self) -> BTreeSet<RequestAttributes> {
-        lock(&self.statistics).requests.clone()
+        self.state.statistics.lock().requests.clone()
     }
 
     /// The number of list requests since the start.
     pub fn lists(&self) -> usize {
-        lock(&self.statistics).list_requests
+        self.state.statistics.lock().list_requests
     }
 
     /// Returns the counts of the writes since the last call, and resets them.
     pub fn take(&self) -> Writes {
-        std::mem::take(&mut lock(&self.statistics).writes)
+        std::mem::take(&mut self.state.statistics.lock().writes)
     }
 }
 
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-fn lock(statistics: &Mutex<Statistics>) -> MutexGuard<'_, Statistics> {
-    statistics.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-async fn serve(
-    listener: TcpListener,
-    target: Target,
-    statistics: Arc<Mutex<Statistics>>,
-    flow: watch::Receiver<Flow>,
-) {
-    // Aborting this task drops the set, which closes every connection.
-    let mut connections = JoinSet::new();
-    while let Ok((stream, _)) = listener.accept().await {
-        let relay = Arc::new(Relay {
-            target: target.clone(),
-            idle_connection: AsyncMutex::new(None),
-            statistics: Arc::clone(&statistics),
-            flow: flow.clone(),
-        });
-        connections.spawn(async move {
-            let service = service_fn(move |request| {
-                let relay = Arc::clone(&relay);
-                async move { Ok::<_, Infallible>(relay.respond(request).await) }
-            });
-            // A client that disconnects is not an error.
-            let _ = hyper::server::conn::http1::Builder::new()
-                .serve_connection(TokioIo::new(stream), service)
-                .await;
-        });
-        while connections.try_join_next().is_some() {}
-    }
-}
-
-type Body = Either<Incoming, UnsyncBoxBody<Bytes, hyper::Error>>;
-
-/// Forwards the requests of one client connection. Each relay has its own connection to the server.
-struct Relay {
-    target: Target,
-    idle_connection: AsyncMutex<Option<SendRequest<Full<Bytes>>>>,
-    statistics: Arc<Mutex<Statistics>>,
-    flow: watch::Receiver<Flow>,
-}
-
-impl Relay {
-    async fn respond(&self, request: Request<Incoming>) -> Response<Body> {
+impl Handler for ProxyState {
+    async fn handle(
+        self: Arc<Self>,
+        server: &Client,
+        request: Request<Bytes>,
+    ) -> Result<Response<Body>, Closed> {
         let write = counted_write(&request);
         let mut watched = None;
         if let Some(attributes) = RequestAttributes::of(request.method(), request.uri()) {
             watched = (attributes.verb == "watch").then(|| attributes.resource.clone());
-            let mut statistics = lock(&self.statistics);
+            let mut statistics = self.statistics.lock();
             statistics.list_requests += usize::from(attributes.verb == "list");
             statistics.requests.insert(attributes);
         }
-        match self.forward(request).await {
-            Ok(response) => {
-                if let Some((resource, verb)) = write
-                    && response.status().is_success()
-                {
-                    let mut statistics = lock(&self.statistics);
-                    *statistics.writes.entry(resource).or_default().entry(verb.to_owned()).or_default() += 1;
-                    statistics.last_write = Instant::now();
-                }
-                match watched {
-                    Some(resource) => self.control(response, resource),
-                    None => response.map(Either::Left),
-                }
-            }
+        let response = match server.forward(request).await {
+            Ok(response) => response,
             Err(error) => {
-                let body = Full::from(error.to_string()).map_err(|never| match never {});
-                let mut response = Response::new(Either::Right(body.boxed_unsync()));
+                let mut response = Response::new(Bytes::from(error.to_string()));
                 *response.status_mut() = StatusCode::BAD_GATEWAY;
-                response
+                return Ok(with_boxed_body(response));
             }
+        };
+        if let Some((resource, verb)) = write
+            && response.status().is_success()
+        {
+            let mut statistics = self.statistics.lock();
+            *statistics.writes.entry(resource).or_default().entry(verb.to_owned()).or_default() += 1;
+            statistics.last_write = Instant::now();
         }
+        Ok(match watched {
+            Some(resource) => self.control(response, resource),
+            None => response.map(Body::new),
+        })
     }
+}
 
+impl ProxyState {
     /// Applies the [`Flow`] to the response of a watch.
     fn control(&self, response: Response<Incoming>, resource: String) -> Response<Body> {
         let content_type = response.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let expired = expired_event(content_type.unwrap_or_default());
         let (parts, body) = response.into_parts();
         let frames =
-            futures::stream::unfold(Some((body, self.flow.clone(), resource, expired)), async |state| {
+            futures::stream::unfold(Some((body, self.flow.subscribe(), resource, expired)), async |state| {
                 let (mut body, mut flow, resource, expired) = state?;
                 let frame = body.frame().await?;
                 let is_held = |flow: &Flow| matches!(flow, Flow::Held(held) if *held == resource);
@@ -214,28 +157,12 @@ impl Relay {
                 }
                 Some((frame, Some((body, flow, resource, expired))))
             });
-        Response::from_parts(parts, Either::Right(StreamBody::new(frames).boxed_unsync()))
-    }
-
-    async fn forward(&self, request: Request<Incoming>) -> Result<Response<Incoming>, HttpError> {
-        let (mut parts, body) = request.into_parts();
-        let body = Full::new(body.collect().await?.to_bytes());
-        let value = |text: &str| HeaderValue::from_str(text).map_err(http::Error::from);
-        parts.headers.insert(header::HOST, value(&self.target.authority)?);
-        if let Some(token) = &self.target.token {
-            parts.headers.insert(header::AUTHORIZATION, value(&format!("Bearer {token}"))?);
-        }
-        parts.headers.remove(header::TRANSFER_ENCODING);
-        let mut idle_connection = self.idle_connection.lock().await;
-        let mut sender = self.target.reconnect(idle_connection.take()).await?;
-        let response = sender.send_request(Request::from_parts(parts, body)).await?;
-        *idle_connection = Some(sender);
-        Ok(response)
+        Response::from_parts(parts, StreamBody::new(frames).boxed_unsync())
     }
 }
 
 /// Returns the resource (with its subresource) and the verb of a request, if it is a write that is counted.
-fn counted_write(request: &Request<Incoming>) -> Option<(String, &'static str)> {
+fn counted_write(request: &Request<Bytes>) -> Option<(String, &'static str)> {
     let agent =
         request.headers().get(header::USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if agent.contains(UNCOUNTED_USER_AGENT) {

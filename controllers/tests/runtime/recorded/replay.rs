@@ -2,21 +2,18 @@
 //! reports their writes instead of sending them.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, Response};
-use kube::client::Body;
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use service_controllers::controller::Controller;
-use service_controllers::runtime::{Settings, start};
+use service_controllers::runtime::Settings;
 use service_controllers::shadow::{Differences, Withheld};
-use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
+use tokio::time::Instant;
 
 use super::store::{Store, split_path};
+use crate::server::{Server, hang, respond};
+use crate::setup::Running;
 
 pub(crate) type Bindings = BTreeMap<String, Value>;
 
@@ -86,30 +83,21 @@ impl Replay {
             ..Settings::default()
         };
         let differences = Differences::register(&mut Registry::default());
-        let shutdown = CancellationToken::new();
-        let running = tokio::spawn(start(differences.withhold(&self.client()), settings, shutdown.clone()));
-        sleep(Duration::from_secs(1)).await;
-        shutdown.cancel();
-        running.await.unwrap().unwrap();
+        let client = differences.withhold(&self.server().client());
+        Running::start(client, settings).stop_after(Duration::from_secs(1)).await;
         differences.lasting(Duration::ZERO, Instant::now())
     }
 
     /// A server that serves the current objects, and whose watches deliver nothing.
-    fn client(&self) -> kube::Client {
-        let store = Arc::new(self.store.clone());
-        let serve = move |request: Request<Body>| {
-            let store = Arc::clone(&store);
-            async move {
-                let path = request.uri().to_string();
-                if path.contains("watch=true") {
-                    std::future::pending::<()>().await;
-                }
-                let found = store.read(&path);
-                let response = Response::builder().status(if found.is_some() { 200 } else { 404 });
-                Ok::<_, Infallible>(response.body(Body::from(json!(found).to_string().into_bytes())).unwrap())
+    fn server(&self) -> Server {
+        let store = self.store.clone();
+        Server::new(move |request| {
+            if request.is_watch() {
+                return hang();
             }
-        };
-        kube::Client::new(tower::service_fn(serve), "default")
+            let found = store.read(&request.uri.to_string());
+            respond(if found.is_some() { 200 } else { 404 }, json!(found))
+        })
     }
 
     /// Applies a request step. A step with `"for": {"i": [from, to]}` is repeated for each `i`. The variables `i.hi` and `i.lo` split `i`

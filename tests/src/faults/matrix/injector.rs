@@ -13,15 +13,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response, Uri, header};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt as _, Full, StreamBody};
+use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpListener;
 use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -29,28 +23,17 @@ use super::cell::{ANY_VERB, Cell, Fault};
 use crate::servers::error_responses::{expired_event, expired_watch, rejection};
 use crate::servers::http::{Client, HttpError, Target};
 use crate::servers::permissions::RequestAttributes;
+use crate::servers::relay::{Body, Closed, Handler, Relay, with_boxed_body};
 
 /// The label that assigns a ServiceCIDR to a namespace.
 pub(super) const NAMESPACE_LABEL: &str = "matrix-namespace";
 /// The length of [`Fault::Delay`]. Two delayed requests fit into the Lease's renew deadline, but three do not.
 const DELAY: Duration = Duration::from_secs(4);
 
-type Body = UnsyncBoxBody<Bytes, std::convert::Infallible>;
-
-/// Why a connection is closed without a response.
-#[derive(Debug, thiserror::Error)]
-enum Closed {
-    #[error("closed by the fault")]
-    Injected,
-    #[error(transparent)]
-    Http(#[from] HttpError),
-}
-
 /// A running proxy. Dropping it closes its connections.
 pub(super) struct Injector {
-    pub(super) url: String,
+    relay: Relay,
     state: Arc<ProxyState>,
-    task: JoinHandle<()>,
 }
 
 struct ProxyState {
@@ -70,8 +53,6 @@ struct ProxyState {
 
 impl Injector {
     pub(super) async fn start(server: &Target, cell: &Cell, namespace: &str, log: &Path) -> io::Result<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let url = format!("http://{}", listener.local_addr()?);
         let state = Arc::new(ProxyState {
             cell: cell.clone(),
             namespace: namespace.to_owned(),
@@ -82,8 +63,11 @@ impl Injector {
             log: File::create(log)?,
             created: Instant::now(),
         });
-        let task = tokio::spawn(Arc::clone(&state).serve(listener, server.clone()));
-        Ok(Self { url, state, task })
+        Ok(Self { relay: Relay::start(server.clone(), Arc::clone(&state)).await?, state })
+    }
+
+    pub(super) fn url(&self) -> &str {
+        &self.relay.url
     }
 
     pub(super) fn begin_fault(&self) {
@@ -105,43 +89,13 @@ impl Injector {
     }
 }
 
-impl Drop for Injector {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-impl ProxyState {
-    async fn serve(self: Arc<Self>, listener: TcpListener, server: Target) {
-        let mut connections = JoinSet::new();
-        while let Ok((stream, _)) = listener.accept().await {
-            // Nagle's algorithm would add 40 ms to some responses.
-            let _ = stream.set_nodelay(true);
-            let state = Arc::clone(&self);
-            let client = Arc::new(Client::new(server.clone()));
-            let service = service_fn(move |request| Arc::clone(&state).handle(Arc::clone(&client), request));
-            connections.spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
-            while connections.try_join_next().is_some() {}
-        }
-    }
-
-    fn log(&self, line: std::fmt::Arguments<'_>) {
-        // The log is only an aid, so a failure to write it must not change the measurement.
-        let _ = (&self.log)
-            .write_all(format!("{:7.3} {line}\n", self.created.elapsed().as_secs_f64()).as_bytes());
-    }
-
-    fn is_fault_active(&self) -> bool {
-        self.fault_began.is_cancelled() && !self.fault_ended.is_cancelled()
-    }
-
+impl Handler for ProxyState {
     async fn handle(
         self: Arc<Self>,
-        client: Arc<Client>,
-        request: Request<Incoming>,
+        server: &Client,
+        request: Request<Bytes>,
     ) -> Result<Response<Body>, Closed> {
         let (mut parts, body) = request.into_parts();
-        let body = body.collect().await.map_err(HttpError::from)?.to_bytes();
         let attributes = RequestAttributes::of(&parts.method, &parts.uri);
         let is_affected = self.is_fault_active()
             && attributes.as_ref().is_some_and(|attributes| self.cell.affects(attributes));
@@ -154,7 +108,6 @@ impl ProxyState {
             parts.uri =
                 restrict_to_namespace(&parts.uri, attributes, &self.namespace).map_err(HttpError::from)?;
         }
-        parts.headers.remove(header::TRANSFER_ENCODING);
         let request = Request::from_parts(parts, body);
         let watched_resource =
             attributes.filter(|attributes| attributes.verb == "watch").map(|attributes| attributes.resource);
@@ -170,17 +123,23 @@ impl ProxyState {
             Some(Fault::Delay) => sleep(DELAY).await,
             Some(Fault::LostResponse) | None => {}
         }
-        let response = if let Some(resource) = watched_resource {
-            self.relay_watch(client.open(request).await?, &resource)
-        } else {
-            let reply = client.send(request).await?;
-            let mut response = Response::new(reply.body);
-            *response.status_mut() = reply.code.try_into().unwrap_or_default();
-            *response.headers_mut() = reply.headers;
-            response.headers_mut().remove(header::TRANSFER_ENCODING);
-            with_boxed_body(response)
+        let response = match watched_resource {
+            Some(resource) => self.relay_watch(server.open(request).await?, &resource),
+            None => server.forward(request).await?.map(Body::new),
         };
         if fault == Some(Fault::LostResponse) { Err(Closed::Injected) } else { Ok(response) }
+    }
+}
+
+impl ProxyState {
+    fn log(&self, line: std::fmt::Arguments<'_>) {
+        // The log is only an aid, so a failure to write it must not change the measurement.
+        let _ = (&self.log)
+            .write_all(format!("{:7.3} {line}\n", self.created.elapsed().as_secs_f64()).as_bytes());
+    }
+
+    fn is_fault_active(&self) -> bool {
+        self.fault_began.is_cancelled() && !self.fault_ended.is_cancelled()
     }
 
     /// Forwards the events of a watch to the client. Each event is sent at the time that [`Self::read_watch`] has set for it.
@@ -246,10 +205,6 @@ impl ProxyState {
         }
         self.cell.fault == Fault::Status(410)
     }
-}
-
-fn with_boxed_body(response: Response<Bytes>) -> Response<Body> {
-    response.map(|body| Full::new(body).boxed_unsync())
 }
 
 /// Restricts a cluster-wide list or watch to one namespace. Nodes and IPAddresses are shared, since no manager writes them.

@@ -76,7 +76,7 @@ impl Side {
         let workload = Workload::create(server, namespace.clone()).await?;
         std::fs::create_dir_all(&dir)?;
         let injector = Injector::start(server, cell, &namespace, &dir.join("requests.log")).await?;
-        std::fs::write(dir.join("kubeconfig"), kubeconfig_text(&injector.url))?;
+        std::fs::write(dir.join("kubeconfig"), kubeconfig_text(injector.url()))?;
         let process = spawn(program, &namespace, &dir, 0)?;
         let [slices, endpoints] = &workload.published;
         let expected = [(slices, LEAVING_POD_IP), (endpoints, LEAVING_POD_IP), (slices, MIRRORED_IP)];
