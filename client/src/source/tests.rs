@@ -182,11 +182,16 @@ fn errors_name_the_line_and_the_cause(#[case] text: &str, #[case] expected: &str
 
 #[test]
 fn yaml_scalars_are_parsed_as_kubectl_parses_them() {
-    let text = expand("$Ydata:\n  mode: 0644\n  9000: yes\n  script: |\n    a\n\n    # b\n");
+    let text = expand(
+        "$Ydata:\n  mode: 0644\n  month: 08\n  max: 100000000000000000000\n  9000: yes\n  script: |\n    a\n\n    # b\n",
+    );
     let mut object = Value::Null;
     read_bytes("f", text.as_bytes(), &mut |item| serde_json::from_slice(item.json).map(|read| object = read))
         .unwrap();
-    assert_eq!(object["data"], json!({"mode": 420, "9000": true, "script": "a\n\n# b\n"}));
+    assert_eq!(
+        object["data"],
+        json!({"mode": 420, "month": 8, "max": 1e20, "9000": true, "script": "a\n\n# b\n"})
+    );
 }
 
 #[rstest]
