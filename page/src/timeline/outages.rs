@@ -126,7 +126,7 @@ impl Stretch {
         };
         Self {
             start_is_known: start_is_known && late_publication.is_none(),
-            only_lost_its_slices: report.removes_slice && cause.service_change.is_none(),
+            only_lost_its_slices: report.removes_slice && !report.names_a_cause(),
             cause: Some(Box::new(cause)),
             ..stretch
         }
@@ -138,7 +138,7 @@ impl Stretch {
         if !matches!(self.verdict.state, Down | NoneServing | PortMismatch) {
             return;
         }
-        self.only_lost_its_slices &= report.removes_slice || !report.has_changes;
+        self.only_lost_its_slices &= (report.removes_slice || !report.has_changes) && !report.names_a_cause();
         let cause = self.cause.get_or_insert_default();
         if !report.has_changes {
             cause.service_change = cause.service_change.take().or_else(|| report.service_change());

@@ -171,6 +171,11 @@ impl SliceReport {
         self.event == event::SERVICE_ADDED
     }
 
+    /// Whether the line explains its changes by a change of the Service or of a pod.
+    pub(super) fn names_a_cause(&self) -> bool {
+        self.service_change().is_some() || self.left.iter().any(|entry| entry.why.is_some())
+    }
+
     /// Whether the Service had no slices when the controller started, as if it was created just before.
     pub(super) fn is_first_publication(&self) -> bool {
         self.is_controller_start() && self.versions.0 == 0

@@ -484,6 +484,11 @@ const STATED: &str = "
     103 the Service was deleted | state=deleted | was=down | was_ms=1000",
     "102-110 deleted Ongoing: deleted"
 )]
+#[case::slices_go_for_another_reason(
+    "102 the slices changed | state=down | was=up | newest=10->0 | left=a (not selected) | transitions=a (ready -> absent) | slices=web-x
+    103 the Service was deleted | state=deleted | was=down | was_ms=1000",
+    "102-103 down Deleted: not selected, 103-110 deleted Ongoing: deleted"
+)]
 #[case::new_leader_confirms(
     "102 wrote slices | state=down | was=up | newest=10->11 | FAILS\n103 stopping\n105 started to publish pods | newest=11
     105 no ready endpoint | state=down | newest=11->11 | selected=1",
