@@ -9,7 +9,7 @@
 //! This module is independent of kinds.
 
 use json_patch::jsonptr::PointerBuf;
-use json_patch::{AddOperation, PatchOperation, RemoveOperation, ReplaceOperation, TestOperation};
+use json_patch::{AddOperation, PatchOperation, RemoveOperation, ReplaceOperation};
 use serde_json::Value;
 
 /// The `copy` operations of a patch may add at most this many JSON bytes in total. Upstream also uses the request body limit for this.
@@ -101,13 +101,11 @@ impl Patcher<'_> {
         })
     }
 
-    fn test(&mut self, path: &str, value: &Value) -> Result<(), NotApplicable> {
+    fn test(&self, path: &str, value: &Value) -> Result<(), NotApplicable> {
         let path = if path.is_empty() { String::new() } else { strict_pointer(self.document, path, 0)? };
-        if value.is_null() && value_at(self.document, &path)?.is_none() {
-            return Ok(());
-        }
-        let value = value.clone();
-        self.apply_operation(PatchOperation::Test(TestOperation { path: parse_pointer(path)?, value }))
+        // The crate would take 1 and 1.0 for equal, unlike the API server.
+        let actual = value_at(self.document, &path)?.unwrap_or(&Value::Null);
+        if actual == value { Ok(()) } else { Err(NotApplicable) }
     }
 
     fn apply_operation(&mut self, operation: PatchOperation) -> Result<(), NotApplicable> {
