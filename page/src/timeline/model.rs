@@ -165,7 +165,10 @@ impl Row {
     /// Sets `reason` and its period from `reasons`, for a timeline that lasts until `end`.
     pub(super) fn update_reason(&mut self, end: Millis) {
         let last = self.reasons.last();
+        let has_just_recovered =
+            self.spans.last().is_some_and(|span| span.start >= end && span.value == State::Ready);
         self.reason_is_current = last.is_some_and(|reason| reason.end >= end)
+            && !has_just_recovered
             && self.spans.last().is_some_and(|span| span.end >= end && span.value != State::Unknown);
         // A pod passes through other reasons while it recovers from the failure of its Node.
         let of_node = self.reasons.iter().rfind(|reason| Kind::of(&reason.value) == Kind::NodeFailure);
