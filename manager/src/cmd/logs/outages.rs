@@ -36,7 +36,8 @@ const MIN_CAUSE_WIDTH: usize = 24;
 pub enum OutagesError {
     /// No line is about slices.
     #[error(
-        "the log has no line about EndpointSlices, so it cannot show outages; pass the log of the replica that leads, or of `run --shadow`"
+        "the log has no line about EndpointSlices, so it cannot show outages; pass the log of the replica that leads, or of \
+         `run --shadow`; if that has just started, try again, and otherwise look for an error in its log"
     )]
     NoSlices,
     /// `--since` and `--until` exclude the whole log.

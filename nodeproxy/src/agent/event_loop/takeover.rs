@@ -38,8 +38,8 @@ impl Agent {
         } else {
             if self.options.sysctls.are_read_only() {
                 tracing::info!(
-                    "this container cannot set sysctls; a reboot resets the values that kube-proxy has set, so add them to \
-                     /etc/sysctl.d or run --init-only in an init container"
+                    "this container cannot set sysctls, and a reboot resets the values that kube-proxy has set; unless an init container \
+                     runs --init-only, as the chart's does by default, add them to /etc/sysctl.d"
                 );
             }
             self.health.set_started();
