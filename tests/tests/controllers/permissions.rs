@@ -12,6 +12,7 @@ use service_tests::servers::{
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const WEB_SELECTOR: &str = "labelSelector=kubernetes.io%2Fservice-name%3Dweb";
+const MIRRORED: &str = "endpointslice.kubernetes.io%2Fmanaged-by%3Dendpointslicemirroring-controller.k8s.io";
 /// No request uses these permissions directly. An admission plugin of the API server requires them when the controllers write an object.
 const CHECKED_BY_ADMISSION: [&str; 2] = ["update /endpoints/finalizers", "update /services/finalizers"];
 
@@ -47,13 +48,16 @@ async fn exercise_controllers(cluster: &ExternalControllers) {
     // Removing the selector causes a `get` request, because the mirroring controller then reads the Endpoints object.
     cluster.send("PATCH", &format!("{SERVICES}/web"), &json!({"spec": {"selector": null}})).await.unwrap();
     cluster.until_requested("get", "endpoints").await.unwrap();
+    // Restoring the selector makes that controller delete its slice. Keep the Service until then, or the garbage collector deletes it.
+    let has_mirror = |list: &Value| list["items"][0].is_object();
+    cluster.until("the mirror", &format!("{SLICES}?{WEB_SELECTOR},{MIRRORED}"), has_mirror).await.unwrap();
     cluster
         .send("PATCH", &format!("{SERVICES}/web"), &json!({"spec": {"selector": {"app": "web"}}}))
         .await
         .unwrap();
+    cluster.until_requested("delete", "endpointslices").await.unwrap();
     cluster.send("DELETE", &format!("{SERVICES}/web"), &Value::Null).await.unwrap();
     cluster.until_requested("delete", "endpoints").await.unwrap();
-    cluster.until_requested("delete", "endpointslices").await.unwrap();
 }
 
 /// Creates and deletes a ServiceCIDR.
