@@ -4,7 +4,7 @@
 #   exports=$(hack/install-tools.sh [GROUP...]) && eval "$exports"
 #
 # Groups (default: all but kind, guest and keepalived):
-#   kubernetes      Kubernetes, etcd and Helm from conda-forge             KUBE_BIN, KUBEBUILDER_ASSETS, KUBE_PROXY_BINARY
+#   kubernetes      Kubernetes and Helm from conda-forge, with etcd        KUBE_BIN, KUBEBUILDER_ASSETS, KUBE_PROXY_BINARY
 #   old-kubernetes  Kubernetes 1.30, 1.32 and 1.33 from conda-forge        KUBE_BIN_1_30, KUBE_BIN_1_32, KUBE_BIN_1_33
 #   runtime         containerd, runc, CNI plugins and BusyBox from Debian  CONTAINER_RUNTIME_ROOT
 #   guest           QEMU, ipset, ipvsadm and a kernel from Debian          GUEST_TOOLS, GUEST_KERNEL
@@ -20,7 +20,10 @@
 #   linters         ShellCheck from Debian; ruff and mypy from PyPI; cargo-machete, cargo-deny and actionlint from conda-forge;
 #                   Biome and TypeScript from npm
 #
-# To use your own binaries, set the variable in the last column or, if there is none, put the program on PATH.
+# etcd 3.5 comes from Debian 13. Kubernetes 1.30, and all versions on systems other than Debian, get etcd 3.4 from conda-forge.
+#
+# To use your own binaries, set the variable in the last column or, if there is none, put the program on PATH. To replace only etcd,
+# set ETCD_BIN to a directory with etcd and etcdctl.
 # Tools go into SCM_TOOLS_DIR (default: ~/.cache/service-controller-manager). The exceptions are network, browser, systemd,
 # keepalived, Podman and ShellCheck, which apt-get installs system-wide if they are missing. conda-forge needs micromamba, mamba or conda.
 set -euo pipefail
@@ -29,7 +32,8 @@ kubernetes=1.34.3
 kubernetes_1_30=1.30.3
 kubernetes_1_32=1.32.3
 kubernetes_1_33=1.33.4
-etcd=3.4.16
+etcd_suite=trixie
+old_etcd=3.4.16
 helm=4.2.0
 kind=0.31.0
 ruff=0.14.0
@@ -68,13 +72,67 @@ conda_create() {
     "$conda" create --yes --quiet --override-channels --channel conda-forge --prefix "$@"
 }
 
-# kubernetes_directory VARIABLE PACKAGE...: installs the packages and points VARIABLE at them, unless it is set.
+os_release() {
+    sed -n "s/^$1=//p" /etc/os-release 2>/dev/null | tr -d '"'
+}
+
+# unpack_etcd DIRECTORY: apt gets its own sources, lists and cache, so the machine does not learn of the other suite.
+unpack_etcd() {
+    local apt=$1/apt uri package
+    mkdir -p "$apt"/{lists/partial,sources.list.d}
+    cat >"$apt/apt.conf" <<END
+Dir::Etc::sourcelist "$apt/sources.list";
+Dir::Etc::sourceparts "$apt/sources.list.d";
+Dir::State::lists "$apt/lists";
+Dir::Cache "$apt";
+APT::Sandbox::User "$(id -un)";
+#clear APT::Update;
+END
+    # Other publishers may use the same suite name, but only Debian's mirror passes the check of the signature.
+    # shellcheck disable=SC2016 # apt expands the format.
+    for uri in $(apt-get indextargets --no-release-info --format '$(REPO_URI)' "Release: $(os_release VERSION_CODENAME)" 'Component: main' | uniq); do
+        echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $uri $etcd_suite main" >"$apt/sources.list"
+        (cd "$apt" && apt-get -qq -c apt.conf update && apt-get -qq -c apt.conf download etcd-server etcd-client) || continue
+        for package in "$apt"/*.deb; do dpkg-deb -x "$package" "$1"; done
+        rm -r "$apt"
+        "$1/usr/bin/etcd" --version >/dev/null && return
+        break
+    done
+    die "cannot download or run etcd from Debian $etcd_suite; set ETCD_BIN to a directory with etcd and etcdctl 3.5 or later"
+}
+
+# Sets etcd_directory to the etcd for the oldest Kubernetes, which is of the same age.
+choose_old_etcd() {
+    once "$cache/etcd-$old_etcd" conda_create "$cache/etcd-$old_etcd" "etcd=$old_etcd"
+    etcd_directory=$cache/etcd-$old_etcd/bin
+}
+
+# Sets etcd_directory to the newest etcd that this system can get.
+choose_etcd() {
+    if [ -n "${ETCD_BIN:-}" ]; then
+        etcd_directory=$ETCD_BIN
+    elif [ "$(os_release ID)" = debian ]; then
+        once "$cache/etcd-$etcd_suite" unpack_etcd "$cache/etcd-$etcd_suite"
+        etcd_directory=$cache/etcd-$etcd_suite/usr/bin
+    else
+        echo "warning: this is not Debian, so etcd $old_etcd is used, with which kube-apiserver serves lists differently than on a" \
+            "current cluster; set ETCD_BIN to a directory with etcd and etcdctl 3.5 or later"
+        choose_old_etcd
+    fi
+}
+
+# kubernetes_directory VARIABLE CHOOSE_ETCD PACKAGE...: installs the packages and etcd, and points VARIABLE at them, unless it is set.
 kubernetes_directory() {
-    local variable=$1 prefix program
-    shift
+    local variable=$1 choose=$2 prefix program etcd_directory
+    shift 2
     if [ -z "${!variable:-}" ]; then
+        "$choose"
         prefix=$cache/$(tr '= ' '-_' <<<"$*")
         once "$prefix" conda_create "$prefix" "$@"
+        for program in etcd etcdctl; do
+            [ -x "$etcd_directory/$program" ] || die "$etcd_directory does not contain $program; check ETCD_BIN"
+            cmp -s "$etcd_directory/$program" "$prefix/bin/$program" || install "$etcd_directory/$program" "$prefix/bin"
+        done
         printf -v "$variable" %s "$prefix/bin"
     fi
     for program in kube-apiserver etcd; do
@@ -185,15 +243,15 @@ npm_install() {
 install_group() {
     case $1 in
         kubernetes)
-            kubernetes_directory KUBE_BIN "kubernetes-server=$kubernetes" "etcd=$etcd" "kubernetes-helm=$helm"
+            kubernetes_directory KUBE_BIN choose_etcd "kubernetes-server=$kubernetes" "kubernetes-helm=$helm"
             print_export KUBEBUILDER_ASSETS "${KUBEBUILDER_ASSETS:-$KUBE_BIN}"
             print_export KUBE_PROXY_BINARY "${KUBE_PROXY_BINARY:-$KUBE_BIN/kube-proxy}"
             path_prefix=$KUBE_BIN:$path_prefix
             ;;
         old-kubernetes)
-            kubernetes_directory KUBE_BIN_1_30 "kubernetes-server=$kubernetes_1_30" "etcd=$etcd"
-            kubernetes_directory KUBE_BIN_1_32 "kubernetes-server=$kubernetes_1_32" "etcd=$etcd"
-            kubernetes_directory KUBE_BIN_1_33 "kubernetes-server=$kubernetes_1_33" "etcd=$etcd"
+            kubernetes_directory KUBE_BIN_1_30 choose_old_etcd "kubernetes-server=$kubernetes_1_30"
+            kubernetes_directory KUBE_BIN_1_32 choose_etcd "kubernetes-server=$kubernetes_1_32"
+            kubernetes_directory KUBE_BIN_1_33 choose_etcd "kubernetes-server=$kubernetes_1_33"
             ;;
         runtime)
             [ -n "${CONTAINER_RUNTIME_ROOT:-}" ] ||

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Wraps kubeadm on a kind node. It selects the local images, omits CoreDNS, and declares etcd external, because
-# etcd 3.4 is too old for kubeadm's pod.
+# the local images have none for kubeadm's etcd pod.
 set -eu
 if [ "$1" = init ] && ! grep -q ^imageRepository /kind/kubeadm.conf; then
     sed -i -e '/^kind: ClusterConfiguration/a imageRepository: registry.invalid\netcd: {external: {endpoints: ["http://127.0.0.1:2379"]}}' \
