@@ -14,6 +14,7 @@ COPY allocators allocators
 COPY announcer announcer
 COPY client client
 COPY controllers controllers
+COPY history history
 COPY lab lab
 COPY manager manager
 COPY nodeproxy nodeproxy

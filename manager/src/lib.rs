@@ -34,8 +34,9 @@ use service_lab_network::{agnhost, init, nslookup, wget};
 
 use plugin::CalledAs;
 use service_controllers::shadow;
+pub use service_history::logs;
 use service_telemetry::process_metrics;
-pub use service_telemetry::{admin, levels, logfmt, logs, otlp, trace};
+pub use service_telemetry::{admin, levels, logfmt, otlp, trace};
 
 /// The conventional exit status for a usage error.
 const BAD_USAGE: u8 = 2;

@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use service_history::captured::CapturedLine;
+use service_history::timeline::{Builder, Millis, OutageList, OutageLog, OutageSummary, Period, Timeline};
 
-use crate::reconciles::{Decoded, Excerpt, text_of};
-use crate::timeline::{Builder, Millis, OutageList, OutageLog, OutageSummary, Period, Timeline};
+use crate::reconciles::Excerpt;
 
 /// A timeline with more endpoints than this merges several endpoints into one row.
 const MAX_ROWS: usize = 16;
@@ -34,7 +35,7 @@ pub(crate) struct History {
     /// Whether the timeline shows only a part of the history.
     is_zoomed: bool,
     /// The Service's last lines, oldest first.
-    recent: Vec<Decoded>,
+    recent: Vec<CapturedLine>,
     /// Lines that are older than this time have been dropped from the buffer.
     dropped_before: Option<Millis>,
     /// The replica that leads, if this process is on standby.
@@ -50,7 +51,7 @@ pub(crate) fn of_service(
     window: Window,
     now: Millis,
 ) -> History {
-    let lines: Vec<Decoded> = excerpt.decoded().collect();
+    let lines: Vec<CapturedLine> = excerpt.decoded().collect();
     let mut builder = Builder::new(namespace, name);
     for line in &lines {
         line.read(|line| builder.push(line));
@@ -58,13 +59,17 @@ pub(crate) fn of_service(
     let whole = (!builder.is_empty()).then(|| builder.build(Some(now)).between(excerpt.dropped_before, None));
     let period = |timeline: &Timeline| (timeline.start, timeline.end);
     let whole_period = whole.as_ref().map(period);
-    let timeline = whole.map(|whole| zoom(whole, window).grouped(MAX_ROWS));
+    let zoom = |whole: Timeline| {
+        if window.latest { whole.latest_changes() } else { whole.between(window.start, window.end) }
+    };
+    let timeline = whole.map(|whole| zoom(whole).grouped(MAX_ROWS));
     let is_zoomed = timeline.as_ref().map(period) != whole_period;
 
     let leader = other_leader(&lines);
     let hidden: BTreeSet<u64> = lines.iter().flat_map(|line| &line.hides).copied().collect();
-    let is_shown = |line: &Decoded| line.fields.contains_key("service") && !hidden.contains(&line.number);
-    let mut recent: Vec<Decoded> = lines.into_iter().rev().filter(is_shown).take(RECENT_LINES).collect();
+    let is_shown =
+        |line: &CapturedLine| line.fields.contains_key("service") && !hidden.contains(&line.number);
+    let mut recent: Vec<CapturedLine> = lines.into_iter().rev().filter(is_shown).take(RECENT_LINES).collect();
     recent.reverse();
     History { timeline, is_zoomed, recent, dropped_before: excerpt.dropped_before, leader, now }
 }
@@ -101,19 +106,11 @@ pub(crate) fn outages(excerpt: &Excerpt, now: Millis) -> Outages {
     Outages { list, more, since, gaps: coverage.gaps, dropped_before: excerpt.dropped_before }
 }
 
-fn zoom(timeline: Timeline, window: Window) -> Timeline {
-    let Some(latest) = timeline.latest_changes().filter(|_| window.latest) else {
-        return timeline.between(window.start, window.end);
-    };
-    let (outages, kept) = (timeline.outages.clone(), timeline.kept.clone());
-    Timeline { outages, kept, ..timeline.between(Some(latest.start), Some(latest.end)) }
-}
-
 /// Returns the leader if it is another replica. A standby logs the holder of the Lease as `leader`, and logs its own `identity` when it
 /// takes over.
-fn other_leader(lines: &[Decoded]) -> Option<String> {
+fn other_leader(lines: &[CapturedLine]) -> Option<String> {
     let since_takeover = lines.iter().rev().take_while(|line| !line.fields.contains_key("identity"));
-    since_takeover.filter_map(|line| line.fields.get("leader")).map(text_of).next()
+    since_takeover.filter_map(|line| line.fields.get("leader")?.as_str()).map(str::to_owned).next()
 }
 
 #[cfg(test)]

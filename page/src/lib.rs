@@ -29,7 +29,6 @@ mod rejection;
 mod routes;
 mod run;
 mod tables;
-pub mod timeline;
 mod view;
 
 use std::{
@@ -46,6 +45,7 @@ use kube::Client;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use service_allocators::{NodePortRange, bands::port_band};
+pub use service_history::timeline;
 use tokio_util::sync::CancellationToken;
 
 use self::{access::Sessions, live::Live};

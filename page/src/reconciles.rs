@@ -15,12 +15,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use service_controllers_runtime::report::format::{INTERRUPTED, LEADING, STARTED, WATCHING};
+use service_history::{captured::CapturedLine, timeline::LoggedWrite};
 use tokio::sync::broadcast;
-
-use crate::timeline::{LogLine, LoggedWrite};
 
 /// The number of lines that are kept.
 pub(crate) const MAX_LINES: usize = 2000;
@@ -30,39 +28,8 @@ const MAX_FIELD_BYTES: usize = 16_000;
 /// The number of lines that are buffered for a slow viewer.
 const MAX_QUEUED_LINES: usize = 512;
 
-/// A [`Decoded`] line as JSON, as it is sent to the browser.
+/// A [`CapturedLine`] as JSON, as it is sent to the browser.
 pub(crate) type Line = Arc<str>;
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Decoded {
-    #[serde(rename = "n")]
-    pub(crate) number: u64,
-    at: i64,
-    level: String,
-    pub(crate) fields: Map<String, Value>,
-    /// The numbers of the writes of Endpoints that this line shows to repeat a write of slices. Its own number can be among them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) hides: Vec<u64>,
-}
-
-impl Decoded {
-    /// Lends the line to `read` in the form that the timeline takes.
-    pub(crate) fn read<T>(&self, read: impl FnOnce(&LogLine<'_>) -> T) -> T {
-        let fields: Vec<_> = self.fields.iter().map(|(key, value)| (key.clone(), text_of(value))).collect();
-        read(&LogLine {
-            at: self.at,
-            level: self.level.parse().unwrap_or(tracing::Level::INFO),
-            message: self.fields.get("message").and_then(Value::as_str).unwrap_or_default(),
-            fields: &fields,
-            source: 0,
-            number: self.number,
-        })
-    }
-}
-
-pub(crate) fn text_of(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
 
 /// The most recent log lines. Clones share the same lines.
 #[derive(Debug, Clone)]
@@ -175,7 +142,7 @@ pub(crate) struct Excerpt {
 }
 
 impl Excerpt {
-    pub(crate) fn decoded(&self) -> impl Iterator<Item = Decoded> {
+    pub(crate) fn decoded(&self) -> impl Iterator<Item = CapturedLine> {
         self.lines.iter().filter_map(|line| serde_json::from_str(line).ok())
     }
 }
@@ -197,7 +164,7 @@ impl Reconciles {
             (.., Some(STARTED | WATCHING | INTERRUPTED | LEADING)) => Subject::Process,
             _ => Subject::Other,
         };
-        let mut line = Decoded { number: 0, at, level: level.to_owned(), fields, hides: Vec::new() };
+        let mut line = CapturedLine::new(at, level, fields);
         let write = line.read(LoggedWrite::of);
         let mut entries = self.0.entries.lock();
         let number = self.0.next_number.fetch_add(1, Relaxed);

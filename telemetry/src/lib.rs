@@ -1,4 +1,4 @@
-//! How a running process is observed: logging, log queries, traces, and the authenticated port for health and metrics.
+//! How a running process is observed: logging, traces, and the authenticated port for health and metrics.
 //!
 //! The controllers decide what to report; this crate formats, serves and exports it. The *lab* is this project's embedded API server.
 //!
@@ -12,8 +12,9 @@ mod expiry_metrics;
 pub mod levels;
 mod lines;
 pub mod logfmt;
-pub mod logs;
 pub mod otlp;
 pub mod process_metrics;
 mod text_fields;
 pub mod trace;
+
+pub use service_history::logs;

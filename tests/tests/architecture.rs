@@ -26,6 +26,7 @@ const CRATES: &[&str] = &[
     "controllers/endpoints",
     "controllers/health",
     "controllers/runtime",
+    "history",
     "lab/apiserver",
     "lab/machinery",
     "lab/network",

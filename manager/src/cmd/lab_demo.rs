@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use service_history::captured::CapturedLine;
+use service_history::timeline::{Builder, LogLine};
 use service_lab_apiserver::registry::verbs::Api;
 use service_lab_simulator::demo::{self, Access, DemoError, LoadBalancers};
-use service_page::{Reconciles, timeline::Builder};
+use service_page::Reconciles;
 
-use super::logs::{drawing, history::log_line, lab::CapturedLine};
+use super::logs::drawing;
 use crate::args::{ColorMode, Controller, LabArgs};
 use crate::logs::Line;
 use crate::paint::{Paint, Style};
@@ -49,14 +51,14 @@ impl Demo<'_> {
     fn show_log(&self, out: &mut impl Write) -> io::Result<()> {
         let captured: Vec<CapturedLine> = serde_json::from_str(&self.reconciles.since(0))?;
         let lines: Vec<Line> = captured
-            .into_iter()
-            .map(Line::from)
+            .iter()
+            .map(CapturedLine::to_line)
             .filter(|line| line.field("controller") == Some(Controller::EndpointSlice.name()))
             .filter(|line| line.object().as_deref() == Some("demo/hello"))
             .collect();
         let mut builder = Builder::new("demo", "hello");
         for line in &lines {
-            builder.push(&log_line(line, 0));
+            builder.push(&LogLine::of(line, 0));
         }
         let mut timeline = builder.build(Some(Timestamp::now().as_millisecond())).grouped(TIMELINE_ROWS);
         // The only change that the timeline would mark is the creation of the Service, which is not worth a row and a legend.

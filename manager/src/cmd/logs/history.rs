@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use service_client::source::printable;
 use service_controllers::controller::Controller;
-use service_page::timeline::{Builder, LogLine, Present, Timeline};
+use service_history::timeline::{Builder, LogLine, Present, Timeline};
 
 use super::drawing::date_and_time;
 use crate::logs::{Line, ObjectName, ObjectNames};
@@ -113,7 +113,7 @@ impl History {
     /// Adds the next log line. `source` is the index of the input that the line came from. Returns whether the line matches `--object`.
     pub(super) fn push(&mut self, line: &Line, source: usize) -> bool {
         let is_match = self.record_service(line);
-        self.builder.push(&log_line(line, source));
+        self.builder.push(&LogLine::of(line, source));
         is_match
     }
 
@@ -217,12 +217,6 @@ pub(super) fn is_about_slices(line: &Line) -> bool {
     [Controller::Slices, Controller::Mirrors]
         .iter()
         .any(|known| line.field("controller") == Some(known.name()))
-}
-
-/// Converts a log line to the type that the timeline builder reads.
-pub(in crate::cmd) fn log_line(line: &Line, source: usize) -> LogLine<'_> {
-    let Line { time, level, message, fields } = line;
-    LogLine { at: time.as_millisecond(), level: *level, message, fields, source, number: 0 }
 }
 
 #[cfg(test)]

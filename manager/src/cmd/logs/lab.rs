@@ -4,15 +4,11 @@ use std::{io, time::Duration};
 
 use futures::{StreamExt as _, stream};
 use http::Request;
-use jiff::Timestamp;
 use kube::Client;
-use serde::Deserialize;
-use serde_json::{Map, Value};
 use service_client::error::with_causes;
 use service_controllers::words::counted;
-use service_page::timeline::Millis;
+use service_history::{captured::CapturedLine, timeline::Millis};
 use tokio::time::{sleep, timeout};
-use tracing::Level;
 
 use super::{
     drawing::date_and_time,
@@ -25,29 +21,6 @@ use crate::logs::{Form, Line, render};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// A log line as [`service_page::Reconciles`] keeps it.
-#[derive(Deserialize)]
-pub(in crate::cmd) struct CapturedLine {
-    /// The lines of a process are numbered from 1.
-    #[serde(rename = "n")]
-    number: u64,
-    at: Millis,
-    level: String,
-    fields: Map<String, Value>,
-}
-
-impl From<CapturedLine> for Line {
-    fn from(mut captured: CapturedLine) -> Self {
-        let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), ToOwned::to_owned);
-        Self {
-            time: Timestamp::from_millisecond(captured.at).unwrap_or_default(),
-            level: captured.level.parse().unwrap_or(Level::INFO),
-            message: captured.fields.remove("message").map(text).unwrap_or_default(),
-            fields: captured.fields.into_iter().map(|(name, value)| (name, text(value))).collect(),
-        }
-    }
-}
 
 /// The number and the time of the last line that was read.
 type Position = (u64, Millis);
@@ -103,7 +76,7 @@ fn advance(position: &mut Position, captured: Vec<CapturedLine>) -> (Vec<Line>, 
             dropped_before = Some(line.at);
         }
         *position = (line.number, line.at);
-        lines.push(line.into());
+        lines.push(line.to_line());
     }
     (lines, dropped_before)
 }

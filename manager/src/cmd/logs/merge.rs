@@ -8,7 +8,7 @@ use std::{
 
 use jiff::Timestamp;
 use service_client::source::open_text;
-use service_page::timeline::Millis;
+use service_history::timeline::Millis;
 
 use super::ReadError;
 use crate::logs::{Entry, Reader};

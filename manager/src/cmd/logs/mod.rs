@@ -3,8 +3,8 @@
 
 pub(super) mod drawing;
 mod filter;
-pub(super) mod history;
-pub(super) mod lab;
+mod history;
+mod lab;
 mod merge;
 mod outages;
 mod pods;

@@ -11,15 +11,12 @@ use jiff::Timestamp;
 use serde_json::json;
 use service_client::source::printable;
 use service_controllers::{report::format, words::counted};
-use service_page::timeline::{
-    Coverage, Ending, Millis, OutageList, OutageLog, OutageRow, OutageSummary, Period, ServiceOutage,
-    describe_length,
+use service_history::timeline::{
+    Coverage, Ending, LogLine, Millis, OutageList, OutageLog, OutageRow, OutageSummary, Period,
+    ServiceOutage, describe_length,
 };
 
-use super::{
-    drawing::{DAY, WIDTH, date_and_time, format_time, paragraph},
-    history::log_line,
-};
+use super::drawing::{DAY, WIDTH, date_and_time, format_time, paragraph};
 use crate::{
     logs::{Line, ObjectNames},
     paint::{Paint, Style},
@@ -99,7 +96,7 @@ impl<W: Write> Outages<W> {
         if self.scope.address.is_some_and(|address| line.is_allocation_of(address)) {
             self.holders.extend(service.map(|(namespace, name)| (namespace.to_owned(), name.to_owned())));
         }
-        let ended = self.log.push(&log_line(line, source));
+        let ended = self.log.push(&LogLine::of(line, source));
         self.add(&ended)?;
         let is_match = service.is_some_and(|(namespace, name)| self.selects(namespace, name));
         self.has_match |= is_match;

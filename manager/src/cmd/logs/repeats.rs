@@ -7,9 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use service_page::timeline::{LoggedWrite, Millis};
+use service_history::timeline::{LogLine, LoggedWrite, Millis};
 
-use super::history::log_line;
 use crate::logs::Entry;
 
 /// How long an entry is held if the input is a stream that has fallen silent.
@@ -36,7 +35,7 @@ impl Repeats {
         let mut candidate = None;
         if let Ok(line) = &entry {
             self.last_line = line.time.as_millisecond();
-            match line.object().zip(LoggedWrite::of(&log_line(line, 0))) {
+            match line.object().zip(LoggedWrite::of(&LogLine::of(line, 0))) {
                 Some((service, write)) if !write.is_of_endpoints() => {
                     self.held.retain(|held| {
                         held.candidate.as_ref().is_none_or(|earlier| !earlier.repeats(&write))

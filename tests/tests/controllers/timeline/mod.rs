@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use service_controller_manager::logs::{Line, parse};
-use service_page::timeline::{Builder, LogLine, Millis, Span, State, Timeline};
+use service_history::timeline::{Builder, LogLine, Millis, Span, State, Timeline};
 use service_tests::faults::seeds::seeds_in;
 use service_tests::measure::ready_addresses::for_each_event;
 use service_tests::servers::account::Account;

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use service_controller_manager::logs::{Line, parse};
 use service_controllers_runtime::report::format::WATCHING;
-use service_page::timeline::{Builder, Millis, Outage, OutageLog, Timeline};
+use service_history::timeline::{Builder, Millis, Outage, OutageLog, Timeline};
 use service_tests::eventually::eventually;
 use service_tests::servers::account::Account;
 use service_tests::servers::api_server::{ApiServer, ServerChoice, ranges};

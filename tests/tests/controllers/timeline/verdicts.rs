@@ -14,7 +14,7 @@ use service_controllers::explain::report::Severity;
 use service_controllers::explain::{self, Kind, Settings, Subject};
 use service_controllers::keys::{MANAGED_BY, MIRROR_MANAGER, SLICE_MANAGER};
 use service_controllers_runtime::report::format::SLICES_CHANGED;
-use service_page::timeline::{Ending, Millis, Outage, Timeline};
+use service_history::timeline::{Ending, Millis, Outage, Timeline};
 use service_tests::eventually::eventually;
 use service_tests::faults::seeds::{quick_or_full, seeds_in};
 use service_tests::servers::api_server::ApiServer;

@@ -4,7 +4,7 @@ use std::{fmt::Write as _, ops::RangeInclusive};
 
 use jiff::Timestamp;
 use service_client::source::printable;
-use service_page::timeline::{
+use service_history::timeline::{
     ChangeKind, Count, Ending, Millis, Outage, Period, Present, ReadyCount, ServiceState, Span, State,
     Timeline, describe_length,
 };

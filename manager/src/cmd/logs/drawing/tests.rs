@@ -1,9 +1,9 @@
 use rstest::rstest;
-use service_page::timeline::Builder;
+use service_history::timeline::{Builder, LogLine};
 use tracing::Level;
 
 use super::*;
-use crate::{cmd::logs::history::log_line, logs::Line};
+use crate::logs::Line;
 
 /// Builds the log line for an EndpointSlice write that changes one pod of the Service `shop/web`. `list` is the log field that names the
 /// pod: either `joined` or `left`. After the write, the Service has `total` endpoints, and `ready` is the number that are ready.
@@ -41,7 +41,7 @@ fn deletion(at: Millis) -> Line {
 fn draw_lines(lines: &[Line], end: Millis, is_wide: bool) -> String {
     let mut builder = Builder::new("shop", "web");
     for line in lines {
-        builder.push(&log_line(line, 0));
+        builder.push(&LogLine::of(line, 0));
     }
     let text = draw("shop/web", builder.build(Some(end)), None, is_wide, Paint::plain());
     assert!(
@@ -114,7 +114,7 @@ fn only_a_service_that_was_always_up_gets_a_denial(
     let mut line = slice_write(0, "joined", "web-1", 1, 1);
     line.fields.push(("state".to_owned(), state.to_owned()));
     let mut builder = Builder::new("shop", "web");
-    builder.push(&log_line(&line, 0));
+    builder.push(&LogLine::of(&line, 0));
     let text = draw("shop/web", builder.build(Some(10)), dropped_before, false, Paint::plain());
     assert!(text.contains(expected), "{text}");
     assert_eq!(text.contains("no period"), expected.contains("no period"), "{text}");

@@ -4,6 +4,8 @@ use serde::Serialize;
 pub use service_controllers_runtime::report::format::ServiceState;
 use service_controllers_runtime::report::format::reason::Kind;
 
+use crate::logs::Line;
+
 /// Milliseconds since 1970, or a length of time in milliseconds.
 pub type Millis = i64;
 
@@ -25,6 +27,13 @@ pub struct LogLine<'a> {
 }
 
 impl<'a> LogLine<'a> {
+    /// Borrows a line of the file or stream `source`.
+    #[must_use]
+    pub fn of(line: &'a Line, source: usize) -> Self {
+        let Line { time, level, message, fields } = line;
+        Self { at: time.as_millisecond(), level: *level, message, fields, source, number: 0 }
+    }
+
     pub(super) fn field(&self, name: &str) -> Option<&'a str> {
         self.fields.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
@@ -50,7 +59,7 @@ pub struct Timeline {
     pub states: Vec<Span<ServiceState>>,
     /// The time of a new Service's first slice. The lines before it, such as those about its addresses, do not need a state.
     #[serde(skip)]
-    pub(crate) first_slice: Option<Millis>,
+    pub(super) first_slice: Option<Millis>,
     /// The periods in which the Service did not work, or had a state that this release does not know, in order.
     pub outages: Vec<Outage>,
     /// The periods in which endpoints were kept during a node disruption. The Service may have worked or not, so these are not in `outages`.

@@ -56,15 +56,17 @@ impl Timeline {
         !self.states.is_empty() && self.outages.is_empty() && up_until.is_some_and(|until| until >= self.end)
     }
 
-    /// The period around the latest group of changes.
-    pub(crate) fn latest_changes(&self) -> Option<Period> {
-        let group = self
-            .changes
-            .chunk_by(|earlier, later| later.at - earlier.at <= MAX_PAUSE_IN_GROUP)
-            .next_back()?;
-        let (first, last) = (group.first()?.at, group.last()?.at);
+    /// Returns the part of the timeline around the latest group of changes. The lists of outages and of kept endpoints stay complete.
+    #[must_use]
+    pub fn latest_changes(self) -> Self {
+        let mut groups = self.changes.chunk_by(|earlier, later| later.at - earlier.at <= MAX_PAUSE_IN_GROUP);
+        let group = groups.next_back().unwrap_or_default();
+        let (Some(first), Some(last)) = (group.first(), group.last()) else { return self };
         let (before, after) = MIN_MARGINS;
-        Some(Period { start: first - before.max((last - first) / 10), end: last + after.max(last - first) })
+        let length = last.at - first.at;
+        let (start, end) = (first.at - before.max(length / 10), last.at + after.max(length));
+        let (outages, kept) = (self.outages.clone(), self.kept.clone());
+        Self { outages, kept, ..self.between(Some(start), Some(end)) }
     }
 
     /// Merges rows until at most `limit` remain. Unusual pods keep their own rows if there is room. If there is not enough room for all of
