@@ -1,7 +1,7 @@
 //! Released items that the proxy no longer uses.
 
 use super::{Fronts, UdpServices};
-use crate::endpoint::ServiceKey;
+use crate::{endpoint::ServiceKey, plan::Rank};
 
 impl UdpServices {
     /// Records the fronts of a Service whose age is unknown, and returns those that may have stale entries.
@@ -10,7 +10,7 @@ impl UdpServices {
         note = "use `update` and `take_stale`, which track the Service that owns each frontend"
     )]
     pub fn set(&mut self, key: &ServiceKey, now: Fronts) -> Fronts {
-        self.claim(key, now, |_| (true, 0));
+        self.claim(key, now, |_| Rank::default());
         self.take_stale()
     }
 }

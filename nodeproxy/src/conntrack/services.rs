@@ -2,18 +2,34 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use service_api::address::Family;
+
 use super::{Front, Fronts, fronts_in_mode};
 use crate::{
     config::Mode,
-    endpoint::{Place, ServiceKey},
+    endpoint::{Place, Protocol, ServiceKey},
+    plan::{Rank, has_usable_endpoint},
     track::{ServiceInfo, Slices},
 };
 
 /// The Services that claim one frontend, each with its serving endpoints. A Service claims a frontend by listing its address and port.
 ///
-/// The first entry owns the frontend. As in the packet rules, the owner is the Service that has the address as its cluster IP, or else the
-/// oldest Service. The key produces this order: `((whether the address is external, creation time), Service)`.
-type Claims = BTreeMap<((bool, i64), ServiceKey), BTreeSet<Place>>;
+/// The first entry owns the frontend. The order is the same as in the packet rules.
+type Claims = BTreeMap<(Rank, ServiceKey), BTreeSet<Place>>;
+
+/// Returns the rank of a Service's claim to one of its frontends.
+fn rank(front: Front, service: &ServiceInfo, slices: Option<&Slices>) -> Rank {
+    let mut udp_ports = service.ports.iter().filter(|port| port.protocol == Protocol::Udp);
+    let (port, family) = match front {
+        Front::Address(ip, number) => (udp_ports.find(|port| port.port == number), Family::of(ip)),
+        Front::NodePort(family, number) => (udp_ports.find(|port| port.node_port == Some(number)), family),
+    };
+    Rank {
+        is_external: !matches!(front, Front::Address(ip, _) if service.cluster_ips.contains(&ip)),
+        lacks_endpoints: !port.is_some_and(|port| has_usable_endpoint(slices, port, family)),
+        created: service.created,
+    }
+}
 
 /// The frontends and endpoints of all UDP Services.
 #[derive(Debug, Default)]
@@ -38,18 +54,11 @@ impl UdpServices {
         let new_fronts =
             service.map(|service| fronts_in_mode(self.mode, service, slices)).unwrap_or_default();
         self.claim(key, new_fronts, |front| {
-            let cluster_ips = service.map_or(&[][..], |service| &service.cluster_ips);
-            let external = !matches!(front, Front::Address(ip, _) if cluster_ips.contains(&ip));
-            (external, service.map_or(0, |service| service.created))
+            service.map(|service| rank(front, service, slices)).unwrap_or_default()
         });
     }
 
-    pub(super) fn claim(
-        &mut self,
-        key: &ServiceKey,
-        new_fronts: Fronts,
-        rank: impl Fn(Front) -> (bool, i64),
-    ) {
+    pub(super) fn claim(&mut self, key: &ServiceKey, new_fronts: Fronts, rank: impl Fn(Front) -> Rank) {
         let old = self.by_service.remove(key).unwrap_or_default();
         let before: BTreeMap<_, _> = old
             .iter()
@@ -204,6 +213,11 @@ mod tests {
         udp.update(&ServiceKey::new("demo", "a-young"), None, None);
         record_service(&mut udp, "b-young", 3, &port, &[7]);
         assert_eq!(suspect_endpoint_count(&mut udp, 53), None);
+        // The younger Service owns the frontend while the older one has no endpoints.
+        record_service(&mut udp, "old", 1, &port, &[]);
+        assert_eq!(suspect_endpoint_count(&mut udp, 53), Some(1));
+        record_service(&mut udp, "old", 1, &port, &[1, 2]);
+        assert_eq!(suspect_endpoint_count(&mut udp, 53), Some(2));
         udp.update(&ServiceKey::new("demo", "old"), None, None);
         assert_eq!(suspect_endpoint_count(&mut udp, 53), Some(1));
         record_service(&mut udp, "cluster-ip", 9, &port, &[1, 2, 3]);

@@ -40,6 +40,11 @@ pub fn of_port<'a>(
     endpoints
 }
 
+/// Whether a port has an endpoint, on any node, that may get a new connection.
+pub(crate) fn has_usable_endpoint(slices: Option<&Slices>, port: &PortInfo, family: Family) -> bool {
+    of_port(slices, port, family).values().any(|endpoint| endpoint.is_usable())
+}
+
 /// The endpoints of a port that a node uses.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Choice {

@@ -20,6 +20,7 @@ pub(crate) use load_balancers::load_balancer_chains;
 pub use owners::Owners;
 pub use service::plan_service;
 pub(crate) use service::plan_service_in;
+pub(crate) use {endpoints::has_usable_endpoint, owners::Rank};
 
 use crate::config::{LocalTraffic, NodeView, RuleSettings};
 use crate::names::Name;

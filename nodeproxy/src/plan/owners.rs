@@ -1,18 +1,29 @@
-//! Decides which Service gets the traffic if several Services claim the same address and port. This module is used by back ends that render
-//! the whole cluster in each sync.
+//! Decides which Service gets the traffic if several Services claim the same address and port.
 
 use std::collections::HashMap;
 
 use service_api::address::Family;
 
+use super::{from_outside, has_usable_endpoint};
 use crate::{endpoint::ServiceKey, nft::model::Key, track::Cluster};
 
-/// The owner of each frontend (an address and port, or a node port). The owner is the Service that has the address as its cluster IP, or
-/// else the oldest Service. So the lowest tuple `(is not a cluster IP, creation time, Service)` wins.
+/// The rank of a Service's claim to a frontend (an address and port, or a node port). The Service with the lowest rank owns the frontend,
+/// and the fields are compared in order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank {
+    /// Whether the address is not the Service's cluster IP.
+    pub is_external: bool,
+    /// Whether the port has no usable endpoint of this family on any node. Such a Service must not block one that can answer.
+    pub lacks_endpoints: bool,
+    pub created: i64,
+}
+
+/// The owner of each frontend, for back ends that render the whole cluster in each sync. The owner is the Service that has the address as
+/// its cluster IP, or else the oldest Service with endpoints, or else the oldest Service.
 ///
 /// The nftables [`Table`](crate::nft::diff::Table) applies the same order incrementally.
 #[derive(Debug)]
-pub struct Owners(HashMap<Key, (bool, i64, ServiceKey)>);
+pub struct Owners(HashMap<Key, (Rank, ServiceKey)>);
 
 impl Owners {
     /// Determines the owners of all frontends of one family.
@@ -25,8 +36,12 @@ impl Owners {
                 let addresses =
                     ips.map(|ip| (Key::AddressAndPort(*ip, port.protocol, port.port), *ip != cluster_ip));
                 let node_port = port.node_port.map(|number| (Key::Port(port.protocol, number), true));
-                for (frontend, external) in addresses.chain(node_port) {
-                    let claim = (external, service.created, key.clone());
+                // Most ports have only a cluster IP, which they own with or without endpoints.
+                let lacks_endpoints =
+                    from_outside(service, port) && !has_usable_endpoint(cluster.slices(key), port, family);
+                for (frontend, is_external) in addresses.chain(node_port) {
+                    let claim =
+                        (Rank { is_external, lacks_endpoints, created: service.created }, key.clone());
                     if owners.get(&frontend).is_none_or(|owner| claim < *owner) {
                         owners.insert(frontend, claim);
                     }
@@ -38,6 +53,6 @@ impl Owners {
 
     /// Whether `service` gets the traffic to `frontend`.
     pub fn owns(&self, service: &ServiceKey, frontend: Key) -> bool {
-        self.0.get(&frontend).is_some_and(|(.., owner)| owner == service)
+        self.0.get(&frontend).is_some_and(|(_, owner)| owner == service)
     }
 }

@@ -353,7 +353,10 @@ fn pod_traffic_is_recognized_by_the_configured_mode(
 }
 
 #[rstest]
-#[case::older_service_has_no_endpoints(json!([]), "0.0.0.0/0", "192.0.2.5", "web", "rejected")]
+#[case::older_service_has_no_endpoints(json!([]), "0.0.0.0/0", "192.0.2.5", "a", "10.7.5.5 masqueraded")]
+#[case::older_service_is_unready(json!([endpoint(1, "two", "", &json!(null))]), "0.0.0.0/0", "192.0.2.5", "a", "10.7.5.5 masqueraded")]
+#[case::older_service_still_serves(json!([endpoint(1, "two", "st", &json!(null))]), "0.0.0.0/0", "192.0.2.5", "web", "10.7.9.1 masqueraded")]
+#[case::the_new_owner_applies_its_source_ranges(json!([]), "198.51.100.0/24", "192.0.2.5", "a", "dropped")]
 #[case::younger_service_has_source_ranges(
     remote_endpoint(),
     "198.51.100.0/24",
@@ -374,6 +377,14 @@ fn one_service_owns_an_address_and_port(
     assert_eq!(fixture.all_outcomes(POD, &format!("{ip}:80")), [expected_outcome]);
     let frontend = Key::AddressAndPort(ip.parse().unwrap(), Protocol::Tcp, 80);
     assert!(Owners::of(&fixture.cluster, Family::V4).owns(&ServiceKey::new("demo", owner), frontend));
+}
+
+#[test]
+fn a_service_with_endpoints_only_on_other_nodes_keeps_its_address() {
+    let spec = json!({"externalIPs": ["192.0.2.5"], "externalTrafficPolicy": "Local"});
+    let mut fixture = fixture(&spec, &remote_endpoint());
+    fixture.add_younger_service("0.0.0.0/0");
+    assert_eq!(fixture.all_outcomes(OUTSIDE, "192.0.2.5:80"), ["dropped"]);
 }
 
 #[rstest]

@@ -4,7 +4,7 @@
 //! and each frontend (an address and port, or a node port) has a route that lists its endpoints.
 //!
 //! A Service claims a key, such as an address and port, if its part has an element or a route for that key. If two Services claim the same
-//! key, one Service owns the key in every set and map: the Service that has the address as its cluster IP, or else the older Service.
+//! key, one Service owns the key in every set and map: the Service whose claim has the lowest `Rank`.
 //!
 //! A [`Change`] takes effect in the [`Table`] immediately and can be reverted if the kernel rejects it.
 

@@ -2,16 +2,17 @@
 
 use crate::{
     nft::{
-        model::{Container, Element, Fragment, Key},
+        model::{Container, Element, Fragment, Key, Verdict},
         shared::SharedPart,
     },
+    plan::Rank,
     scheduler::Scheduler,
 };
 
 /// The rules of a Service, and its age.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceRules {
-    /// When the Service was created. Of two Services with the same external address and port, the older Service gets the traffic.
+    /// When the Service was created. If two Services with endpoints have the same external address and port, the older one gets the traffic.
     pub created: i64,
     /// The Service's chains, sets and elements.
     pub fragment: Fragment,
@@ -57,11 +58,15 @@ impl Part {
             ..all.partition_point(|element| element.key <= key)]
     }
 
-    /// Returns the rank of the Service's claim to `key`; the lowest rank wins. A claim to a cluster IP comes first, and then the claim of
-    /// the older Service.
-    pub(super) fn rank(&self, key: Key) -> (bool, i64) {
+    /// Returns the rank of the Service's claim to `key`.
+    pub(super) fn rank(&self, key: Key) -> Rank {
         let cluster_ip = matches!(key, Key::AddressAndPort(ip, ..)
             if self.elements(Key::Address(ip)).iter().any(|element| element.container == Container::ClusterIps));
-        (!cluster_ip, self.rules.created)
+        // Traffic is dropped instead of rejected if only other nodes have endpoints.
+        let lacks_endpoints = self.elements(key).iter().any(|element| {
+            matches!(element.container, Container::NoEndpointServices | Container::NoEndpointNodePorts)
+                && element.verdict != Some(Verdict::Drop)
+        });
+        Rank { is_external: !cluster_ip, lacks_endpoints, created: self.rules.created }
     }
 }
