@@ -1,14 +1,41 @@
-//! The statuses of a pod's containers, reduced to the reason why a container is not ready.
+//! A pod's containers and their statuses, reduced to the reason why a container is not ready.
 
 use prost::Message;
 use serde::Deserialize;
 
 use super::Time;
+use crate::objects::{ContainerPortWire, ContainerWire, list};
 
 /// The kubelet may restart a container this many seconds before it reports the pod as not ready.
 const REPORTING_DELAY_SECONDS: i64 = 2;
 /// A container's name is a DNS label.
 const MAX_NAME_LENGTH: usize = 63;
+/// The exit codes of a container that the kubelet has stopped: after a clean shutdown, by SIGKILL and by SIGTERM.
+const STOP_CODES: [i32; 3] = [0, 137, 143];
+
+#[derive(Message, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Container {
+    #[prost(string, tag = 1)]
+    name: String,
+    #[serde(deserialize_with = "list")]
+    #[prost(message, repeated, tag = 6)]
+    ports: Vec<ContainerPortWire>,
+    #[prost(message, optional, tag = 10)]
+    liveness_probe: Option<Probe>,
+    #[prost(string, optional, tag = 24)]
+    restart_policy: Option<String>,
+}
+
+/// Only the presence of a probe matters.
+#[derive(Message, Deserialize)]
+struct Probe {}
+
+impl From<Container> for ContainerWire {
+    fn from(Container { restart_policy, ports, .. }: Container) -> Self {
+        Self { restart_policy, ports }
+    }
+}
 
 #[derive(Message, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -50,8 +77,10 @@ struct Running {
 }
 
 #[derive(Message, Deserialize)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 struct Terminated {
+    #[prost(int32, tag = 1)]
+    exit_code: i32,
     #[prost(string, tag = 3)]
     reason: String,
 }
@@ -92,6 +121,17 @@ impl ContainerStatus {
             }
             _ => None,
         }
+    }
+
+    /// The code of this container's latest exit, if a failed liveness probe may have caused it. Only an Event could prove that.
+    pub(super) fn exit_after_probe<'a>(&self, mut specs: impl Iterator<Item = &'a Container>) -> Option<i32> {
+        let exit = [&self.state, &self.last_state]
+            .into_iter()
+            .find_map(|state| state.as_ref()?.terminated.as_ref())?;
+        let is_stopped =
+            matches!(exit.reason.as_str(), "Completed" | "Error") && STOP_CODES.contains(&exit.exit_code);
+        (is_stopped && specs.any(|spec| spec.name == self.name && spec.liveness_probe.is_some()))
+            .then_some(exit.exit_code)
     }
 
     /// The reason why the previous instance of this container exited.

@@ -3,12 +3,12 @@
 use prost::Message;
 use serde::Deserialize;
 
-use super::containers::ContainerStatus;
+use super::containers::{Container, ContainerStatus};
 use super::{Entry, ObjectMeta, Time, convert, meta::pairs};
 use crate::objects::kubelet::{DaemonEndpoints, NodeAddress, kubelet_address};
 use crate::objects::{
-    AllocatableWire, ConditionWire, ContainerWire, IgnoredValue, IpWire, NodeStatusWire, NodeWire,
-    PodMetaWire, PodSpecWire, PodStatusWire, PodWire, WatchedNode, list,
+    AllocatableWire, ConditionWire, IgnoredValue, IpWire, NodeStatusWire, NodeWire, PodMetaWire, PodSpecWire,
+    PodStatusWire, PodWire, WatchedNode, list,
 };
 use crate::protobuf::DecodeError;
 
@@ -48,7 +48,9 @@ struct PodMeta {
 struct PodSpec {
     #[serde(deserialize_with = "list")]
     #[prost(message, repeated, tag = 2)]
-    containers: Vec<ContainerWire>,
+    containers: Vec<Container>,
+    #[prost(string, optional, tag = 3)]
+    restart_policy: Option<String>,
     #[prost(string, tag = 10)]
     node_name: String,
     #[prost(string, tag = 16)]
@@ -57,10 +59,17 @@ struct PodSpec {
     subdomain: String,
     #[serde(deserialize_with = "list")]
     #[prost(message, repeated, tag = 20)]
-    init_containers: Vec<ContainerWire>,
+    init_containers: Vec<Container>,
     #[serde(deserialize_with = "list")]
     #[prost(message, repeated, tag = 28)]
     readiness_gates: Vec<ReadinessGate>,
+}
+
+impl PodSpec {
+    /// Whether the containers are meant to exit, as those of a Job are.
+    fn runs_to_completion(&self) -> bool {
+        matches!(self.restart_policy.as_deref(), Some("Never" | "OnFailure"))
+    }
 }
 
 #[derive(Message, Deserialize)]
@@ -111,14 +120,22 @@ pub struct PodDetails {
     pub unready_reason: Option<String>,
     /// Whether the pod was ready at its kubelet's last report, and is now unready only because its Node stopped being ready.
     pub is_unconfirmed: bool,
+    /// Whether the pod is unready and not meant to keep running: it runs to completion, or waits behind a scheduling gate.
+    pub may_stay_unready: bool,
 }
 
 impl PodStatus {
     fn details(&self, spec: &PodSpec) -> PodDetails {
+        let is_gated = || {
+            self.condition("PodScheduled", "False")
+                .is_some_and(|scheduled| scheduled.reason == "SchedulingGated")
+        };
         PodDetails {
+            may_stay_unready: self.condition("Ready", "True").is_none()
+                && (spec.runs_to_completion() || is_gated()),
             has_failed: self.phase == "Failed",
             reason: self.reason(),
-            unready_reason: self.unready_reason(),
+            unready_reason: self.unready_reason(spec),
             is_unconfirmed: self.is_unconfirmed(&spec.readiness_gates),
         }
     }
@@ -144,11 +161,11 @@ impl PodStatus {
         is_single_word(reason).then(|| reason.clone())
     }
 
-    fn unready_reason(&self) -> Option<String> {
+    fn unready_reason(&self, spec: &PodSpec) -> Option<String> {
         if self.condition("Ready", "True").is_some() || self.phase == "Succeeded" {
             return None;
         }
-        self.container_reason().or_else(|| self.containers_awaiting_probes()).or_else(|| {
+        self.container_reason(spec).or_else(|| self.containers_awaiting_probes()).or_else(|| {
             // Of the reasons for the condition `Ready`, only this one is useful. The others just repeat that a container is not ready.
             let readiness_gate =
                 self.condition("Ready", "False").filter(|ready| ready.reason == "ReadinessGatesNotReady");
@@ -159,7 +176,7 @@ impl PodStatus {
 
     /// The reason why one of the containers is not ready. The reason is taken from a failed container if there is one, otherwise from a
     /// completed container, and otherwise from a container that is still starting.
-    fn container_reason(&self) -> Option<String> {
+    fn container_reason(&self, spec: &PodSpec) -> Option<String> {
         let unready_since =
             self.condition("Ready", "False").and_then(|ready| ready.last_transition_time.unix_seconds());
         let is_initializing = self.condition("Initialized", "False").is_some();
@@ -175,9 +192,19 @@ impl PodStatus {
         let is_starting = |reason: &str| matches!(reason, "ContainerCreating" | "PodInitializing");
         let (reason, container, is_init) =
             reasons.min_by_key(|(reason, ..)| (is_starting(reason), *reason == "Completed"))?;
-        let ran_out_of_memory =
-            reason == "CrashLoopBackOff" && container.last_exit_reason() == Some("OOMKilled");
-        let oom_suffix = if ran_out_of_memory { " after OOMKilled" } else { "" };
+        let probed =
+            spec.containers.iter().chain(&spec.init_containers).filter(|_| !spec.runs_to_completion());
+        let exit = container
+            .exit_after_probe(probed)
+            .map(|code| format!("exited with {code} and has a liveness probe"));
+        let description = match (reason, exit) {
+            ("Completed" | "Error", Some(exit)) => exit,
+            ("CrashLoopBackOff", Some(exit)) => format!("{reason}: {exit}"),
+            ("CrashLoopBackOff", _) if container.last_exit_reason() == Some("OOMKilled") => {
+                format!("{reason} after OOMKilled")
+            }
+            _ => reason.to_owned(),
+        };
         let place = match container.name() {
             _ if is_starting(reason) => String::new(),
             Some(name) if is_init => format!(" in init container {name}"),
@@ -185,7 +212,7 @@ impl PodStatus {
             Some(name) if self.active_containers().count() > 1 => format!(" in container {name}"),
             _ => String::new(),
         };
-        Some(format!("{reason}{oom_suffix}{place}"))
+        Some(description + &place)
     }
 
     /// Names the running containers that are not ready, unless the pod has only one container.
@@ -228,8 +255,8 @@ impl PodParts {
             node_name: spec.node_name,
             hostname: spec.hostname,
             subdomain: spec.subdomain,
-            containers: spec.containers,
-            init_containers: spec.init_containers,
+            containers: convert(spec.containers),
+            init_containers: convert(spec.init_containers),
         };
         status.conditions.retain(|condition| condition_type.is_none_or(|wanted| condition.r#type == wanted));
         let status = PodStatusWire {

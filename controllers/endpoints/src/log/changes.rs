@@ -7,6 +7,7 @@ use service_client::keys;
 use service_client::text::{Address, Text};
 use service_controllers_runtime::cache::{Endpoint, Ports, Slice};
 use service_controllers_runtime::index::NOT_READY;
+use service_controllers_runtime::report::format::reason::Reason;
 use service_controllers_runtime::report::format::{EndpointState, print_transition};
 use service_controllers_runtime::report::reconcile::EndpointChanges;
 
@@ -63,8 +64,8 @@ impl Change {
             Self::Removed => "removed",
             Self::Ready => "now ready",
             Self::NotReady => "no longer ready",
-            Self::Serving => "serving while terminating",
-            Self::NotServing => "no longer serving",
+            Self::Serving => Reason::ServingWhileTerminating.text(),
+            Self::NotServing => Reason::NoLongerServing.text(),
             Self::Recovered => "now serving",
             Self::Terminating => "now terminating",
             Self::Modified => "modified",
@@ -143,7 +144,7 @@ impl Changed<'_> {
     pub(super) fn reason(&self, why_left: impl FnOnce() -> Option<String>) -> Option<String> {
         match self.change {
             Change::Added | Change::Ready if self.to == EndpointState::NotServing => {
-                Some("publishNotReadyAddresses".to_owned())
+                Some(Reason::PublishedUnready.print(None))
             }
             Change::Added if !self.endpoint.is_ready() => why_left().filter(|why| why != NOT_READY),
             Change::NotServing if self.endpoint.is_ready() => why_left(),

@@ -12,8 +12,9 @@ use foldhash::HashMap;
 use service_client::text::Text;
 use service_controllers_runtime::cache::{Endpoint, Slice};
 use service_controllers_runtime::controller::{Controller, Key};
-use service_controllers_runtime::index::{NOT_READY, PodUpdate};
-use service_controllers_runtime::report::format::{EndpointState, SLICES_CHANGED, print_newest, reason};
+use service_controllers_runtime::index::PodUpdate;
+use service_controllers_runtime::report::format::reason::Reason;
+use service_controllers_runtime::report::format::{EndpointState, SLICES_CHANGED, print_newest};
 use service_controllers_runtime::report::reconcile::EndpointChanges;
 use tokio::time::Instant;
 
@@ -93,12 +94,12 @@ impl Logger<'_> {
             };
             changed.reason(|| match change {
                 _ if key.controller == Controller::Mirrors => {
-                    (change == Change::NotReady).then(|| NOT_READY.to_owned())
+                    (change == Change::NotReady).then(|| Reason::NotReady.print(None))
                 }
                 Change::Added => is_cached().then(|| index.why_left(key, endpoint))?,
-                _ => causes
-                    .reason_at(endpoint, version)
-                    .or_else(|| (endpoint.terminating == Some(true)).then(|| reason::TERMINATING.to_owned())),
+                _ => causes.reason_at(endpoint, version).or_else(|| {
+                    (endpoint.terminating == Some(true)).then(|| Reason::Terminating.print(None))
+                }),
             })
         });
         line.changed =
@@ -130,8 +131,10 @@ impl Logger<'_> {
                 before.iter().chain(&after).find(|other| *other.name == *slice).map(|slice| slice.family);
             let previous =
                 before.iter().filter(|other| Some(other.family) == family).map(|other| other.version).max();
-            (causes.cause_between, causes.unexplained) = (previous.unwrap_or(0)..version, unexplained);
+            causes.cause_between = previous.unwrap_or(0)..version;
+            causes.unexplained = unexplained;
         }
+        line.is_slice_deleted = Some(after.iter().all(|other| *other.name != *slice || other.deleting));
         line.edited_slice = Some(slice.to_owned());
         line.log(key, None, SLICES_CHANGED);
     }
@@ -180,10 +183,17 @@ impl Logger<'_> {
         for service in services {
             let key = Key::new(Controller::Slices, namespace, service);
             let line = self.explain(&key, version, |name| name == pod);
-            let is_ready = objects.pods.pod_of(service, pod).is_some_and(|pod| pod.ready && !pod.terminating);
+            let ready = objects.pods.pod_of(service, pod).filter(|pod| pod.ready && !pod.terminating);
+            let lacks_family = ready.zip(objects.services.get(service)).is_some_and(|(pod, service)| {
+                !service.slice_families().iter().any(|family| pod.ips.iter().any(|ip| family.holds(ip)))
+            });
+            if lacks_family {
+                // Upstream writes nothing for such a pod, so no other line would name it.
+                self.pod_is_unready(namespace, pod, version);
+            }
             let Some(logged) = self.service(&key) else { continue };
             if let Some(causes) = &mut logged.causes {
-                causes.is_ahead |= is_ready && version > causes.cause_between.end;
+                causes.is_ahead |= ready.is_some() && !lacks_family && version > causes.cause_between.end;
             }
             let lost_last_pod = logged.waiting.as_ref().is_some_and(|waiting| waiting.has_pods)
                 && unfinished_pods(index, &key).next().is_none();
@@ -226,8 +236,8 @@ impl Logger<'_> {
             // Only the node lifecycle controller writes this status, and the watch of Nodes may be behind.
             let is_node_failure = details.is_some_and(|details| details.is_unconfirmed);
             index.why_left(key, endpoint).map(|why| {
-                if is_node_failure && why.starts_with(NOT_READY) {
-                    reason::NODE_NOT_READY.to_owned()
+                if is_node_failure && matches!(Reason::parse(&why), Some((Reason::NotReady, _))) {
+                    Reason::NodeNotReady.print(None)
                 } else {
                     why
                 }

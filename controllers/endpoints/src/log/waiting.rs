@@ -10,7 +10,8 @@ use service_client::text::Labels;
 use service_controllers_runtime::cache::{AddressType, Pod, Service, Slice};
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::{Index, NOT_READY};
-use service_controllers_runtime::report::format::{Entry, ServiceState, Verdict, print_entries, reason};
+use service_controllers_runtime::report::format::reason::Reason;
+use service_controllers_runtime::report::format::{Entry, ServiceState, Verdict, print_entries};
 use service_controllers_runtime::report::reconcile::EndpointChanges;
 
 use super::states::Described;
@@ -49,8 +50,8 @@ impl Waiting {
         // such as ContainerCreating, still applies.
         let awaits_probe = pod.can_be_endpoint() && !pod.ready && !pod.terminating;
         let reason = match missing_family {
-            Some(AddressType::IPv4) => reason::NO_IPV4.to_owned(),
-            Some(_) => reason::NO_IPV6.to_owned(),
+            Some(AddressType::IPv4) => Reason::NoIpv4.print(None),
+            Some(_) => Reason::NoIpv6.print(None),
             None => index.why_waiting(service, pod).or_else(|| awaits_probe.then(|| NOT_READY.to_owned()))?,
         };
         let address = pod.ips.first().map(ToString::to_string);
@@ -84,12 +85,14 @@ impl Logger<'_> {
         let endpoints = families.flat_map(|family| endpoints_in(slices, *family));
         let serving = endpoints.filter(|endpoint| endpoint.serving == Some(true)).count();
         let selected = unfinished_pods(index, key).count();
-        (line.serving, line.selected) = ((serving > 0).then_some(serving), Some(selected));
+        line.serving = (serving > 0).then_some(serving);
+        line.selected = Some(selected);
 
         // The pod that ends a time without pods is logged whatever its reason is.
         logged.waiting.take_if(|_| selected == 0);
         let waiting = logged.waiting.get_or_insert_default();
-        (waiting.family, waiting.has_pods) = (verdict.family, selected > 0);
+        waiting.family = verdict.family;
+        waiting.has_pods = selected > 0;
         for reason in described.reasons.iter().filter(|_| selected > 0) {
             waiting.add_reason(reason);
         }

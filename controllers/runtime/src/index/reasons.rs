@@ -2,9 +2,7 @@
 
 use service_client::objects::{NodeWire, PodDetails};
 
-use self::reason::{
-    COMPLETED, DELETED, FAILED, NO_ADDRESS, NODE_GONE, NODE_NOT_READY, NODE_SILENT, TERMINATED, TERMINATING,
-};
+use self::reason::Reason;
 use super::Index;
 use crate::cache::{Endpoint, Pod, Service, Target};
 use crate::controller::{Controller, Key};
@@ -46,6 +44,88 @@ pub mod reason {
     /// The pod has not been given an address, or has lost it.
     pub const NO_ADDRESS: &str = "no address";
 
+    /// The word of a pod that was evicted through the API, as in a drain.
+    pub const EVICTED: &str = "EvictionByEvictionAPI";
+
+    /// Defines [`Reason`] from a table, so that no variant can lack its text or its kind.
+    macro_rules! reasons {
+        ($($variant:ident => $text:expr, $kind:ident;)*) => {
+            /// The state with which a logged reason begins.
+            #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+            #[non_exhaustive]
+            #[allow(missing_docs)] // the text describes each variant
+            pub enum Reason {
+                $($variant,)*
+            }
+
+            impl Reason {
+                pub(super) const ALL: &[Self] = &[$(Self::$variant,)*];
+
+                /// Its text in the log.
+                #[must_use]
+                pub const fn text(self) -> &'static str {
+                    match self {
+                        $(Self::$variant => $text,)*
+                    }
+                }
+
+                /// Its kind, if no word from the pod's status follows.
+                #[must_use]
+                pub const fn kind(self) -> Kind {
+                    match self {
+                        $(Self::$variant => Kind::$kind,)*
+                    }
+                }
+            }
+        };
+    }
+
+    reasons! {
+        NotReady => super::NOT_READY, Probe;
+        Failed => FAILED, Fault;
+        Completed => COMPLETED, Fault;
+        Terminating => TERMINATING, Routine;
+        Terminated => TERMINATED, Routine;
+        Deleted => DELETED, Routine;
+        Recreated => "recreated", Routine;
+        NotSelected => NOT_SELECTED, Routine;
+        NodeGone => NODE_GONE, NodeFailure;
+        NodeNotReady => NODE_NOT_READY, NodeFailure;
+        NodeSilent => NODE_SILENT, NodeFailure;
+        NoAddress => NO_ADDRESS, Routine;
+        NoIpv4 => NO_IPV4, Fault;
+        NoIpv6 => NO_IPV6, Fault;
+        NoAddressInFamily => "no address in the Service's IP family", Fault;
+        AddressChanged => "its address changed", Routine;
+        ExternalName => "the Service is an ExternalName", Routine;
+        NoSelector => "the Service has no selector", Routine;
+        PublishedUnready => "publishNotReadyAddresses", Routine;
+        ServingWhileTerminating => "serving while terminating", Routine;
+        NoLongerServing => "no longer serving", Routine;
+    }
+
+    impl Reason {
+        /// Splits a logged reason into its state and the word from the pod's status, which may be empty.
+        #[must_use]
+        pub fn parse(text: &str) -> Option<(Self, &str)> {
+            let (state, word) = text.split_once(": ").unwrap_or((text, ""));
+            Some((*Self::ALL.iter().find(|known| known.text() == state)?, word))
+        }
+
+        /// Prints the reason for the log, with a word from the pod's status.
+        #[must_use]
+        pub fn print(self, word: Option<&str>) -> String {
+            word.map_or_else(|| self.text().to_owned(), |word| format!("{}: {word}", self.text()))
+        }
+    }
+
+    /// If the reason says that the pod is being deleted because of a disruption, returns the word for it, such as [`EVICTED`].
+    #[must_use]
+    pub fn disruption(reason: &str) -> Option<&str> {
+        let (state, word) = Reason::parse(reason)?;
+        (matches!(state, Reason::Terminating | Reason::Terminated) && !word.is_empty()).then_some(word)
+    }
+
     /// What a logged reason means for the pod's Services.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     #[non_exhaustive]
@@ -64,10 +144,12 @@ pub mod reason {
         /// Classifies a reason from the log of any release.
         #[must_use]
         pub fn of(reason: &str) -> Self {
-            match reason.split_once(": ").unwrap_or((reason, "")) {
-                (NODE_GONE | NODE_NOT_READY | NODE_SILENT, _) => Self::NodeFailure,
-                (FAILED | COMPLETED | NO_IPV4 | NO_IPV6, _) => Self::Fault,
-                _ if super::is_probe_reason(reason) => Self::Probe,
+            let Some((state, word)) = Reason::parse(reason) else {
+                // A later release may have logged it.
+                return if reason.contains(": ") { Self::Fault } else { Self::Routine };
+            };
+            match (state.kind(), word) {
+                (kind, _) if kind.is_unusual() || super::is_probe_reason(reason) => kind,
                 (_, "" | "ContainerCreating" | "PodInitializing") => Self::Routine,
                 _ => Self::Fault,
             }
@@ -111,15 +193,15 @@ impl Index {
         let service =
             self.service(&key.namespace, &key.name).filter(|_| key.controller == Controller::Slices)?;
         let (pods, name) = (&self.namespace(&key.namespace)?.pods, endpoint.pod()?);
-        let Some((pod, _)) = pods.get(name) else { return Some(DELETED.to_owned()) };
+        let Some((pod, _)) = pods.get(name) else { return Some(Reason::Deleted.print(None)) };
         let reasons = [
-            (service.external_name, "the Service is an ExternalName"),
-            (service.selector.is_none(), "the Service has no selector"),
-            (matches!(&endpoint.target, Some(Target::Pod { uid, .. }) if *uid != pod.uid), "recreated"),
-            (pods.pod_of(&key.name, name).is_none(), reason::NOT_SELECTED),
-            (pod.can_be_endpoint() && !pod.ips.contains(endpoint.addresses.first()?), "its address changed"),
+            (service.external_name, Reason::ExternalName),
+            (service.selector.is_none(), Reason::NoSelector),
+            (matches!(&endpoint.target, Some(Target::Pod { uid, .. }) if *uid != pod.uid), Reason::Recreated),
+            (pods.pod_of(&key.name, name).is_none(), Reason::NotSelected),
+            (pod.can_be_endpoint() && !pod.ips.contains(endpoint.addresses.first()?), Reason::AddressChanged),
         ];
-        let reason = reasons.into_iter().find_map(|(applies, reason)| applies.then(|| reason.to_owned()));
+        let reason = reasons.into_iter().find_map(|(applies, reason)| applies.then(|| reason.print(None)));
         reason.or_else(|| self.why_unavailable(&key.namespace, pod))
     }
 
@@ -134,10 +216,13 @@ impl Index {
         let has_family =
             service.slice_families().iter().any(|family| pod.ips.iter().any(|ip| family.holds(ip)));
         match self.why_unavailable(&service.namespace, pod) {
-            _ if pod.can_be_endpoint() && !has_family => {
-                Some("no address in the Service's IP family".to_owned())
-            }
-            reason => reason.filter(|reason| ![NOT_READY, COMPLETED, NODE_SILENT].contains(&reason.as_str())),
+            _ if pod.can_be_endpoint() && !has_family => Some(Reason::NoAddressInFamily.print(None)),
+            reason => reason.filter(|reason| {
+                !matches!(
+                    Reason::parse(reason),
+                    Some((Reason::NotReady | Reason::Completed | Reason::NodeSilent, ""))
+                )
+            }),
         }
     }
 
@@ -154,21 +239,32 @@ impl Index {
         let awaits_kubelet = self.options.keep_during_node_disruption && details.is_unconfirmed;
         let states = [
             // Upstream's controller removes the endpoints of a deleted Node only when the garbage collector has failed its pods.
-            (pod_reason == Some("DeletionByPodGC"), NODE_GONE, None),
+            (pod_reason == Some("DeletionByPodGC"), Reason::NodeGone, None),
             // A deleted pod also gets a final phase, which only shows how its containers handled the termination signal.
-            (pod.finished && pod.terminating, TERMINATED, None),
-            (details.has_failed, FAILED, container_reason),
-            (pod.finished, COMPLETED, None),
-            (node.is_some_and(|node| !self.nodes.contains_key(node)), NODE_GONE, None),
-            (pod.terminating, TERMINATING, None),
-            (!pod.ready && is_node_unready, NODE_NOT_READY, None),
-            (pod.ready && self.is_on_silent_node(pod), NODE_SILENT, None),
-            (pod.ips.is_empty(), NO_ADDRESS, container_reason),
-            (awaits_kubelet, NOT_READY, Some("no new report from its kubelet")),
-            (!pod.ready, NOT_READY, container_reason),
+            (pod.finished && pod.terminating, Reason::Terminated, None),
+            (details.has_failed, Reason::Failed, container_reason),
+            (pod.finished, Reason::Completed, None),
+            (node.is_some_and(|node| !self.nodes.contains_key(node)), Reason::NodeGone, None),
+            (pod.terminating, Reason::Terminating, None),
+            (!pod.ready && is_node_unready, Reason::NodeNotReady, None),
+            (pod.ready && self.is_on_silent_node(pod), Reason::NodeSilent, None),
+            (pod.ips.is_empty(), Reason::NoAddress, container_reason),
+            (awaits_kubelet, Reason::NotReady, Some("no new report from its kubelet")),
+            (!pod.ready, Reason::NotReady, container_reason),
         ];
         let (_, state, reason) = states.into_iter().find(|(applies, ..)| *applies)?;
-        Some(pod_reason.or(reason).map_or_else(|| state.to_owned(), |reason| format!("{state}: {reason}")))
+        Some(state.print(pod_reason.or(reason)))
+    }
+
+    /// Whether a pod is unready although it is meant to run. A pod that is being deleted is not, unless its Node has failed: the pod
+    /// of a StatefulSet then stays terminating, and is not replaced.
+    #[must_use]
+    pub fn is_failing_to_run(&self, namespace: &str, pod: &Pod) -> bool {
+        let is_node_unready = || pod.node.as_ref().is_some_and(|node| self.unready_nodes.contains(node));
+        !pod.ready
+            && !pod.finished
+            && (!pod.terminating || is_node_unready())
+            && !self.pod_details(namespace, &pod.name).is_some_and(|details| details.may_stay_unready)
     }
 }
 
@@ -196,6 +292,61 @@ mod tests {
 
     fn set_node(index: &mut Index, status: &Value) {
         index.apply_node(&from_value(json!({"metadata": {"name": "n"}, "status": status})).unwrap());
+    }
+
+    #[test]
+    fn every_reason_parses_back_and_has_a_kind() {
+        use reason::Kind;
+        for &state in Reason::ALL {
+            assert_eq!(Reason::parse(&state.print(Some("a: b"))), Some((state, "a: b")));
+            assert_eq!(Kind::of(&state.print(None)), state.kind(), "{state:?}");
+        }
+        for (text, kind, disruption) in [
+            ("no address in the Service's IP family", Kind::Fault, None),
+            ("no address: ContainerCreating", Kind::Routine, None),
+            ("not ready: container db", Kind::Probe, None),
+            ("not ready: exited with 0 and has a liveness probe in container db", Kind::Fault, None),
+            ("its Node is gone: DeletionByPodGC", Kind::NodeFailure, None),
+            ("terminating", Kind::Routine, None),
+            ("terminated: EvictionByEvictionAPI", Kind::Fault, Some(reason::EVICTED)),
+        ] {
+            assert_eq!((Kind::of(text), reason::disruption(text)), (kind, disruption), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_container_that_its_liveness_probe_may_have_stopped_says_so() {
+        let exit = |reason: &str, code: i32| json!({"terminated": {"reason": reason, "exitCode": code}});
+        let backoff = json!({"waiting": {"reason": "CrashLoopBackOff"}});
+        let restarted = json!({"running": {"startedAt": "2026-01-01T10:00:01Z"}});
+        let unready =
+            json!({"type": "Ready", "status": "False", "lastTransitionTime": "2026-01-01T10:00:00Z"});
+        let containers =
+            json!([{"name": "probed", "livenessProbe": {"periodSeconds": 1}}, {"name": "other"}]);
+        for (policy, name, state, last, expected) in [
+            ("Always", "probed", exit("Completed", 0), json!({}), "exited with 0 and has a liveness probe"),
+            ("Always", "probed", restarted, exit("Error", 143), "exited with 143 and has a liveness probe"),
+            (
+                "Always",
+                "probed",
+                backoff.clone(),
+                exit("Error", 137),
+                "CrashLoopBackOff: exited with 137 and has a liveness probe",
+            ),
+            ("Always", "probed", backoff, exit("OOMKilled", 137), "CrashLoopBackOff after OOMKilled"),
+            ("Always", "probed", exit("ContainerStatusUnknown", 137), json!({}), "ContainerStatusUnknown"),
+            ("Always", "probed", exit("Error", 1), exit("Error", 137), "Error"),
+            ("Always", "other", exit("Error", 137), json!({}), "Error"),
+            ("Never", "probed", exit("Completed", 0), json!({}), "Completed"),
+        ] {
+            let container = json!({"name": name, "state": state, "lastState": last});
+            let status = json!({"conditions": [unready], "containerStatuses": [container]});
+            let pod = json!({"spec": {"restartPolicy": policy, "containers": containers}, "status": status});
+            assert_eq!(
+                from_value::<WatchedPod>(pod).unwrap().details.unready_reason.as_deref(),
+                Some(expected)
+            );
+        }
     }
 
     #[test]

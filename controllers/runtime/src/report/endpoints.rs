@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, btree_set};
 use std::time::Duration;
 
-use super::format::{Entry, MORE_ENDPOINTS, Verdict, print_entries};
+use super::format::{Entry, MORE_ENDPOINTS, SLICE_DELETED, Verdict, print_entries};
 use super::lines::{Named, line_of};
 use super::look::ReconcileId;
 use super::trigger::Trigger;
@@ -46,6 +46,8 @@ pub struct EndpointChanges {
     pub selected: Option<usize>,
     /// The name of the slice, if another client made the changes.
     pub edited_slice: Option<String>,
+    /// In shadow mode, whether that slice was deleted.
+    pub is_slice_deleted: Option<bool>,
     /// The highest resource version of the Service's slices before and after the reconcile.
     pub newest: Option<String>,
     /// Set if the changes were discovered after a write that appeared to fail. They may have been stored up to this long ago.
@@ -101,6 +103,7 @@ impl EndpointChanges {
             was_ms = self.was_for.and_then(milliseconds),
             event = self.event,
             changed = self.changed.as_deref(),
+            { SLICE_DELETED } = self.is_slice_deleted,
             slices = self.edited_slice.as_deref(),
             unconfirmed_ms = self.unconfirmed.and_then(milliseconds),
             id = id.map(tracing::field::display),

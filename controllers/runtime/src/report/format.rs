@@ -55,6 +55,22 @@ pub const TRAFFIC_POLICY_CHANGED: &str = "traffic policy changed";
 pub const POLICY: &str = "policy";
 /// The message for changed port numbers of a Service, which no slice contains. The field `decision` has them, as in `80 -> 8080`.
 pub const PORTS_CHANGED: &str = "ports changed";
+/// The field of [`SLICES_CHANGED`] that is `true` if the slice was deleted, and otherwise `false`. Release 0.8.0 lacks it.
+pub const SLICE_DELETED: &str = "deleted";
+/// The message of shadow mode if none of the ready endpoints in the slices should still be ready.
+pub const STALE_ENDPOINTS: &str = "the slices are out of date: none of their ready endpoints is a ready pod";
+/// The message of shadow mode if the slices should have a ready endpoint, but have none.
+pub const MISSING_ENDPOINTS: &str = "the slices are out of date: they lack the ready pods";
+/// The field of those two lines that says for how long the slices have been out of date.
+pub const LASTED_MS: &str = "lasted_ms";
+/// The message that ends [`STALE_ENDPOINTS`] or [`MISSING_ENDPOINTS`].
+pub const SLICES_CURRENT: &str = "the slices are no longer out of date";
+/// The message for a ready pod that may not listen on a numeric `targetPort`. The field `pod` names it.
+pub const PORT_UNDECLARED: &str = "a ready pod does not declare the targetPort";
+/// The message that ends [`PORT_UNDECLARED`].
+pub const PORT_SUSPICION_ENDED: &str = "no pod is suspected of lacking the targetPort any more";
+/// The field of those two lines, as in `8080/TCP`.
+pub const PORT: &str = "port";
 
 /// The contents of the field `event`, which classifies the first event of a reconcile. The field `trigger` describes it for people.
 pub mod event {
