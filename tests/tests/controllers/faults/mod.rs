@@ -23,8 +23,8 @@ use service_tests::servers::lab::service;
 use crate::order::elements;
 
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-const ALL_SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices";
-const ALL_ENDPOINTS: &str = "/api/v1/endpoints";
+pub(crate) const ALL_SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices";
+pub(crate) const ALL_ENDPOINTS: &str = "/api/v1/endpoints";
 
 /// Starts a kube-apiserver with one Node. The tests drop the server instead of stopping it, because a graceful shutdown would wait for
 /// the open watches to end.

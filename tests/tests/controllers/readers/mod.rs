@@ -38,24 +38,24 @@ use crate::faults::{BINARY, server};
 /// With such small slices, a few pods fill several slices.
 const MAX_PER_SLICE: usize = 3;
 /// Both programs get these flags.
-const FLAGS: [&str; 6] = [
-    "--controllers=endpointslice-controller,endpointslice-mirroring-controller",
+const FLAGS: [&str; 5] = [
     "--kube-api-qps=1000",
     "--kube-api-burst=2000",
     "--leader-elect=false",
     "--bind-address=127.0.0.1",
     "--secure-port=0",
 ];
+const CONTROLLERS: &str = "--controllers=endpointslice-controller,endpointslice-mirroring-controller";
 const CONCURRENT_SEEDS: usize = 16;
 
 #[derive(Clone, Copy, PartialEq)]
-enum Program {
+pub(crate) enum Program {
     Upstream,
     Ours,
 }
 
 impl Program {
-    fn start(self, server: &ApiServer, dir: &Path) -> Process {
+    pub(crate) fn start(self, server: &ApiServer, dir: &Path, flags: &[&str]) -> Process {
         let mut command = match self {
             Self::Upstream => {
                 Command::new(Path::new(&require::variable(ASSETS)).join("kube-controller-manager"))
@@ -67,7 +67,7 @@ impl Program {
             }
         };
         std::fs::write(dir.join("kubeconfig"), server.kubeconfig()).unwrap();
-        command.args(FLAGS).arg(format!("--max-endpoints-per-slice={MAX_PER_SLICE}"));
+        command.args(FLAGS).args(flags);
         command.arg("--kubeconfig").arg(dir.join("kubeconfig"));
         Process::start(command, &dir.join("log")).unwrap()
     }
@@ -79,13 +79,14 @@ async fn run_seeds(server: &ApiServer, label: &str, program: Program, idle: Dura
     let dir = tempfile::tempdir().unwrap();
     let mut trials =
         join_all(seeds_in("READER_SEEDS", 4).map(|seed| Trial::create(server, label, seed))).await;
+    let max_per_slice = format!("--max-endpoints-per-slice={MAX_PER_SLICE}");
     let mut running: Option<Process> = None;
     for (index, program) in [Program::Upstream, program, program].into_iter().enumerate() {
         if let Some(process) = running.take() {
             process.kill().await.unwrap();
         }
         stream::iter(&mut trials).for_each_concurrent(CONCURRENT_SEEDS, |trial| trial.prepare(index)).await;
-        running = Some(program.start(server, dir.path()));
+        running = Some(program.start(server, dir.path(), &[CONTROLLERS, &max_per_slice]));
         stream::iter(&mut trials)
             .for_each_concurrent(CONCURRENT_SEEDS, |trial| trial.run(index, program))
             .await;
