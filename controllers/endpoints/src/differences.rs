@@ -43,7 +43,7 @@ const TERMINATING_CIDR: &str = "C24: Deleted ServiceCIDR is still in use";
 const HEADLESS_LABEL: &str = "C31: Headless label of a slice or of Endpoints is wrong";
 
 /// The field managers of upstream's Endpoints controller and of ours.
-const CONTROLLER_MANAGERS: [&str; 2] = ["kube-controller-manager", "service-controller-manager"];
+pub const CONTROLLER_MANAGERS: [&str; 2] = ["kube-controller-manager", "service-controller-manager"];
 
 /// A write that shadow mode withheld.
 #[derive(Debug, Clone, Copy)]
@@ -135,7 +135,10 @@ impl<'a> Classifier<'a> {
         let label = |object: &'a Value| object["metadata"]["labels"][keys::SERVICE_NAME].as_str();
         let Some(service) = label(body).or_else(|| live.and_then(label)) else { return Ok(None) };
         match (method, live) {
-            ("DELETE", _) => self.explain_by_service(service),
+            ("DELETE", _) => match (self.explain_by_service(service)?, live) {
+                (None, Some(live)) => self.explain_endpoint_changes(&endpoints_of(live), &Endpoints::new()),
+                (row, _) => Ok(row),
+            },
             ("POST", _) => {
                 let slices = items(self.read(path.to_owned())?);
                 Ok(slices.filter(|slice| label(slice) == Some(service)).find_map(explain_ignored_slice))
@@ -148,7 +151,15 @@ impl<'a> Classifier<'a> {
             }
             // A slice that loses its last endpoint also loses its ports.
             (_, Some(live)) if ports_of(live) == ports_of(body) || endpoints_of(body).is_empty() => {
-                self.explain_endpoint_changes(&endpoints_of(live), &endpoints_of(body))
+                let (before, after) = (endpoints_of(live), endpoints_of(body));
+                let is_from_pods = live["metadata"]["labels"][keys::MANAGED_BY] == keys::SLICE_MANAGER;
+                if is_from_pods
+                    && after.len() < before.len()
+                    && self.explain_by_service(service)? == Some(NO_SELECTOR)
+                {
+                    return Ok(Some(NO_SELECTOR));
+                }
+                self.explain_endpoint_changes(&before, &after)
             }
             _ => Ok(None),
         }

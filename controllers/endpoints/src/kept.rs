@@ -44,11 +44,8 @@ pub(crate) fn warn(attempt: &Attempt, index: &Index, rules: &EndpointRules<'_>) 
 /// Counts the Services whose endpoints are kept.
 pub(crate) fn count_services(state: &State) -> usize {
     let index = &state.index;
-    let node_exists = |node: &str| state.may_lack_nodes() || index.nodes.contains_key(node);
     let services = index.namespaces.values().flat_map(|namespace| namespace.services.values());
-    services
-        .filter(|service| !EndpointRules::with_nodes(index, service, node_exists).kept().is_empty())
-        .count()
+    services.filter(|service| !EndpointRules::new(index, service).kept().is_empty()).count()
 }
 
 impl State {

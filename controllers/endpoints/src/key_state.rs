@@ -33,6 +33,11 @@ pub(crate) struct KeyState {
     /// Whether `is_orphaned` still has to be confirmed with the API server. The Service may exist, and be missing from the cache only
     /// because the watch or the relist of Services lags.
     pub(crate) needs_orphan_check: bool,
+    /// Whether another client has changed the addresses or the labels of the Endpoints object since the last plan. As with upstream, the
+    /// edit stays until the Service or one of its pods changes, because the client may be about to remove the selector.
+    pub(crate) is_edited: bool,
+    /// The digests of our writes of the Endpoints object that may have been stored although they failed. They are not edits.
+    pub(crate) uncertain_writes: BTreeSet<Option<u64>>,
     /// The highest resource version of our own writes. An object with this version was planned from our caches, so it cannot have newer
     /// data than they do.
     pub(crate) last_written: u64,
@@ -57,7 +62,8 @@ impl KeyState {
 
     /// Records that the last plan was stored completely.
     pub(crate) fn synced(&mut self) {
-        (self.is_synced, self.trigger_time) = (true, None);
+        self.is_synced = true;
+        self.trigger_time = None;
         self.repairs.synced();
     }
 
@@ -73,8 +79,11 @@ impl KeyState {
 
     /// Resets the state of a deleted Service, so that a new Service of the same name does not inherit it.
     pub(crate) fn service_deleted(&mut self) {
-        (self.trigger_times, self.slice_events, self.depends_on_all_pods) = Default::default();
-        (self.is_orphaned, self.needs_orphan_check) = (true, true);
+        self.trigger_times = TriggerTimes::default();
+        self.slice_events = ServiceEvents::default();
+        self.depends_on_all_pods = false;
+        self.is_orphaned = true;
+        self.needs_orphan_check = true;
     }
 
     /// Begins a plan. Returns the pods that the plan has to cover, or `None` if it has to cover all pods. Also updates the trigger time
@@ -98,7 +107,8 @@ impl KeyState {
 
     /// Begins a plan for a Service that selects no pods.
     pub(crate) fn begin_plan_without_pods(&mut self) {
-        (self.changed_pods, self.trigger_times) = (Some(BTreeSet::new()), TriggerTimes::default());
+        self.changed_pods = Some(BTreeSet::new());
+        self.trigger_times = TriggerTimes::default();
     }
 }
 

@@ -98,6 +98,11 @@ impl Relists {
         self.awaited.is_empty()
     }
 
+    /// Whether the cache of a kind may be out of date after a change of leader or a restore.
+    pub(crate) fn awaits(&self, kind: ObjectKind) -> bool {
+        self.awaited.contains_key(&kind)
+    }
+
     /// Relists the kinds that `select` accepts.
     pub(crate) fn request(&mut self, select: impl Fn(ObjectKind) -> bool) {
         for watch in self.watches.iter().filter(|watch| select(watch.kind())) {
@@ -194,7 +199,7 @@ impl Relists {
     ) -> Option<&Awaited> {
         let (source, others): (_, &[_]) = match controller {
             Controller::Slices => (Pods, &[Services, Nodes, Slices]),
-            Controller::Endpoints => (Pods, &[Services, Nodes, Endpoints]),
+            Controller::Endpoints => (Pods, &[Services, Endpoints]),
             _ => (Endpoints, &[Services, Slices]),
         };
         let has_waited_enough = |awaited: &Awaited| {

@@ -5,13 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use foldhash::HashMap;
 use service_client::api::{RequestError, WatchError};
 use service_client::objects::ObjectKind;
-use service_client::text::Text;
 use service_client::watch::health::{WatchFailure, WatchHealth};
-use service_controllers_runtime::cache::{Hints, Node, Pod};
-use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::startup::Watch;
 
 use crate::context::Context;
@@ -30,9 +26,9 @@ pub(crate) async fn follow(context: Arc<Context>, health: WatchHealth, nodes: Wa
         let is_stale = was_failing && is_failing;
         was_failing = is_failing;
         context.update(|state| {
-            if std::mem::replace(&mut state.nodes_are_stale, is_stale) != is_stale {
-                state.enqueue_for_nodes(Controller::Slices);
-                state.enqueue_for_nodes(Controller::Endpoints);
+            let was_stale = std::mem::replace(&mut state.nodes_are_stale, is_stale);
+            if is_stale && !was_stale {
+                state.enqueue_for_stale_nodes();
             }
         });
     }
@@ -43,25 +39,4 @@ pub(crate) async fn follow(context: Arc<Context>, health: WatchHealth, nodes: Wa
 fn hides_new_nodes(failure: &WatchFailure) -> bool {
     let is_unreachable = matches!(failure.error, WatchError::Refused(RequestError::Unreachable(_)));
     failure.kind == ObjectKind::Nodes && failure.stale && !is_unreachable
-}
-
-/// The Nodes of these pods. A Node that is not cached is assumed to exist, without a zone.
-pub(crate) fn assume_all_exist<'a>(
-    pods: impl Iterator<Item = &'a Arc<Pod>>,
-    cached: &HashMap<Text, Node>,
-) -> HashMap<Text, Node> {
-    let node = |name: &Text| cached.get(name).cloned().unwrap_or_else(|| unknown_node(name));
-    pods.filter_map(|pod| pod.node.as_ref()).map(|name| (name.clone(), node(name))).collect()
-}
-
-fn unknown_node(name: &Text) -> Node {
-    let node_hints = Hints { nodes: [name.clone()].into_iter().collect(), ..Hints::default() };
-    Node {
-        zone: None,
-        cpu: 0,
-        ready: false,
-        control_plane: false,
-        zone_hints: None,
-        node_hints: Arc::new(node_hints),
-    }
 }

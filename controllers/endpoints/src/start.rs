@@ -82,7 +82,6 @@ impl EndpointControllers {
             this.watch(runtime, State::apply_endpoints);
         }
         if slices || endpoints {
-            this.context.state.lock().lacks_nodes = true;
             let health = runtime.metrics().watches().health().clone();
             let nodes = this.watch(runtime, |state, watched: WatchedNode| {
                 state.index.apply_kubelet(&watched);
@@ -115,8 +114,7 @@ impl EndpointControllers {
         let context = Arc::clone(&self.context);
         let kind = K::KIND;
         let watch = runtime.watch(kind);
-        // Pods are listed last, so that the cached pods are at least as recent as the cached slices. This order also
-        // prevents the pods of deleted Nodes from being published before the Nodes have been listed.
+        // Pods are listed last, so that the cached pods are at least as recent as the cached slices.
         let listed_first =
             if kind == Pods { self.watches_of(&[Slices, Endpoints, Nodes]) } else { Vec::new() };
         context.state.lock().relists.watches.push(watch.clone());

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use foldhash::HashMap;
+use service_client::objects::ObjectKind;
 use service_client::text::Text;
 use service_controllers_runtime::cache::Slice;
 use service_controllers_runtime::controller::{Controller, Key};
@@ -32,8 +33,8 @@ pub(crate) struct State {
     pub(crate) log: Log,
     /// The controllers that run. A replica that is not the leader runs no controller, and only keeps its cache current.
     pub(crate) running: BTreeSet<Controller>,
-    /// Whether Nodes are watched, but have not been listed yet.
-    pub(crate) lacks_nodes: bool,
+    /// Whether the Endpoints controller runs in shadow mode, where every write comes from another client.
+    pub(crate) shadows_endpoints: bool,
     /// Whether the watch of Nodes is failing, so that the cache may lack new Nodes.
     pub(crate) nodes_are_stale: bool,
     /// Reconciles to request when the lock is released.
@@ -53,24 +54,35 @@ impl State {
         self.keys.entry(key.clone()).or_default()
     }
 
-    /// Whether a Node that is not in the cache might exist. The Endpoints controller runs even if Nodes cannot be listed.
-    pub(crate) fn may_lack_nodes(&self) -> bool {
-        self.lacks_nodes || self.nodes_are_stale
-    }
-
-    /// Enqueues all keys of a controller. Call this when the controller starts or stops assuming that uncached Nodes exist.
-    pub(crate) fn enqueue_for_nodes(&mut self, controller: Controller) {
-        let keys: Vec<Key> = self.keys.keys().filter(|key| key.controller == controller).cloned().collect();
+    /// Enqueues all keys of the EndpointSlice controller, when it starts to assume that uncached Nodes exist.
+    pub(crate) fn enqueue_for_stale_nodes(&mut self) {
+        let keys: Vec<Key> =
+            self.keys.keys().filter(|key| key.controller == Controller::Slices).cloned().collect();
         for key in keys {
             self.enqueue(WorkItem::new(key, Urgency::Now, Event::NodeChanged));
         }
     }
 
-    /// Requests a reconcile that covers all pods, if the controller runs.
+    /// Requests a reconcile that covers all pods, if the controller runs and the reconcile would not undo an edit of the Endpoints object.
     pub(crate) fn enqueue(&mut self, item: WorkItem) {
         if self.running.contains(&item.key.controller) {
-            self.key_state(&item.key).plan_all_pods();
-            self.work.push(item);
+            let state = self.key_state(&item.key);
+            state.plan_all_pods();
+            if !state.is_edited {
+                self.work.push(item);
+            }
+        }
+    }
+
+    /// Records that a Service or one of its pods has changed. Upstream syncs the Service then, so the next plan may remove the pods of
+    /// deleted Nodes and undo an edit of the Endpoints object.
+    pub(crate) fn source_changed(&mut self, key: &Key) {
+        let had_assumed_nodes = key.controller == Controller::Slices
+            && self.index.forget_assumed_nodes(&key.namespace, &key.name);
+        if let Some(state) = self.keys.get_mut(key)
+            && (std::mem::take(&mut state.is_edited) || had_assumed_nodes)
+        {
+            state.plan_all_pods();
         }
     }
 
@@ -144,12 +156,13 @@ impl State {
         }
         for key in keys {
             let state = self.key_state(&key);
-            (state.is_orphaned, state.needs_orphan_check) = (true, true);
+            state.is_orphaned = true;
+            state.needs_orphan_check = true;
             self.enqueue(WorkItem::new(key, Urgency::DEBOUNCED, Event::EndpointsChanged));
         }
     }
 
-    /// Enqueues a key because another client changed one of its objects.
+    /// Enqueues a key because another client changed one of its slices, or deleted its Endpoints object.
     ///
     /// The reconcile is debounced, because manual edits often come in series, and the object may have been deleted together with its
     /// Service.
@@ -159,6 +172,10 @@ impl State {
             let event = if object.is_gone { Event::SliceDeleted } else { Event::SliceChanged };
             self.enqueue(item(event).about(Some(&object.name)));
         } else if self.index.service(&key.namespace, &key.name).is_some() {
+            if !object.is_gone && self.keep_edit(key, object) {
+                return;
+            }
+            self.source_changed(key);
             self.enqueue(item(if object.is_gone {
                 Event::EndpointsDeleted
             } else {
@@ -168,6 +185,21 @@ impl State {
         if let Some(state) = self.keys.get_mut(key) {
             state.repairs.changed_by_others(Instant::now());
         }
+    }
+
+    /// Records an edit of an Endpoints object. Returns false if the change may instead be a controller's write that the last plan lacked:
+    /// one of our own whose response was lost, or one of an earlier leader.
+    fn keep_edit(&mut self, key: &Key, object: &Observed) -> bool {
+        if self.shadows_endpoints || self.relists.awaits(ObjectKind::Endpoints) {
+            return false;
+        }
+        let Some(state) = self.keys.get_mut(key) else { return true };
+        let cached = self.index.endpoints(&key.namespace, &key.name);
+        if cached.is_some_and(|cached| state.uncertain_writes.remove(&cached.digest)) {
+            return false;
+        }
+        state.is_edited |= object.is_changed;
+        true
     }
 
     /// The slices of a key, with our own writes applied.

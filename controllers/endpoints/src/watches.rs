@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use service_client::keys::OVER_CAPACITY;
 use service_client::objects::{
     EndpointsWire, IdentityWire, NodeWire, ObjectKind, PodDetails, PodWire, ServiceWire, SliceWire,
     TrafficPolicies, WatchedPod, WatchedService,
@@ -10,6 +11,7 @@ use service_client::text::Text;
 use service_controllers_runtime::cache::{self, Endpoint, Service, Slice, SliceManager};
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::effect::Effect;
+use service_controllers_runtime::index::endpoints::EndpointsObject;
 use service_controllers_runtime::index::pods::PodChange;
 use service_controllers_runtime::index::{Home, NodeChange, PodUpdate, ServiceChange};
 use service_controllers_runtime::reconcile::WorkItem;
@@ -91,6 +93,7 @@ impl State {
                     let key = Key::new(controller, namespace, service);
                     self.key_state(&key).pod_changed(name);
                     let Some(urgency) = urgency else { continue };
+                    self.source_changed(&key);
                     let is_ready =
                         effect == Effect::UPDATE && change.new.as_ref().is_some_and(|pod| pod.ready);
                     let mut item = WorkItem::new(key, urgency, Event::of_pod(change)).about(Some(name));
@@ -113,16 +116,23 @@ impl State {
         self.node_changed(&change);
     }
 
-    fn node_changed(&mut self, change: &NodeChange) {
-        // Endpoints objects have no zones, so an update of an existing Node affects only the EndpointSlice controller.
-        let controllers = if change.moved { &POD_CONTROLLERS[..1] } else { &POD_CONTROLLERS };
-        for (namespace, service) in &change.services {
-            for controller in controllers {
-                let key = Key::new(*controller, namespace, service);
-                self.enqueue(
-                    WorkItem::new(key, Urgency::Now, Event::of_node(change)).about(Some(&change.name)),
-                );
+    /// As with upstream, the deletion of a Node does not remove its pods.
+    fn delete_node(&mut self, name: &str) {
+        let Some(node) = self.index.nodes.get(name).cloned() else { return };
+        let mut change = self.index.delete_node(name);
+        for service in std::mem::take(&mut change.services) {
+            if self.running.contains(&Controller::Slices) {
+                self.index.assume_node(&service, &change.name, node.clone());
             }
+        }
+        self.node_changed(&change);
+    }
+
+    /// Endpoints objects do not depend on Nodes.
+    fn node_changed(&mut self, change: &NodeChange) {
+        for (namespace, service) in &change.services {
+            let key = Key::new(Controller::Slices, namespace, service);
+            self.enqueue(WorkItem::new(key, Urgency::Now, Event::NodeChanged).about(Some(&change.name)));
         }
         // The hints of these Services depend on each zone's share of the CPU.
         for (namespace, service) in &change.shares {
@@ -171,6 +181,10 @@ impl State {
         };
         for item in POD_CONTROLLERS.map(item) {
             let key = item.key.clone();
+            // A relist also returns the Services that have not changed.
+            if old != new || !self.index.is_listing_services() {
+                self.source_changed(&key);
+            }
             if old != new || self.keys.get(&key).is_some_and(KeyState::has_changes) {
                 self.enqueue(item);
             }
@@ -239,30 +253,38 @@ impl State {
         let old = self.index.endpoints(&namespace, &name).cloned();
         self.index.apply_endpoints(endpoints);
         let Some(new) = self.index.endpoints(&namespace, &name) else { return false };
+        let is_changed = old.as_ref().is_none_or(|old| managed_content(old) != managed_content(new));
+        let is_new_version = old.as_ref().is_none_or(|old| old.version != new.version);
         // After a restore, the same resource version can have different content.
-        let is_changed = old.as_ref().is_none_or(|old| {
-            (&old.uid, old.version, old.digest, &old.labels)
-                != (&new.uid, new.version, new.digest, &new.labels)
-        });
+        let is_restored = is_changed && old.as_ref().is_some_and(|old| old.version >= new.version);
         let is_older = old.is_some_and(|old| old.uid == new.uid && old.version > new.version);
         let (uid, version, is_terminating) = (new.uid.clone(), new.version, new.deleting);
+        let key = Key::new(Controller::Endpoints, &namespace, &name);
         self.endpoints_changed(
-            &namespace,
+            &key,
             &Observed { name, uid, version, is_gone: false, is_terminating, is_changed },
         );
+        if is_restored && self.index.service(&namespace, &key.name).is_some() {
+            self.source_changed(&key);
+            self.enqueue(WorkItem::new(key.clone(), Urgency::DEBOUNCED, Event::EndpointsChanged));
+        }
+        if is_changed || is_new_version {
+            self.enqueue_mirror(key, Event::EndpointsChanged);
+        }
         is_older
     }
 
-    fn endpoints_changed(&mut self, namespace: &Text, object: &Observed) {
-        let key = Key::new(Controller::Endpoints, namespace, &object.name);
-        if self.keys.get_mut(&key).map_or(object.is_changed, |state| state.endpoints.observe(object)) {
-            self.changed_by_others(&key, object);
+    fn endpoints_changed(&mut self, key: &Key, object: &Observed) {
+        if self.keys.get_mut(key).map_or(object.is_changed, |state| state.endpoints.observe(object)) {
+            self.changed_by_others(key, object);
         }
-        self.forget_if_unused(&key);
+        self.forget_if_unused(key);
+    }
+
+    fn enqueue_mirror(&mut self, key: Key, event: Event) {
         let mirror = Key { controller: Controller::Mirrors, ..key };
         let has_mirror = !cached_slices(&self.index, &mirror).is_empty();
-        if object.is_changed && (has_mirror || is_mirrored(self.index.service(namespace, &object.name))) {
-            let event = if object.is_gone { Event::EndpointsDeleted } else { Event::EndpointsChanged };
+        if has_mirror || is_mirrored(self.index.service(&mirror.namespace, &mirror.name)) {
             self.enqueue(WorkItem::new(mirror, Urgency::Now, event));
         }
     }
@@ -279,10 +301,7 @@ impl State {
                 self.log().pod_changed((&namespace, &name), Some(&change), version);
                 self.pod_changed(&change, may_be_kept);
             }
-            ObjectKind::Nodes => {
-                let change = self.index.delete_node(&name);
-                self.node_changed(&change);
-            }
+            ObjectKind::Nodes => self.delete_node(&name),
             ObjectKind::Services => {
                 if let Some(change) = self.index.delete_service(&namespace, &name) {
                     self.service_changed(&change, version);
@@ -302,6 +321,7 @@ impl State {
             ObjectKind::Endpoints => {
                 if let Some(uid) = self.index.endpoints(&namespace, &name).map(|old| old.uid.clone()) {
                     self.index.endpoints_gone(&namespace, &name);
+                    let key = Key::new(Controller::Endpoints, &namespace, &name);
                     let object = Observed {
                         name,
                         uid,
@@ -310,7 +330,8 @@ impl State {
                         is_terminating: false,
                         is_changed: true,
                     };
-                    self.endpoints_changed(&namespace, &object);
+                    self.endpoints_changed(&key, &object);
+                    self.enqueue_mirror(key, Event::EndpointsDeleted);
                 }
             }
             _ => {}
@@ -327,10 +348,6 @@ impl State {
         if kind == ObjectKind::Slices {
             self.log().slices_listed();
         }
-        // Until the first list of Nodes is complete, the Endpoints controller assumes that every Node exists.
-        if kind == ObjectKind::Nodes && std::mem::take(&mut self.lacks_nodes) {
-            self.enqueue_for_nodes(Controller::Endpoints);
-        }
         let needs_read = |state: &mut KeyState| match kind {
             ObjectKind::Slices => state.slices.relisted(),
             ObjectKind::Endpoints => state.endpoints.relisted(),
@@ -346,6 +363,11 @@ impl State {
 
 fn is_mirrored(service: Option<&Arc<Service>>) -> bool {
     service.is_some_and(|service| service.selector.is_none())
+}
+
+/// The parts of an Endpoints object that the Endpoints controller compares, and its UID.
+fn managed_content(object: &EndpointsObject) -> impl PartialEq {
+    (&object.uid, object.digest, &object.labels, object.annotations.get(OVER_CAPACITY))
 }
 
 fn observed(slice: &Slice) -> Observed {

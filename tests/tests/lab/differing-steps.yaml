@@ -262,7 +262,7 @@ cidr-two-deleted:
   9:
     - {op: add, path: /writes/servicecidrs, value: {patch: 1}}
 
-# C1, C2: a pod without a Node is left out, and the others are listed.
+# C1: a pod without a Node is left out, and the others are listed.
 ep-no-node:
   7:
     - op: add
@@ -282,26 +282,18 @@ ep-no-node:
           - addresses: [{ip: 10.244.1.132, nodeName: n1, targetRef: {kind: Pod, namespace: default, name: p2, uid: "$uid#pod-p2"}}]
             ports: [{port: 8080, protocol: TCP}]
     - {op: replace, path: /writes, value: {endpoints: {create: 1}}}
-ep-unknown-node:
-  7: [{op: remove, path: /expectObjects/0/items/0/subsets/0/addresses/0}]
-eps-node-deleted:
-  10:
-    - {op: remove, path: /expectObjects/0/items/0/endpoints/1}
-    - &no-trigger-time {op: remove, path: /expectObjects/0/items/0/metadata/annotations}
-    - &slice-updated {op: replace, path: /writes, value: {endpointslices: {update: 1}}}
 
-# C3, C4: objects that upstream no longer updates are deleted.
+# C4: objects that upstream no longer updates are deleted.
 ep-externalname:
   8:
     - &deleted {op: remove, path: /expectObjects/0/items/0}
     - {op: replace, path: /writes, value: {endpoints: {delete: 1}}}
   10: [*deleted]
-eps-selector-removed: &slice-deleted
+eps-to-externalname:
   9:
     - *deleted
     - {op: replace, path: /writes, value: {endpointslices: {delete: 1}}}
   11: [*deleted]
-eps-to-externalname: *slice-deleted
 
 # C7: a second slice replaces the one that a finalizer holds, and follows the pods.
 eps-slice-held-by-finalizer:
@@ -323,13 +315,13 @@ eps-slice-held-by-finalizer:
       path: /expectObjects/0/items/1/metadata/annotations
       value: {endpoints.kubernetes.io/last-change-trigger-time: "2031-03-04T05:00:03Z"}
     - {op: replace, path: /expectObjects/0/items/1/endpoints/0/conditions, value: {ready: false, serving: false, terminating: false}}
-    - *slice-updated
+    - &slice-updated {op: replace, path: /writes, value: {endpointslices: {update: 1}}}
 
 # C9 to C16: the repair is immediate.
 eps-phase-failed-readiness-unchanged:
   9:
     - {op: remove, path: /expectObjects/0/items/0/endpoints/0}
-    - *no-trigger-time
+    - &no-trigger-time {op: remove, path: /expectObjects/0/items/0/metadata/annotations}
     - *slice-updated
 eps-node-bound-later:
   7:
@@ -342,15 +334,6 @@ eps-zone-label-later:
     - {op: add, path: /expectObjects/0/items/0/endpoints/0/zone, value: zone-late}
     - *no-trigger-time
     - *slice-updated
-ep-hand-edited:
-  7:
-    - op: replace
-      path: /expectObjects/0/items/0/subsets/0
-      value:
-        addresses: [{ip: 10.244.1.131, nodeName: n1, targetRef: {kind: Pod, namespace: default, name: p1, uid: "$uid#pod-p1"}}]
-        ports: [{port: 8080, protocol: TCP}]
-    - *no-trigger-time
-    - {op: replace, path: /writes, value: {endpoints: {update: 1}}}
 eps-edited-manager-label:
   9:
     - *copy

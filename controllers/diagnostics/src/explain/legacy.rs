@@ -20,7 +20,7 @@ use crate::keys::HEADLESS;
 use crate::mirroring::plan as mirroring_plan;
 use crate::subsets::Subset;
 use crate::text::Text;
-use crate::verdict::{self, EndpointRules};
+use crate::verdict;
 use crate::words::{self, counted};
 
 /// The maximum number of addresses listed for a difference between the `Endpoints` object and the slices.
@@ -31,10 +31,8 @@ const MAX_MIRRORED: usize = 1000;
 /// Computes the desired `Endpoints` content from a Service's pods. Returns `None` if the Service does not select pods, or if its pods are
 /// unknown.
 pub(super) fn desired(snapshot: &Snapshot, service: &Service) -> Option<Desired> {
-    let pods = snapshot.selected_pods(service).map(|pod| &**pod);
-    let rules = EndpointRules::new(&snapshot.index, service);
     (service.selects_pods() && snapshot.can_plan(service))
-        .then(|| endpoints_plan::with_rules(&rules, pods, |node| snapshot.index.nodes.contains_key(node)))
+        .then(|| endpoints_plan::of_service(&snapshot.index, service))
 }
 
 /// Returns the names of the pods in the desired `Endpoints` object.

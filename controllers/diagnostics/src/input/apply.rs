@@ -225,6 +225,7 @@ fn admit_services(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i
         if let Err(error) = serde_json::to_vec(&stored).and_then(|json| snapshot.add(Kind::Service, &json)) {
             applied.notes.push(format!("Service {}/{}: {error}", key.0, key.1));
         }
+        snapshot.index.forget_assumed_nodes(&key.0, &key.1);
         snapshot.related.changed.insert(key);
     }
 }

@@ -21,7 +21,6 @@ use crate::objects::SliceWire;
 use crate::requests::endpoints as endpoints_request;
 use crate::requests::slices::{SliceWrite, request};
 use crate::text::{Text, Uid};
-use crate::verdict::EndpointRules;
 
 /// The default limit on how many addresses of an Endpoints subset are mirrored.
 const MAX_MIRRORED: usize = 1000;
@@ -188,14 +187,10 @@ impl World<'_> {
             ));
             return;
         }
-        let Some(in_namespace) = index.namespace(namespace).filter(|_| self.snapshot.can_plan(&service))
-        else {
+        if !self.snapshot.can_plan(&service) {
             return;
-        };
-        let pods = in_namespace.pods.pods_of(name).map(|pod| &**pod);
-        let desired = endpoints_plan::with_rules(&EndpointRules::new(index, &service), pods, |node| {
-            index.nodes.contains_key(node)
-        });
+        }
+        let desired = endpoints_plan::of_service(index, &service);
         let Some(after) = endpoints_plan::after(cached.as_ref(), &desired, None) else { return };
         let (labels, annotations) = (&after.labels, &after.annotations);
         let sent =

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::cache::{Pod, Port, Seconds, Service, Target, rfc3339};
+use crate::index::Index;
 use crate::index::endpoints::EndpointsObject;
 use crate::keys;
 use crate::subsets::{Repacker, Subset, SubsetAddress, digest};
@@ -43,9 +44,17 @@ pub fn desired<'a>(
     with_rules(&EndpointRules::with_defaults(service), pods, node_exists)
 }
 
+/// The desired `Endpoints` of a cached Service. As with upstream, it does not matter whether a pod's Node exists.
+#[must_use]
+pub fn of_service(index: &Index, service: &Service) -> Desired {
+    let namespace = index.namespace(&service.namespace);
+    let pods = namespace.into_iter().flat_map(|namespace| namespace.pods.pods_of(&service.name));
+    with_rules(&EndpointRules::with_nodes(index, service, |_| true), pods.map(Arc::as_ref), |_| true)
+}
+
 /// Returns the desired `Endpoints` of a Service with these pods. Only the Service's primary IP family is included.
 ///
-/// A pod is left out if it is terminating, has no Node, or has a Node that does not exist. A Service with `publishNotReadyAddresses`
+/// A pod is left out if it is terminating, has no Node, or fails `node_exists`. A Service with `publishNotReadyAddresses`
 /// includes these pods too.
 #[must_use]
 pub fn with_rules<'a>(

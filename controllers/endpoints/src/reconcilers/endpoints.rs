@@ -16,7 +16,6 @@ use crate::context::{Context, requires_read};
 use crate::endpoints::plan::{self, Desired};
 use crate::requests::endpoints as requests;
 use crate::state::State;
-use crate::verdict::EndpointRules;
 
 /// If a Service has at most this many pods, every change is written immediately.
 const MAX_PODS_WITHOUT_DELAY: u32 = 100;
@@ -49,6 +48,7 @@ impl Reconciler for EndpointsController {
     /// treated as a leftover.
     fn enqueue_all(&self) {
         self.0.update(|state| {
+            state.shadows_endpoints = self.0.api.is_shadow();
             state.start(Controller::Endpoints, |namespace| {
                 let objects = namespace.endpoints.iter().filter(|(_, object)| !object.is_lock());
                 namespace.services.keys().chain(objects.map(|(name, _)| name)).collect()
@@ -117,9 +117,10 @@ impl EndpointsController {
         let key @ Key { namespace, name, .. } = attempt.key();
         let state = &mut *self.0.state.lock();
         let old = state.endpoints(key);
-        let may_lack_nodes = state.may_lack_nodes();
         let State { index, keys, .. } = state;
         let state = keys.entry(key.clone()).or_default();
+        // This reconcile was requested before any edit, or after a later change.
+        state.is_edited = false;
         let Some(service) = index.service(namespace, name) else {
             state.is_orphaned &=
                 old.is_some() && !index.is_undecodable(ObjectKind::Services, namespace, name);
@@ -136,9 +137,7 @@ impl EndpointsController {
         let pods = &index.namespace(namespace)?.pods;
         attempt.hold_back(reconcile_delay(index.pods_of(namespace, name)));
         state.begin_plan(service, pods);
-        let node_exists = |node: &str| may_lack_nodes || index.nodes.contains_key(node);
-        let rules = EndpointRules::with_nodes(index, service, node_exists);
-        let desired = plan::with_rules(&rules, pods.pods_of(name).map(Arc::as_ref), |node| node_exists(node));
+        let desired = plan::of_service(index, service);
         // `plan::after` returns the updated object, or `None` if no write is needed.
         let new = plan::after(old.as_ref(), &desired, state.trigger_time)?;
         Some(PlannedWrite::Put { old, new, desired })
@@ -214,6 +213,7 @@ fn record_response(
             let stored = EndpointsObject::read_metadata(&metadata, &mut state.index.shared);
             let state = state.key_state(key);
             state.last_written = stored.version;
+            state.uncertain_writes.clear();
             state
                 .endpoints
                 .stored(&key.name, EndpointsObject { digest: new.digest, ready: new.ready, ..stored });
@@ -226,6 +226,11 @@ fn record_response(
             state.is_orphaned = false;
         }
         (_, Err(error)) => {
+            if let PlannedWrite::Put { new, .. } = planned
+                && error.is_uncertain()
+            {
+                state.key_state(key).uncertain_writes.insert(new.digest);
+            }
             if requires_read(&error, matches!(planned, PlannedWrite::Put { old: Some(_), .. })) {
                 state.key_state(key).endpoints.invalidate();
             }

@@ -23,7 +23,6 @@ use crate::mirroring;
 use crate::requests::slices::SliceWrite;
 use crate::silent;
 use crate::slices::changes_traffic;
-use crate::stale_nodes::assume_all_exist;
 use crate::state::State;
 use crate::verdict::EndpointRules;
 
@@ -89,6 +88,9 @@ impl SliceController {
             changes.log(key, Some(attempt.id()), FOUND_CHANGES);
         }
         let State { index, keys, nodes_are_stale, .. } = state;
+        if *nodes_are_stale {
+            index.assume_nodes_of_pods(&key.namespace, &key.name);
+        }
         let (Some(namespace), Some(service)) =
             (index.namespace(&key.namespace), index.service(&key.namespace, &key.name))
         else {
@@ -106,9 +108,7 @@ impl SliceController {
             );
         }
 
-        let rules = EndpointRules::with_nodes(index, service, |node| {
-            *nodes_are_stale || index.nodes.contains_key(node)
-        });
+        let rules = EndpointRules::new(index, service);
         kept::warn(attempt, index, &rules);
         if self.0.api.is_shadow() {
             silent::warn_of_assumption(attempt, &rules);
@@ -121,12 +121,10 @@ impl SliceController {
 
         let changed_pods = service_state.begin_plan(service, &namespace.pods);
         let live: Vec<Arc<Slice>> = slices.iter().filter(|slice| !slice.deleting).cloned().collect();
-        let assumed_nodes =
-            nodes_are_stale.then(|| assume_all_exist(namespace.pods.pods_of(&service.name), &index.nodes));
         let inputs = Inputs {
             service,
             slices: &live,
-            nodes: assumed_nodes.as_ref().unwrap_or(&index.nodes),
+            nodes: &index.nodes,
             topology: &index.topology,
             max_per_slice: self.0.max_per_slice,
             trigger: service_state.trigger_time,
@@ -160,7 +158,12 @@ impl SliceController {
     async fn apply(&self, attempt: &Attempt, plan: PlannedWrites) -> Result<(), Error> {
         let Self(context) = self;
         let selector_removed = match &plan.lost_selector {
-            Some(lost) if !context.api.is_shadow() => Some(self.require_mirror(attempt, lost).await?),
+            Some(lost) if !context.api.is_shadow() => {
+                if !self.require_mirror(attempt, lost).await? {
+                    return Ok(());
+                }
+                Some(lost.event())
+            }
             _ => None,
         };
         context.write_slices(attempt, plan.writes, &plan.counts, context.max_per_slice).await?;
@@ -171,33 +174,31 @@ impl SliceController {
         Ok(())
     }
 
-    /// Checks whether every address of the Service's Endpoints object is already in `lost.mirror`. If so, returns the
-    /// `SelectorRemoved` Event to emit. If not, postpones the reconcile, so that the mirroring controller can catch up.
+    /// Postpones the reconcile until `lost.mirror` matches the Service's Endpoints object. Returns false if that object is no longer
+    /// mirrored, so that the mirror is about to be deleted and replaces nothing.
     ///
     /// The Endpoints object is read from the API server, because the mirroring controller may run in another process.
-    async fn require_mirror(&self, attempt: &Attempt, lost: &LostSelector) -> Result<Note, Error> {
+    async fn require_mirror(&self, attempt: &Attempt, lost: &LostSelector) -> Result<bool, Error> {
         let LostSelector { service, mirror } = lost;
-        let endpoints = self.0.read_endpoints(attempt).await?;
-        if let Some(endpoints) =
-            endpoints.as_ref().filter(|endpoints| mirroring::plan::is_mirrored(endpoints))
-        {
-            let subsets = endpoints.subsets.as_deref().map_or(&[][..], Vec::as_slice);
-            let missing =
-                mirroring::plan::plan(&service.name, endpoints, subsets, mirror, self.0.max_per_subset);
-            if missing.added > 0 && !missing.writes.is_empty() {
-                return Err(Error::Postponed);
-            }
-        }
-        let consequence = match endpoints {
-            Some(_) => {
-                "only the pods that are mirrored from the Endpoints object remain in the EndpointSlices"
-            }
-            None => {
-                "the EndpointSlices for its pods were deleted; create EndpointSlices to provide endpoints"
-            }
+        let Some(endpoints) = self.0.read_endpoints(attempt).await?.filter(mirroring::plan::is_mirrored)
+        else {
+            return Ok(false);
         };
-        let message = format!("The selector was removed, so {consequence}");
-        Ok(Note { warning: false, ..Note::on(service, Controller::Slices, "SelectorRemoved", message) })
+        let subsets = endpoints.subsets.as_deref().map_or(&[][..], Vec::as_slice);
+        let pending =
+            mirroring::plan::plan(&service.name, &endpoints, subsets, mirror, self.0.max_per_subset);
+        if changes_traffic(&pending.writes) { Err(Error::Postponed) } else { Ok(true) }
+    }
+}
+
+impl LostSelector {
+    fn event(&self) -> Note {
+        let message = "The selector was removed, so the addresses that are mirrored from the Endpoints object have replaced the \
+                       pods that it does not list";
+        Note {
+            warning: false,
+            ..Note::on(&self.service, Controller::Slices, "SelectorRemoved", message.to_owned())
+        }
     }
 }
 

@@ -7,7 +7,6 @@ pub(crate) use order::changes_traffic;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
-use jiff::Timestamp;
 use service_client::api::{Answer, RequestError, Resource, Verb};
 use service_client::objects::{MetaWire, SliceWire};
 use service_controllers_runtime::cache::{self, Slice, SliceManager};
@@ -97,9 +96,6 @@ impl Context {
             {
                 break;
             }
-            if stage == order::Stage::Deleting && !self.api.is_shadow() {
-                self.prepare_deletes(attempt, &writes).await;
-            }
             let requests: Vec<_> = writes
                 .iter()
                 .map(|write| self.write_slice(attempt, write, is_single_update).boxed())
@@ -137,29 +133,6 @@ impl Context {
             ));
         }
         result
-    }
-
-    /// Sends the updates of [`order::update_before_delete`] and [`order::update_after_emptying`]. The deletes alone serve most readers, so
-    /// they follow even if these updates fail.
-    async fn prepare_deletes(&self, attempt: &Attempt, deletes: &[&SliceWrite]) {
-        let key = attempt.key();
-        let updates: Vec<SliceWrite> = self.update(|state| {
-            let slices = state.slices(key);
-            deletes
-                .iter()
-                .filter_map(|delete| order::update_before_delete(&state.index, key, &slices, delete))
-                .collect()
-        });
-        let mut has_emptied = false;
-        for update in &updates {
-            has_emptied |= self.write_slice(attempt, update, false).await.is_ok();
-        }
-        let slices = self.state.lock().slices(key);
-        if has_emptied
-            && let Some(update) = order::update_after_emptying(&slices, Timestamp::now().as_second())
-        {
-            _ = self.write_slice(attempt, &update, false).await;
-        }
     }
 
     /// Sends one write, and records the response in the overlay. The overlay remembers our own writes until the watch delivers them.

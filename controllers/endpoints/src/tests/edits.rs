@@ -3,9 +3,12 @@
 use rstest::rstest;
 use service_client::keys;
 use service_client::objects::{EndpointWire, RefWire, SliceWire};
+use service_controllers_runtime::controller::{Controller, Key};
 
-use super::objects::{annotation, endpoints, only_slice, service_without_selector, sim_with_two_pods, touch};
-use super::server::{Sim, named_port, pod, service, with_ports};
+use super::objects::{
+    annotation, endpoints, only_slice, relist_services, service_without_selector, sim_with_two_pods, touch,
+};
+use super::server::{Sim, WriteOutcome, named_port, node, pod, service, with_ports};
 
 /// Edits the only slice of a Service as another client. If `changes_content` is true, the slice's generation is incremented.
 fn edit(sim: &mut Sim, service: &str, changes_content: bool, change: impl FnOnce(&mut SliceWire)) -> String {
@@ -153,21 +156,49 @@ fn an_empty_slice_is_deleted_with_the_last_pod_that_has_its_ports() {
     assert_eq!(only_slice(&sim, "web").ports[0].port, Some(8080));
 }
 
-#[test]
-fn manually_edited_endpoints_are_repaired() {
-    let mut sim = Sim::new(100);
-    sim.pod(pod("p1", "web", "10.1.0.1"));
-    sim.service(service("web", "web"));
+#[rstest]
+#[case::time_passes(|_: &mut Sim| {}, true)]
+#[case::a_node_changes(|sim: &mut Sim| sim.node(node("n1", None)), true)]
+#[case::a_node_is_judged(|sim: &mut Sim| sim.context.update(|state| state.set_silent(&"n1".into(), false)), true)]
+#[case::endpoints_are_relisted(Sim::interrupt_watches, true)]
+#[case::services_are_relisted(relist_services, true)]
+#[case::the_selector_is_removed(|sim: &mut Sim| sim.change_service("web", |web| web.spec.selector = None), true)]
+#[case::the_service_changes(|sim: &mut Sim| touch(sim, "web"), false)]
+#[case::a_pod_changes(|sim: &mut Sim| sim.set_ready("p2", false), false)]
+#[case::they_are_deleted(|sim: &mut Sim| sim.delete_endpoints_as_other_client("web"), false)]
+#[case::the_controller_restarts(Sim::restart, false)]
+fn edited_endpoints_stay_until_upstream_would_sync(#[case] event: fn(&mut Sim), #[case] stays: bool) {
+    let mut sim = sim_with_two_pods();
+    sim.put_endpoints_as_other_client(endpoints("web", &["192.0.2.9"]));
     sim.settle();
-    let mut edited = sim.endpoints["web"].clone();
-    edited.subsets[0].addresses[0].ip = "192.0.2.9".into();
-    sim.put_endpoints_as_other_client(edited);
-    assert_eq!(sim.settle(), 1);
+    event(&mut sim);
+    sim.settle();
+    let expected = if stays { &["192.0.2.9"][..] } else { &["10.1.0.1", "10.1.0.2"] };
+    assert_eq!(sim.endpoints_addresses("web"), expected);
+}
+
+#[test]
+fn an_edit_of_endpoints_does_not_cancel_the_pending_change_of_a_pod() {
+    let mut sim = sim_with_two_pods();
+    sim.remove_pod("p2");
+    sim.put_endpoints_as_other_client(endpoints("web", &["192.0.2.9"]));
+    sim.settle();
     assert_eq!(sim.endpoints_addresses("web"), ["10.1.0.1"]);
-    let mut annotated = sim.endpoints["web"].clone();
-    annotated.metadata.annotations.0.push(("by".into(), "hand".into()));
-    sim.put_endpoints_as_other_client(annotated);
-    assert_eq!(sim.settle(), 0, "nothing needs a repair");
+}
+
+#[test]
+fn our_own_write_is_not_an_edit_if_its_response_was_lost() {
+    let mut sim = sim_with_two_pods();
+    let pod = sim.pods["p2"].clone();
+    sim.slow_watch = true;
+    sim.remove_pod("p2");
+    sim.write_outcomes = vec![WriteOutcome::ResponseLost];
+    sim.reconcile(&Key::new(Controller::Endpoints, &"default".into(), &"web".into()));
+    sim.pod(pod);
+    sim.settle();
+    sim.catch_up();
+    sim.settle();
+    assert_eq!(sim.endpoints_addresses("web"), ["10.1.0.1", "10.1.0.2"]);
 }
 
 #[test]

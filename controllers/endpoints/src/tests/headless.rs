@@ -4,7 +4,7 @@ use rstest::rstest;
 use service_client::keys;
 use service_client::objects::MetaWire;
 
-use super::objects::only_slice;
+use super::objects::{only_slice, touch};
 use super::server::{Sim, pod, service};
 
 fn sim_with_service(cluster_ip: &str, has_pod: bool) -> Sim {
@@ -55,6 +55,8 @@ fn a_wrong_label_is_repaired(
     sim.put_endpoints_as_other_client(endpoints);
     if is_found_at_start {
         sim.restart();
+    } else {
+        touch(&mut sim, "web");
     }
 
     assert_eq!(sim.settle(), 2, "the slice and the Endpoints are written");

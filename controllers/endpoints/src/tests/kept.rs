@@ -229,7 +229,7 @@ fn a_headless_service_keeps_nothing_next_to_a_ready_pod_without_its_port() {
 }
 
 #[test]
-fn a_pod_on_a_deleted_node_is_not_kept_and_does_not_end_the_keeping() {
+fn a_pod_that_left_with_its_node_is_not_kept_and_does_not_end_the_keeping() {
     let mut sim = sim_with(&[Unconfirmed]);
     sim.node(node("n2", Some("zone-b")));
     let mut elsewhere = pod(1, Ready);
@@ -239,8 +239,10 @@ fn a_pod_on_a_deleted_node_is_not_kept_and_does_not_end_the_keeping() {
     assert_eq!(ready(&sim), ["p1"]);
     for (node, expected) in [("n2", &["p0"][..]), ("n1", &[])] {
         sim.node_deleted(node);
+        assert_eq!(sim.settle(), 0);
+        super::objects::touch(&mut sim, "web");
         sim.settle();
-        assert_eq!(ready(&sim), expected);
+        assert_eq!(ready_in_slices(&sim), expected);
     }
 }
 

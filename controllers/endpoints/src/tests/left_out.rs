@@ -1,7 +1,10 @@
 //! Pods that have an address but are not endpoints, and the Events that report why.
 
+use rstest::rstest;
+use service_client::keys;
 use service_client::objects::PodWire;
 
+use super::objects::{only_slice, relist_services, touch};
 use super::server::{Sim, node, pod, service};
 
 fn on_node(node: &str, mut pod: PodWire) -> PodWire {
@@ -109,24 +112,44 @@ fn a_pod_without_a_node_is_left_out_and_does_not_block_other_pods() {
     assert_eq!((node("10.1.0.1"), node("10.1.0.2")), (Some("n1".to_owned()), None));
 }
 
-#[test]
-fn a_pod_on_a_missing_node_is_left_out_of_slices_and_endpoints() {
+#[rstest]
+#[case::time_passes(|_: &mut Sim| {}, true)]
+#[case::another_node_returns(|sim: &mut Sim| {
+    sim.node_deleted("n1");
+    sim.node(node("n1", Some("zone-c")));
+}, true)]
+#[case::the_shares_of_the_zones_change(|sim: &mut Sim| sim.node(node("n3", Some("zone-c"))), true)]
+#[case::a_node_is_judged(|sim: &mut Sim| sim.context.update(|state| state.set_silent(&"n1".into(), false)), true)]
+#[case::the_slice_is_repaired(|sim: &mut Sim| sim.delete_slice_as_other_client(&only_slice(sim, "web").metadata.name.clone()), true)]
+#[case::services_are_relisted(relist_services, true)]
+#[case::the_service_changes(|sim: &mut Sim| touch(sim, "web"), false)]
+#[case::another_pod_changes(|sim: &mut Sim| sim.set_ready("p1", false), false)]
+#[case::the_controller_restarts(Sim::restart, false)]
+fn the_pod_of_a_deleted_node_stays_until_upstream_would_sync(
+    #[case] event: fn(&mut Sim),
+    #[case] stays: bool,
+) {
     let mut sim = Sim::new(100);
+    sim.node(node("n2", Some("zone-b")));
     sim.pod(pod("p1", "web", "10.1.0.1"));
     sim.pod(on_node("n2", pod("p2", "web", "10.1.0.2")));
-    sim.service(service("web", "web"));
+    let mut web = service("web", "web");
+    web.metadata.annotations.0.push((keys::TOPOLOGY_MODE.into(), "Auto".into()));
+    sim.service(web);
     sim.settle();
-    assert_eq!(
-        (sim.endpoints_addresses("web"), sim.slice_addresses("web")),
-        (vec!["10.1.0.1".into()], vec!["10.1.0.1".into()])
-    );
-    sim.node(node("n2", None));
-    sim.settle();
-    assert_eq!(sim.endpoints_addresses("web"), ["10.1.0.1", "10.1.0.2"]);
     sim.nodes.remove("n2");
     sim.node_deleted("n2");
     sim.settle();
-    assert_eq!(sim.endpoints_addresses("web"), ["10.1.0.1"], "the change is noticed immediately");
+    event(&mut sim);
+    sim.settle();
+
+    let endpoint =
+        only_slice(&sim, "web").endpoints.iter().find(|endpoint| endpoint.addresses == ["10.1.0.2"]);
+    assert_eq!(endpoint.map(|endpoint| endpoint.zone.as_deref()), stays.then_some(Some("zone-b")));
+    assert_eq!(sim.endpoints_addresses("web").len(), 2, "the Endpoints ignore Nodes");
+    let mut oddities = crate::index::oddities::Oddities::default();
+    sim.context.state.lock().index.count_oddities("default", &mut oddities);
+    assert_eq!((oddities.left_out.iter().sum(), oddities.disagreements), (usize::from(!stays), 0));
 }
 
 #[test]

@@ -2,7 +2,8 @@
 
 use service_client::keys;
 use service_client::objects::{
-    AddressWire, EndpointsWire, IpWire, MetaWire, PodWire, PortWire, ServiceWire, SliceWire, SubsetWire,
+    AddressWire, EndpointsWire, IpWire, MetaWire, ObjectKind, PodWire, PortWire, ServiceWire, SliceWire,
+    SubsetWire,
 };
 
 use super::server::{Sim, pod, service};
@@ -57,6 +58,14 @@ pub(crate) fn only_slice<'a>(sim: &'a Sim, service: &'a str) -> &'a SliceWire {
 /// Updates a Service in a way that does not affect its endpoints.
 pub(crate) fn touch(sim: &mut Sim, name: &str) {
     sim.change_service(name, |s| s.metadata.annotations.0.push(("note".into(), "touched".into())));
+}
+
+pub(crate) fn relist_services(sim: &mut Sim) {
+    sim.context.update(|state| state.index.list_begins(ObjectKind::Services));
+    for service in sim.services.clone().into_values() {
+        sim.service(service);
+    }
+    sim.context.update(|state| state.finish_list(ObjectKind::Services));
 }
 
 /// A simulation with one Service and two pods. The Service's slice and Endpoints have already been written.

@@ -1,12 +1,14 @@
 //! The result depends on the cluster's state, never on the order of events: a running controller converges to the same state as a newly
-//! started one. A history is a random sequence of operations. Set `PROPTEST_CASES` to run more histories.
+//! started one. The exceptions are upstream's: a deleted Node and edited Endpoints wait for the next change of the Service.
+//!
+//! A history is a random sequence of operations. Set `PROPTEST_CASES` to run more histories.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use service_client::keys;
 use service_client::objects::{EndpointsWire, MetaWire, SliceWire};
 
-use super::objects::{endpoints, only_slice, service_without_selector, sim_with_two_pods};
+use super::objects::{endpoints, only_slice, service_without_selector, sim_with_two_pods, touch};
 use super::server::{Sim, WriteOutcome, node, pod, service};
 
 const SERVICES: [&str; 2] = ["web", "db"];
@@ -102,6 +104,8 @@ struct History {
     slices: Vec<SliceWire>,
     endpoints: Vec<EndpointsWire>,
     steps: usize,
+    /// Whether a Node was deleted or Endpoints were edited since the last check.
+    awaits_change: bool,
 }
 
 fn pick<'a, T: Clone + 'a>(all: impl Iterator<Item = &'a T> + Clone, choice: usize) -> Option<T> {
@@ -130,12 +134,15 @@ impl History {
             slices: old.slices.into_values().map(rename).collect(),
             endpoints: old.endpoints.into_values().collect(),
             steps: 0,
+            awaits_change: false,
         }
     }
 
     /// Applies an operation, unless the object that it needs is missing.
     fn apply(&mut self, op: Op) -> Option<()> {
         self.steps += 1;
+        self.awaits_change |=
+            matches!(op, Op::DeleteNode(_) | Op::UserEndpoints(..) | Op::RestoreEndpoints(_));
         let (sim, uid) = (&mut self.sim, format!("uid-{}", self.steps));
         match op {
             Op::Service(name, variant) => {
@@ -231,6 +238,11 @@ impl History {
     fn settle_and_check(&mut self) {
         self.sim.slow_watch = false;
         self.sim.catch_up();
+        if std::mem::take(&mut self.awaits_change) {
+            for name in self.sim.services.clone().keys() {
+                touch(&mut self.sim, name);
+            }
+        }
         self.sim.settle();
         self.sim.slow_watch = true;
         for name in SERVICES {
@@ -248,7 +260,7 @@ impl History {
         assert_eq!(fresh.settle(), 0, "a fresh controller wrote {:?}", fresh.writes);
     }
 
-    /// Checks that the slices and the Endpoints agree with each other and with the pods.
+    /// Checks that the slices and the Endpoints agree with the pods.
     fn check_addresses(&self, name: &str) {
         let sim = &self.sim;
         let Some(service) = sim.services.get(name) else { return };
@@ -269,13 +281,19 @@ impl History {
             };
             assert!(!sim.endpoints.get(name).is_some_and(from_pods), "ExternalName {name} has Endpoints");
         } else if service.spec.selector.is_some() {
-            let pods = sim
-                .expected_endpoints(name)
-                .into_iter()
-                .filter(|(pod, ..)| sim.nodes.contains_key(&sim.pods[pod].spec.node_name));
-            let wanted = sorted(pods.map(|(_, ip, _)| ip).collect());
-            assert_eq!(managed_by(keys::SLICE_MANAGER), wanted, "slices of {name}");
-            assert_eq!(endpoints_addresses, wanted, "Endpoints of {name}");
+            let pods = sim.expected_endpoints(name).into_iter();
+            let on_nodes =
+                pods.clone().filter(|(pod, ..)| sim.nodes.contains_key(&sim.pods[pod].spec.node_name));
+            assert_eq!(
+                managed_by(keys::SLICE_MANAGER),
+                sorted(on_nodes.map(|(_, ip, _)| ip).collect()),
+                "slices of {name}"
+            );
+            assert_eq!(
+                endpoints_addresses,
+                sorted(pods.map(|(_, ip, _)| ip).collect()),
+                "Endpoints of {name}"
+            );
         }
     }
 }

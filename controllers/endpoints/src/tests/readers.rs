@@ -5,7 +5,7 @@ use service_client::api::Verb;
 use service_client::keys;
 use service_client::objects::{EndpointWire, SliceWire};
 
-use super::server::{Sim, node, pod, service};
+use super::server::{Sim, pod, service};
 
 const OLD: &str = "web-7c9d8f6b54";
 const NEW: &str = "web-5f4b6d7c98";
@@ -129,55 +129,4 @@ fn the_slices_that_0_7_0_gave_each_revision_are_kept_and_refilled() {
     sim.settle();
     expected[0].push(name(NEW, 12));
     assert_eq!(sim.slices_of("web").map(ready_pods).collect::<Vec<_>>(), expected);
-}
-
-/// A Service with one full slice, and a second slice that has only the canary. The canary runs on the Node n2.
-fn with_canary() -> Sim {
-    let mut sim = deployment(2, 2);
-    sim.node(node("n2", None));
-    add_pod(&mut sim, CANARY, 0);
-    sim.change_pod(&name(CANARY, 0), |pod| pod.spec.node_name = "n2".into());
-    sim.settle();
-    sim
-}
-
-/// Upstream only deletes the slice too, except after the deletion of a Node.
-#[rstest]
-#[case::its_node_is_deleted(|sim: &mut Sim, _: &str| sim.node_deleted("n2"), [2, 1])]
-#[case::but_not_if_it_vanishes(Sim::remove_pod, [0, 1])]
-#[case::or_if_it_loses_its_labels(|sim: &mut Sim, pod: &str| sim.change_pod(pod, |pod| pod.metadata.labels.0.clear()), [0, 1])]
-#[case::or_if_it_was_unready(|sim: &mut Sim, pod: &str| {
-    sim.set_ready(pod, false);
-    sim.settle();
-    sim.node_deleted("n2");
-}, [0, 1])]
-#[case::or_if_another_slice_lists_its_address(|sim: &mut Sim, _: &str| {
-    sim.change_pod(&name(OLD, 0), |pod| pod.status.pod_ips[0].ip = "10.0.2.0".into());
-    sim.settle();
-    sim.node_deleted("n2");
-}, [0, 1])]
-#[case::and_a_rejected_update_does_not_prevent_the_deletion(|sim: &mut Sim, _: &str| {
-    sim.admit = |_, metadata| metadata.name == "web";
-    sim.node_deleted("n2");
-}, [0, 1])]
-fn the_last_pod_of_a_slice_leaves_with_an_update_if(
-    #[case] change: fn(&mut Sim, &str),
-    #[case] updates_and_deletes: [usize; 2],
-) {
-    let mut sim = with_canary();
-    change(&mut sim, &name(CANARY, 0));
-    sim.after_write = |sim| {
-        let mut emptied = sim.slices_of("web").filter(|slice| slice.endpoints.is_empty());
-        assert!(emptied.all(|slice| slice.metadata.annotations.0.is_empty()), "it has an old trigger time");
-    };
-    sim.writes.clear();
-    let full_slice =
-        |sim: &Sim| sim.slices_of("web").find(|slice| slice.endpoints.len() == 2).unwrap().metadata.clone();
-    let before = full_slice(&sim);
-    sim.settle();
-    // After an empty update, go-zero's resolver has no address until the next one.
-    assert_eq!(full_slice(&sim).annotations != before.annotations, updates_and_deletes[0] > 0);
-    let count = |verb| sim.writes.get(&("endpointslices", verb)).copied().unwrap_or_default();
-    assert_eq!([count("update"), count("delete")], updates_and_deletes);
-    assert!(sim.published_endpoints("web").iter().all(|(pod, ..)| pod.starts_with(OLD)));
 }

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use rstest::rstest;
 use service_client::keys;
-use service_client::objects::IntOrText;
+use service_client::objects::{EndpointsWire, IntOrText};
 use service_controllers_runtime::controller::{Controller, Key};
 
+use super::objects::{endpoints, only_slice, sim_with_two_pods};
 use super::server::{Sim, pod, service};
 
 fn add_pod(sim: &mut Sim, number: usize) {
@@ -114,7 +115,42 @@ fn without_a_selector_a_pod_stays_in_its_slice_until_it_leaves_the_endpoints_obj
 
     sim.delete_endpoints_as_other_client("web");
     sim.settle();
-    assert_eq!(sim.slices.len(), 0);
+    assert_eq!(slice_by_pod(&sim), expected);
+}
+
+#[rstest]
+#[case::a_working_mirror(|_: &mut EndpointsWire| {}, true)]
+#[case::another_port_number(|object: &mut EndpointsWire| object.subsets[0].ports[0].port = Some(81), true)]
+#[case::no_address(|object: &mut EndpointsWire| object.subsets.clear(), false)]
+#[case::no_ready_address(|object: &mut EndpointsWire| {
+    object.subsets[0].not_ready_addresses = std::mem::take(&mut object.subsets[0].addresses);
+}, false)]
+#[case::another_family(|object: &mut EndpointsWire| object.subsets[0].addresses[0].ip = "fd00::1".into(), false)]
+#[case::another_port_name(|object: &mut EndpointsWire| object.subsets[0].ports[0].name = Some("other".into()), false)]
+#[case::another_protocol(|object: &mut EndpointsWire| object.subsets[0].ports[0].protocol = Some("UDP".into()), false)]
+#[case::not_mirrored(|object: &mut EndpointsWire| object.metadata.labels.0.push((keys::SKIP_MIRROR.into(), "true".into())), false)]
+#[case::truncated(|object: &mut EndpointsWire| object.metadata.annotations.0.push((keys::OVER_CAPACITY.into(), "truncated".into())), false)]
+fn without_a_selector_only_a_replaced_pod_is_removed(
+    #[case] change: fn(&mut EndpointsWire),
+    #[case] is_replaced: bool,
+) {
+    let mut sim = sim_with_two_pods();
+    let mut slice = only_slice(&sim, "web").clone();
+    let name = slice.metadata.name.clone();
+    slice.endpoints[0].addresses = vec!["198.51.100.8".into()];
+    slice.endpoints[0].target_ref = None;
+    let mut object = endpoints("web", &["192.0.2.1"]);
+    change(&mut object);
+    sim.change_service("web", |service| service.spec.selector = None);
+    sim.put_slice_as_other_client(slice);
+    sim.put_endpoints_as_other_client(object);
+    sim.settle();
+    let left = &sim.slices[&name].endpoints;
+    assert_eq!(
+        (left[0].addresses[0].as_str(), left.len()),
+        ("198.51.100.8", if is_replaced { 1 } else { 2 })
+    );
+    assert_eq!(sim.events.iter().any(|event| event.reason == "SelectorRemoved"), is_replaced);
 }
 
 #[test]

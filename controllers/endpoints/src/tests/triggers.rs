@@ -182,7 +182,6 @@ fn apply(op: &Op, sim: &mut Sim, model: &mut Model) {
             edited.metadata.labels.0.push(("edited".into(), "by-hand".into()));
             sim.put_endpoints_as_other_client(edited);
             model.endpoints.edited = true;
-            model.endpoints.reconcile(&model.pods, model.label);
         }
     }
 }

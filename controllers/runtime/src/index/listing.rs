@@ -88,6 +88,12 @@ impl Index {
         self.write_records.list_begins(kind);
     }
 
+    /// Whether a list of Services is in progress.
+    #[must_use]
+    pub const fn is_listing_services(&self) -> bool {
+        self.listings.services.seen.is_some()
+    }
+
     /// Records that an object exists although it could not be decoded, so that the current list does not count it as deleted.
     pub fn is_there(&mut self, kind: ObjectKind, namespace: &str, name: &str) {
         let name = self.shared.texts.text(name);

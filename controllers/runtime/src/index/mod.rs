@@ -3,6 +3,7 @@
 //! Applying an event returns the change and the Services that it affects. The controllers decide how to react.
 
 pub mod addresses;
+mod assumed_nodes;
 pub mod effect;
 pub mod endpoints;
 pub(crate) mod listing;
@@ -47,6 +48,8 @@ pub struct Namespace {
     pub services: HashMap<Text, Arc<Service>>,
     /// The details of the Services that have any, by name.
     service_details: HashMap<Text, ServiceDetails>,
+    /// The uncached Nodes that each Service assumes to exist, by Service and by name.
+    assumed_nodes: HashMap<Text, HashMap<Text, Node>>,
     /// The slices that the EndpointSlice controller generates from pods, by Service.
     pub slices: HashMap<Text, SliceSet>,
     /// Mirrored slices, by Service.

@@ -21,15 +21,18 @@ impl Index {
         let Some(ns_cache) = self.namespace(namespace) else { return };
         for service in ns_cache.services.values().filter(|service| service.selects_pods()) {
             let rules = EndpointRules::new(self, service);
+            // Only the slices leave out a pod whose Node is missing.
+            let mut may_disagree = false;
             for pod in ns_cache.pods.pods_of(&service.name) {
                 let node_exists = pod.node.as_ref().is_some_and(|node| self.nodes.contains_key(node));
                 let pod_reason = rules.left_out(pod, node_exists);
+                may_disagree |= pod_reason == Some(LeftOut::NodeUnknown);
                 if let Some(index) = LeftOut::OF_SLICES.iter().position(|reason| Some(*reason) == pod_reason)
                 {
                     totals.left_out[index] += 1;
                 }
             }
-            totals.disagreements += usize::from(ready_counts_differ(ns_cache, service));
+            totals.disagreements += usize::from(!may_disagree && ready_counts_differ(ns_cache, service));
         }
     }
 }

@@ -195,7 +195,7 @@ impl Schedule {
         let events = entry.events.get_or_insert(Events { urgency, first: now, last: now });
         events.urgency = events.urgency.min(urgency);
         events.last = now;
-        if urgency == Urgency::REMOVAL || event == Event::NodeDeleted {
+        if urgency == Urgency::REMOVAL {
             entry.priority = Priority::Removal;
         } else if is_first_endpoint {
             entry.priority = entry.priority.min(Priority::FirstEndpoint);

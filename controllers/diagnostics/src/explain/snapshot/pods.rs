@@ -218,6 +218,7 @@ impl Snapshot {
         if !self.knows(Kind::Node) {
             self.assume_nodes();
         }
+        self.index.assume_nodes_of_slices();
         for (namespace, pod, labels) in self.deferred.take().into_iter().flatten() {
             self.index.namespaces.entry(namespace).or_default().pods.apply(pod, &labels);
         }

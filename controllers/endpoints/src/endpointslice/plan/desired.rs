@@ -63,7 +63,8 @@ impl DesiredEndpoints {
     }
 
     fn add(&mut self, inputs: &Inputs<'_>, rules: &EndpointRules<'_>, family: AddressType, pod: &Pod) {
-        let node = pod.node.as_ref().and_then(|name| inputs.nodes.get(name));
+        let node =
+            pod.node.as_ref().and_then(|name| inputs.nodes.get(name)).or_else(|| rules.assumed_node(pod));
         let verdict = rules.conditions(pod, node.is_some(), family);
         if matches!(verdict, Err(LeftOut::TerminalPhase | LeftOut::NoAddress)) {
             return;

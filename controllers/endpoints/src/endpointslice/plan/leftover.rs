@@ -8,44 +8,90 @@ use foldhash::HashSet;
 
 use super::SlicePlan;
 use super::writes::with_trigger_time;
-use crate::cache::{Endpoint, Service, Slice};
+use crate::cache::{Endpoint, Port, Service, Slice};
+use crate::keys;
 use crate::requests::slices::SliceWrite;
 
-/// Removes the pods that are not in the `mirror` of the Service's Endpoints object, and deletes the slices that become empty.
+/// Removes the pods that the `mirror` of the Service's Endpoints object replaces, and deletes the slices that become empty. Every other
+/// endpoint stays, as with upstream's controller, because it may be the only one that works.
 ///
-/// The mirrored pods stay in their old slices, as they do with upstream's controller. If they were removed, readers would see them move
-/// from one slice to another. If the Service does not own a slice, a user created that slice, and it is left unchanged.
+/// The mirrored pods stay too. If they were removed, readers would see them move from one slice to another.
 #[must_use]
 pub fn without_selector(service: &Service, slices: &[Arc<Slice>], mirror: &[Arc<Slice>]) -> SlicePlan {
-    if slices.is_empty() {
-        return SlicePlan::default();
+    if service.external_name {
+        return without_pods(service, slices);
     }
-    let mirror = mirror.iter().filter(|slice| !slice.deleting && !service.external_name);
-    let mirrored = mirror.flat_map(|slice| slice.endpoints.iter());
-    let addresses: HashSet<_> = mirrored.clone().map(|endpoint| &endpoint.addresses).collect();
-    // An Endpoints object has only one IP family, so a pod's endpoint in the other family is matched by the pod's name.
-    let pods: HashSet<_> = mirrored.filter_map(Endpoint::pod).collect();
-    let is_mirrored = |endpoint: &&Endpoint| {
-        addresses.contains(&endpoint.addresses) || endpoint.pod().is_some_and(|pod| pods.contains(pod))
-    };
-
     let mut plan = SlicePlan::default();
-    for old in slices.iter().filter(|slice| slice.is_owned_by("Service", &service.uid) && !slice.deleting) {
-        let kept: Vec<Endpoint> = old.endpoints.iter().filter(is_mirrored).cloned().collect();
-        plan.removed += old.endpoints.len() - kept.len();
-        if kept.is_empty() {
+    for (old, unmirrored) in unmirrored_pods(service, slices, mirror) {
+        if !can_replace(mirror, old) {
+            continue;
+        }
+        plan.removed += unmirrored.len();
+        if unmirrored.len() == old.endpoints.len() {
             plan.writes.push(SliceWrite::Delete(Arc::clone(old)));
-        } else if kept.len() < old.endpoints.len() {
+        } else {
+            let kept = old.endpoints.iter().filter(|endpoint| !unmirrored.contains(endpoint));
             let annotations = with_trigger_time(&old.annotations, None);
-            let new = Slice { annotations, endpoints: Arc::new(kept), ..Slice::clone(old) };
+            let new =
+                Slice { annotations, endpoints: Arc::new(kept.cloned().collect()), ..Slice::clone(old) };
             plan.writes.push(SliceWrite::Update { old: Arc::clone(old), new });
         }
     }
     plan
 }
 
-/// Deletes all slices that the Service owns, as [`without_selector`] does if there is no mirror.
+/// Deletes all slices that the Service owns.
 #[must_use]
 pub fn without_pods(service: &Service, slices: &[Arc<Slice>]) -> SlicePlan {
-    without_selector(service, slices, &[])
+    let mut plan = SlicePlan::default();
+    for old in owned(service, slices) {
+        plan.removed += old.endpoints.len();
+        plan.writes.push(SliceWrite::Delete(Arc::clone(old)));
+    }
+    plan
+}
+
+/// The endpoints that name a pod, and whose pod and address the `mirror` does not list, by slice. Slices without any are omitted.
+#[must_use]
+pub fn unmirrored_pods<'a>(
+    service: &Service,
+    slices: &'a [Arc<Slice>],
+    mirror: &[Arc<Slice>],
+) -> Vec<(&'a Arc<Slice>, Vec<&'a Endpoint>)> {
+    if slices.is_empty() {
+        return Vec::new();
+    }
+    let mirrored = mirror.iter().filter(|slice| !slice.deleting).flat_map(|slice| slice.endpoints.iter());
+    let addresses: HashSet<_> = mirrored.clone().map(|endpoint| &endpoint.addresses).collect();
+    // An Endpoints object has only one IP family, so a pod's endpoint in the other family is matched by the pod's name.
+    let pods: HashSet<_> = mirrored.filter_map(Endpoint::pod).collect();
+    let is_unmirrored = |endpoint: &&Endpoint| {
+        endpoint.pod().is_some_and(|pod| !pods.contains(pod)) && !addresses.contains(&endpoint.addresses)
+    };
+    owned(service, slices)
+        .map(|slice| (slice, slice.endpoints.iter().filter(is_unmirrored).collect::<Vec<_>>()))
+        .filter(|(_, endpoints)| !endpoints.is_empty())
+        .collect()
+}
+
+/// If the Service does not own a slice, a user created that slice.
+fn owned<'a>(service: &Service, slices: &'a [Arc<Slice>]) -> impl Iterator<Item = &'a Arc<Slice>> {
+    slices.iter().filter(|slice| slice.is_owned_by("Service", &service.uid) && !slice.deleting)
+}
+
+/// Whether the mirror has a ready address in the IP family of `old`, for each of its ports. A truncated Endpoints object omits pods that
+/// no one has removed, so its mirror replaces nothing.
+fn can_replace(mirror: &[Arc<Slice>], old: &Slice) -> bool {
+    let usable = mirror.iter().filter(|slice| {
+        slice.family == old.family
+            && !slice.deleting
+            && slice.annotations.get(keys::OVER_CAPACITY).is_none()
+            && slice.endpoints.iter().any(Endpoint::is_ready)
+    });
+    // Proxies match the port of a slice by its name and protocol.
+    let is_served = |port: &Port| {
+        let mut ports = usable.clone().flat_map(|slice| slice.ports.iter());
+        ports.any(|other| other.name == port.name && other.protocol == port.protocol)
+    };
+    usable.clone().next().is_some() && old.ports.iter().all(is_served)
 }

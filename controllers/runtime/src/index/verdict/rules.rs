@@ -11,7 +11,7 @@ use foldhash::HashSet;
 use smallvec::SmallVec;
 
 use super::{Conditions, LeftOut, endpoints_address};
-use crate::cache::{AddressType, Pod, Service};
+use crate::cache::{AddressType, Node, Pod, Service};
 use crate::index::{Index, Namespace};
 use crate::objects::PodDetails;
 use crate::text::Address;
@@ -75,7 +75,7 @@ impl<'a> EndpointRules<'a> {
         Self::with_nodes(index, service, |node| index.nodes.contains_key(node))
     }
 
-    /// The same, for a cache that may lack some Nodes.
+    /// The same, with another test of whether a Node exists.
     #[must_use]
     pub fn with_nodes(index: &'a Index, service: &'a Service, node_exists: impl Fn(&str) -> bool) -> Self {
         let mut rules = Self {
@@ -112,7 +112,8 @@ impl<'a> EndpointRules<'a> {
         }
     }
 
-    /// The conditions of a pod's endpoint in one IP family. `node_exists` is whether the pod's Node exists.
+    /// The conditions of a pod's endpoint in one IP family. `node_exists` is whether the pod's Node exists. An
+    /// [assumed Node](Self::assumed_node) counts too.
     ///
     /// # Errors
     /// Returns the reason if the pod is not an endpoint in that family.
@@ -129,7 +130,7 @@ impl<'a> EndpointRules<'a> {
         if pod.ips.is_empty() {
             return Err(LeftOut::NoAddress);
         }
-        if !node_exists && !publishes_unready {
+        if !node_exists && !publishes_unready && self.assumed_node(pod).is_none() {
             return Err(if pod.node.is_some() { LeftOut::NodeUnknown } else { LeftOut::NoNode });
         }
         if !pod.ips.iter().any(|ip| family.holds(ip)) {
@@ -139,6 +140,12 @@ impl<'a> EndpointRules<'a> {
         let serving = (pod.ready || is_kept) && !self.is_withdrawn(pod, family);
         let terminating = pod.terminating;
         Ok(Conditions { ready: publishes_unready || (serving && !terminating), serving, terminating })
+    }
+
+    /// The pod's Node, if the Service assumes that it exists. A deleted Node is assumed until the Service or one of its pods changes.
+    #[must_use]
+    pub fn assumed_node(&self, pod: &Pod) -> Option<&'a Node> {
+        self.namespace?.assumed_node(&self.service.name, pod.node.as_ref()?)
     }
 
     /// Whether a pod is a ready endpoint in at least one IP family.
