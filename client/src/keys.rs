@@ -49,6 +49,10 @@ pub const IPADDRESS_MANAGER: &str = "ipallocator.k8s.io";
 pub const IP_FAMILY: &str = "ipaddress.kubernetes.io/ip-family";
 /// Annotation of an Event: the ID of the reconcile that emitted it, which also appears in the log.
 pub const RECONCILE_ID: &str = "service-control-plane.io/reconcile-id";
+/// Reason of an Event: its Node neither renews its Lease nor answers.
+pub const NODE_SILENT: &str = "NodeSilent";
+/// Reason of an Event: its Node is no longer silent.
+pub const NODE_ANSWERS: &str = "NodeAnswers";
 
 /// The user agent of all requests of the controllers.
 pub const USER_AGENT: &str = "service-controller-manager";

@@ -97,11 +97,12 @@ pub(crate) fn kept_in(
     serving.try_fold(0, |count, endpoint| is_kept(endpoint).then_some(count + 1)).unwrap_or(0)
 }
 
-/// Whether an endpoint that serves does so only because it is kept.
+/// Whether an endpoint that serves does so only because it is kept, or although its Node is silent.
 pub(crate) fn can_be_kept(index: &Index, rules: &EndpointRules<'_>, endpoint: &Endpoint) -> bool {
     let pod = endpoint.pod().zip(index.namespace(&rules.service.namespace));
-    pod.and_then(|(pod, objects)| objects.pods.pod_of(&rules.service.name, pod))
-        .is_some_and(|pod| rules.can_be_kept(pod))
+    pod.and_then(|(pod, objects)| objects.pods.pod_of(&rules.service.name, pod)).is_some_and(|pod| {
+        rules.can_be_kept(pod) || pod.node.as_deref().is_some_and(|node| index.is_silent(node))
+    })
 }
 
 fn slices_in(slices: &[Arc<Slice>], family: AddressType) -> impl Iterator<Item = &Arc<Slice>> {

@@ -1,8 +1,10 @@
 //! Decides whether one Node is silent, from the renewals of its Lease, the answers of its kubelet's port and a clock. This module does no I/O.
 //!
-//! 1. After each renewal, the Node is not silent. It is checked, to learn whether this process can reach it at all.
+//! 1. After each renewal, the Node is not silent. It is checked, to learn whether this process can reach it at all. Without an
+//!    answer, that check is repeated until the next renewal is overdue.
 //! 2. Whenever a renewal is overdue, a Node that answered in step 1 is checked again. Without an answer, it becomes silent.
-//! 3. An accepted connection ends that. A refusal does not, because a rebooted host answers before its pods run.
+//! 3. An accepted connection ends that. A refusal does not, because a rebooted host answers before its pods run. Nor does the
+//!    deletion of the Node.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,6 +15,8 @@ use tokio::time::Instant;
 const MAX_LEASE_SECONDS: u64 = 3600;
 /// A kubelet renews after a quarter of the duration, with a jitter of 4 %. A renewal is overdue after 1.1 quarters.
 const OVERDUE_MILLIS_PER_SECOND: u64 = 275;
+/// The time between the checks of step 1.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The result of a TCP connection to a kubelet's port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +25,7 @@ pub(super) enum Answer {
     Refused,
     /// The connection timed out, or the host is unreachable.
     None,
-    /// The check proves nothing, because this process lacks sockets or may have missed a renewal.
+    /// The check proves nothing, because this process cannot send it or may be cut off itself.
     Undecided,
 }
 
@@ -36,8 +40,10 @@ pub(super) struct Silence {
     overdue: Option<(Instant, Duration)>,
     /// The address that answered after the last renewal.
     answered: Option<SocketAddr>,
-    /// After how many renewals in a row the Node did not answer.
-    pub(super) unanswered_renewals: u32,
+    /// Whether the Node renews but did not accept its last check. A refusal may come from a firewall, which would also answer for a dead Node.
+    pub(super) is_unprotected: bool,
+    /// How many renewals in a row were not followed by an accepted check.
+    pub(super) unaccepted_renewals: u32,
 }
 
 impl Silence {
@@ -45,39 +51,45 @@ impl Silence {
     pub(super) fn renewed(&mut self, now: Instant, lease_seconds: Option<i64>) {
         let seconds = lease_seconds.and_then(|seconds| u64::try_from(seconds).ok());
         let seconds = seconds.filter(|seconds| (1..=MAX_LEASE_SECONDS).contains(seconds));
-        let interval = seconds.map(|seconds| Duration::from_millis(seconds * OVERDUE_MILLIS_PER_SECOND));
-        let overdue = interval.map(|interval| (now + interval, interval));
+        let Some(seconds) = seconds else { return *self = Self::default() };
+        let interval = Duration::from_millis(seconds * OVERDUE_MILLIS_PER_SECOND);
         *self = Self {
-            next_check: overdue.map(|_| now),
-            overdue,
-            unanswered_renewals: self.unanswered_renewals,
+            next_check: Some(now),
+            overdue: Some((now + interval, interval)),
+            is_unprotected: self.unaccepted_renewals > 0,
+            unaccepted_renewals: self.unaccepted_renewals.saturating_add(1),
             ..Self::default()
         };
     }
 
-    /// Records the check that was due. `address` is `None` if the Node has none that may be checked.
+    /// Whether pods are withdrawn if the next check gets no answer.
+    pub(super) const fn can_withdraw(&self) -> bool {
+        self.answered.is_some() && (!self.is_silent || self.is_refusing)
+    }
+
+    /// Records the check that was due. `address` is `None` if the Node was deleted, or has no address that may be checked.
     pub(super) fn checked(&mut self, now: Instant, address: Option<SocketAddr>, answer: Answer) {
-        let (Some((overdue_at, interval)), Some(address)) = (self.overdue, address) else {
-            return *self = Self::default();
-        };
-        match (self.answered, answer) {
-            (None, Answer::Accepted | Answer::Refused) => {
-                (self.answered, self.next_check, self.unanswered_renewals) =
-                    (Some(address), Some(overdue_at), 0);
+        let (Some((overdue_at, interval)), Some(due)) = (self.overdue, self.next_check) else { return };
+        if self.answered.is_none() {
+            if matches!(answer, Answer::Accepted | Answer::Refused) {
+                self.answered = address;
+                self.next_check = Some(overdue_at);
+            } else {
+                self.next_check = (now < overdue_at).then(|| (due + REPEAT_INTERVAL).clamp(now, overdue_at));
             }
-            (None, _) => {
-                self.next_check = None;
-                self.unanswered_renewals =
-                    self.unanswered_renewals.saturating_add((answer == Answer::None).into());
+            self.is_unprotected = answer != Answer::Accepted && self.next_check.is_some();
+        } else if address == self.answered || (address.is_none() && self.is_silent) {
+            self.is_silent = answer == Answer::None || (self.is_silent && answer != Answer::Accepted);
+            if answer != Answer::Undecided {
+                self.is_refusing = self.is_silent && answer == Answer::Refused;
             }
-            (Some(answered), _) if answered != address => *self = Self::default(),
-            (Some(_), _) => {
-                self.is_silent = answer == Answer::None || (self.is_silent && answer != Answer::Accepted);
-                if answer != Answer::Undecided {
-                    self.is_refusing = self.is_silent && answer == Answer::Refused;
-                }
-                self.next_check = self.next_check.map(|due| now.max(due + interval));
-            }
+            self.is_unprotected = false;
+            self.next_check = Some(now.max(due + interval));
+        } else {
+            *self = Self::default();
+        }
+        if !self.is_unprotected {
+            self.unaccepted_renewals = 0;
         }
     }
 }
@@ -86,17 +98,23 @@ impl Silence {
 mod tests {
     use super::*;
 
-    /// In `events`, `L` is a renewal, and `M` a move to another address. The others answer the next check: `a` accepted, `r` refused,
-    /// `-` none, `?` undecided. The result has `S` after each event if the Node is silent, `R` if it also refuses, `.` if not, and `_` if no check is due either.
+    /// In `events`, `L` is a renewal, `M` a move to another address, and `D` the loss of the address. The others answer the next check:
+    /// `a` accepted, `r` refused, `-` none, `?` undecided. After each event, the result has `S` if the Node is silent, `R` if it also
+    /// refuses, `U` if it is unprotected, `_` if no check is due, and otherwise `.`.
     #[rstest::rstest]
     #[case::loss_of_power(Some(40), "La--L", "..SS.")]
     #[case::stopped_kubelet(Some(40), "Larr", "....")]
-    #[case::never_reachable(Some(40), "L-L-", "._._")]
-    #[case::hidden_after_its_last_renewal(Some(40), "LaL-", "..._")]
-    #[case::reboot(Some(40), "Lr-ra", "..SR.")]
+    #[case::never_reachable(Some(40), "L-L-La", ".UUUU.")]
+    #[case::rejected_by_a_policy(Some(40), "LrLrr", ".UUU.")]
+    #[case::without_an_address(Some(40), "DL?L", "_.UU")]
+    #[case::hidden_after_its_last_renewal(Some(40), "LaL-------L", "...UUUUUU_.")]
+    #[case::lost_check(Some(40), "L-a-", ".U.S")]
+    #[case::reboot(Some(40), "Lr-ra", ".USR.")]
     #[case::outage_of_a_stopped_kubelet(Some(40), "Lar-r?-rL", "...SRRSR.")]
-    #[case::shortage(Some(40), "L?La?-?", "._...SS")]
+    #[case::shortage(Some(40), "L?La?-?", ".UU..SS")]
     #[case::moved(Some(40), "La-M-", "..SS_")]
+    #[case::deleted_while_silent(Some(40), "La-D??L", "..SSSS.")]
+    #[case::deleted_while_alive(Some(40), "LaD?", "..._")]
     #[case::no_duration(None, "L", "_")]
     #[case::zero(Some(0), "L", "_")]
     #[case::negative(Some(-40), "L", "_")]
@@ -106,7 +124,7 @@ mod tests {
         #[case] events: &str,
         #[case] expected: &str,
     ) {
-        let (mut silence, mut now, mut port) = (Silence::default(), Instant::now(), 10250);
+        let (mut silence, mut now, mut port) = (Silence::default(), Instant::now(), Some(10250));
         let states = events.chars().map(|event| {
             let answers = [
                 ('a', Answer::Accepted),
@@ -116,15 +134,16 @@ mod tests {
             ];
             if let Some((_, answer)) = answers.into_iter().find(|(letter, _)| *letter == event) {
                 now = silence.next_check.unwrap();
-                silence.checked(now, Some(([192, 0, 2, 1], port).into()), answer);
+                silence.checked(now, port.map(|port| ([192, 0, 2, 1], port).into()), answer);
             } else if event == 'L' {
                 silence.renewed(now, seconds);
             } else {
-                port += 1;
+                port = (event == 'M').then_some(10251);
             }
             match silence {
                 Silence { is_refusing: true, .. } => 'R',
                 Silence { is_silent: true, .. } => 'S',
+                Silence { is_unprotected: true, .. } => 'U',
                 Silence { next_check, .. } => next_check.map_or('_', |_| '.'),
             }
         });
@@ -132,14 +151,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_checked_after_a_renewal_and_then_every_eleven_seconds() {
+    fn a_node_is_checked_until_it_answers_and_then_every_eleven_seconds() {
         let (mut silence, start) = (Silence::default(), Instant::now());
         silence.renewed(start, Some(40));
-        let due = [Answer::Accepted, Answer::None, Answer::None].map(|answer| {
+        let due = [Answer::None, Answer::Accepted, Answer::None, Answer::None].map(|answer| {
             let due = silence.next_check.unwrap();
-            silence.checked(due + Duration::from_secs(2), Some(([192, 0, 2, 1], 10250).into()), answer);
+            silence.checked(due + Duration::from_secs(1), Some(([192, 0, 2, 1], 10250).into()), answer);
             (due - start).as_secs()
         });
-        assert_eq!(due, [0, 11, 22]);
+        assert_eq!(due, [0, 2, 11, 22]);
     }
 }

@@ -16,7 +16,8 @@ fn new_sim(is_keeping: bool) -> Sim {
     let sim = sim_with(&[]);
     sim.context.update(|state| {
         let options = &mut state.index.options;
-        (options.keep_during_node_disruption, options.withdraw_unreachable_nodes) = (is_keeping, true);
+        options.keep_during_node_disruption = is_keeping;
+        options.withdraw_unreachable_nodes = true;
         state.index.check_nodes();
     });
     sim
@@ -125,8 +126,8 @@ proptest! {
 fn an_exempt_service_gets_its_pods_back(#[case] mut spec: Value) {
     let mut sim = sim_of(false, &[Ready], &[Ready]);
     assert_eq!(ready(&sim), ["p0"]);
-    (spec["selector"], spec["ports"]) =
-        (json!({"app": "web"}), json!([{"name": "http", "port": 80, "targetPort": "http"}]));
+    spec["selector"] = json!({"app": "web"});
+    spec["ports"] = json!([{"name": "http", "port": 80, "targetPort": "http"}]);
     let metadata = json!({"namespace": "default", "name": "web", "uid": sim.services["web"].metadata.uid});
     sim.context.update(|state| {
         state.apply_watched_service(&from_value(json!({"metadata": metadata, "spec": spec})).unwrap());

@@ -43,8 +43,12 @@ impl Topology {
     /// (KEP-2433).
     #[must_use]
     pub fn of(nodes: &HashMap<Text, Node>) -> Self {
+        Self::of_nodes(nodes.iter())
+    }
+
+    pub(super) fn of_nodes<'a>(nodes: impl Iterator<Item = (&'a Text, &'a Node)>) -> Self {
         let mut cpu: BTreeMap<Text, i64> = BTreeMap::new();
-        for (name, node) in nodes.iter().filter(|(_, n)| n.ready && !n.control_plane) {
+        for (name, node) in nodes.filter(|(_, n)| n.ready && !n.control_plane) {
             match &node.zone {
                 None => {
                     return Self::Unknown {

@@ -30,8 +30,7 @@ use sizes::{ReadQueue, Source};
 
 pub use queue::Working;
 pub use service_client::metrics::{CONTENT_TYPE, RequestMetrics, exposition};
-pub(crate) use watches::LastLogged;
-pub use watches::WatchMetrics;
+pub use watches::{LastLogged, WatchMetrics};
 
 /// Gives the metrics access to the caches and queues, which are read at each scrape.
 pub trait Measured: Send + Sync {
@@ -48,6 +47,12 @@ pub trait Measured: Send + Sync {
     fn silent_nodes(&self) -> usize {
         0
     }
+
+    /// The number of Nodes that renew their Lease but did not accept their last check.
+    fn unprotected_nodes(&self) -> usize {
+        0
+    }
+
     /// The number of keys that wait in a controller's queue, and the total number of keys that were ever added to it.
     fn queue(&self, controller: Controller) -> (usize, u64);
 }

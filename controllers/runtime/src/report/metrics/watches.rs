@@ -20,11 +20,12 @@ const LAG_REMINDER: Duration = Duration::from_mins(5);
 
 /// Rate-limits a log message by remembering when it was last logged.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LastLogged(Arc<Mutex<Option<Instant>>>);
+pub struct LastLogged(Arc<Mutex<Option<Instant>>>);
 
 impl LastLogged {
     /// Whether the message is due, because it was not logged within the last `interval`. A due message is recorded as logged now.
-    pub(crate) fn is_due(&self, interval: Duration) -> bool {
+    #[must_use]
+    pub fn is_due(&self, interval: Duration) -> bool {
         let mut last = self.0.lock();
         let is_due = last.is_none_or(|last| last.elapsed() >= interval);
         if is_due {
