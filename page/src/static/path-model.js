@@ -62,7 +62,7 @@ const FINDING_STEPS = [
   ["slices", ["EndpointPortMismatch", "EndpointsDiffer", "HintsWithheld", "NamedPortMissing", "NoEndpoints"]],
   ["slices", ["NoEndpointsOfFamily", "NoPods", "OverCapacity", "SliceLabeledHeadless", "SlicesDiffer"]],
   ["pods", ["AllEndpointsUnhealthy", "EndpointUnhealthy", "ListensOnLoopback", "LocalPolicyDrops", "MixedBackends"]],
-  ["pods", ["EndpointsKept", "NetworkPolicyBlocks", "NoReadyEndpoint"]],
+  ["pods", ["EndpointsKept", "EndpointsOnSilentNode", "NetworkPolicyBlocks", "NoReadyEndpoint"]],
   ["pods", ["NodeNotReady", "NodeUnknown", "NotListening", "PodsRestarting"]],
   ["pods", ["ProbePortMissing", "ProbePortNotDeclared", "ProtocolMismatch", "TargetPortNotDeclared", "WaitsForItself"]],
 ];

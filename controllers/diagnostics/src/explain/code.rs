@@ -42,6 +42,7 @@ codes! {
     WaitsForItself: "Make the init container wait only for other Services, or move the step to a Job.",
     AllEndpointsUnhealthy: "Repair the backends, or correct the health check. The controller's pod must be able to reach them.",
     EndpointsKept: "Restore the kubelets' connection to the API server. If a Node is lost, delete it so that its pods are replaced.",
+    EndpointsOnSilentNode: "Repair the Node or its network. If it is lost, delete it so that its pods are replaced.",
     NoReadyEndpoint: "Make the pods or backends ready. For a pod, start with `kubectl describe pod` and `kubectl logs`.",
     NamedPortMissing: "Set targetPort to the name or number of a container port with the same protocol, or name the container port.",
     EndpointPortMismatch: "Give the port the same name and protocol in the Service and in its Endpoints or EndpointSlice.",

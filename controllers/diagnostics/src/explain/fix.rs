@@ -12,6 +12,7 @@ pub(crate) enum Fix {
     CheckReplicas,
     InspectWorkload,
     InspectNode,
+    InspectNodeOrController,
     NamePortInOtherPods,
     ReservePorts,
     UseSameNamespace,
@@ -39,6 +40,15 @@ impl Fix {
         if kind == ValueKind::Port { Self::AddNodePorts } else { Self::AddServiceCidr }
     }
 
+    /// The fix for a pod whose Node has failed, or that is only assumed to be withdrawn.
+    pub(super) fn for_node(has_failed: bool, is_withdrawn: bool) -> Option<Self> {
+        if has_failed {
+            Some(Self::InspectNode)
+        } else {
+            is_withdrawn.then_some(Self::InspectNodeOrController)
+        }
+    }
+
     pub(super) const fn text(self) -> &'static str {
         match self {
             Self::Recreate => {
@@ -52,6 +62,9 @@ impl Fix {
                 "See the workload's conditions and Events in `kubectl describe`. The selector is correct."
             }
             Self::InspectNode => Code::NodeNotReady.fix(),
+            Self::InspectNodeOrController => {
+                "If `kubectl describe node` shows a recent Event NodeSilent, repair the Node. Otherwise check that an EndpointSlice controller is running."
+            }
             Self::NamePortInOtherPods => {
                 "Keep targetPort, because some selected pods have that port. Name the port in the other pods. If those pods are not meant to be backends, narrow spec.selector instead."
             }

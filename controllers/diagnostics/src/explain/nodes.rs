@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{self as core, NodeAddress, NodeSpec, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::jiff::Timestamp;
 use serde::Deserialize;
 use service_allocators::load_balancer::Labels;
 
@@ -35,11 +36,12 @@ struct NodeStatus {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 struct NodeCondition {
     r#type: String,
     status: String,
     reason: Option<String>,
+    last_heartbeat_time: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -64,6 +66,12 @@ impl Node {
         let reason = reason.as_deref().filter(|reason| !reason.is_empty());
         let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
         Some(format!("node {} is not ready (Ready is {status}{reason})", self.metadata.name))
+    }
+
+    /// When the kubelet last reported the Node's status. It does that at least every five minutes by default.
+    pub(crate) fn heartbeat(&self) -> Option<Timestamp> {
+        let ready = self.status.conditions.iter().find(|condition| condition.r#type == "Ready")?;
+        ready.last_heartbeat_time.as_ref()?.parse().ok()
     }
 
     /// Whether the Node accepts new pods: it has not failed, is not cordoned, and has none of Kubernetes' own taints, such as the taint of

@@ -112,10 +112,9 @@ fn pod_findings(snapshot: &Snapshot, namespace: &str, pod: &Pod, services: &[Pod
             PodState::Ready => Code::NamedPortMissing.warning(message),
         };
         let is_withdrawn = pod.ready && verdict.reason == Reason::ConditionNotTrue;
-        findings.push(if has_failed_node || is_withdrawn {
-            finding.with_fix(Fix::InspectNode)
-        } else {
-            finding
+        findings.push(match Fix::for_node(has_failed_node, is_withdrawn) {
+            Some(fix) => finding.with_fix(fix),
+            None => finding,
         });
     }
     findings

@@ -133,19 +133,19 @@ impl Planned {
             SlicePlan::default()
         } else if service.selects_pods() {
             let live: Vec<Arc<Slice>> = slices.iter().filter(|s| !s.deleting).cloned().collect();
+            let rules = EndpointRules::new(index, service);
             let inputs = Inputs {
                 service,
                 slices: &live,
                 nodes: &index.nodes,
-                topology: &index.topology,
+                topology: &index.topology_for(&rules),
                 max_per_slice,
                 trigger: None,
             };
             let pods =
                 in_namespace.into_iter().flat_map(|in_namespace| in_namespace.pods.pods_of(&service.name));
             let pods: Vec<&Pod> = pods.map(|pod| &**pod).collect();
-            plan::with_rules(&inputs, &EndpointRules::new(index, service), &Scope::All(pods))
-                .unwrap_or_default()
+            plan::with_rules(&inputs, &rules, &Scope::All(pods)).unwrap_or_default()
         } else {
             let mirror = in_namespace
                 .map_or(&[][..], |in_namespace| in_namespace.slices_of(SliceManager::Mirrors, &service.name));

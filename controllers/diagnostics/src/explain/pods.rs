@@ -219,6 +219,7 @@ fn message(
 ) -> String {
     let service = rules.service;
     let node = pod.node.as_deref().unwrap_or_default();
+    let has_failed_node = node_failure.is_some();
     // A failed Node comes first, because the rest of the pod's status may be stale.
     let node_failure = node_failure.filter(|_| !pod.ready && !pod.terminating);
     let cause = || match (node_failure, detail.and_then(|detail| detail.container.as_ref())) {
@@ -234,9 +235,10 @@ fn message(
             let explanation = if pod.terminating { "terminating".to_owned() } else { cause() };
             format!("{explanation}, but the Service sets publishNotReadyAddresses")
         }
-        Reason::ConditionNotTrue if pod.ready => {
-            format!("Ready, but possibly withdrawn because its node {node} does not answer")
-        }
+        Reason::ConditionNotTrue if pod.ready && has_failed_node => "Ready, but withdrawn".to_owned(),
+        Reason::ConditionNotTrue if pod.ready => format!(
+            "Ready, but possibly withdrawn because its node {node} does not answer; otherwise no EndpointSlice controller has published it"
+        ),
         Reason::ConditionNotTrue => cause(),
         Reason::ReadinessGate if node_failure.is_some() => cause(),
         Reason::ReadinessGate => {

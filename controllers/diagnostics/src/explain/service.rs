@@ -134,7 +134,8 @@ pub(crate) fn diagnose(
         near_misses: Vec::new(),
         slices: slices(snapshot, service, &planned, settings.max_endpoints_per_slice),
         hints: if with_placements || service.hinting() != Hinting::Off {
-            hinted::describe(service, &planned, &snapshot.index.topology)
+            let rules = EndpointRules::new(&snapshot.index, service);
+            hinted::describe(service, &planned, &snapshot.index.topology_for(&rules))
         } else {
             Vec::new()
         },

@@ -110,6 +110,7 @@ impl SliceController {
 
         let rules = EndpointRules::new(index, service);
         kept::warn(attempt, index, &rules);
+        silent::warn_of_traffic(attempt, index, &rules);
         if self.0.api.is_shadow() {
             silent::warn_of_assumption(attempt, &rules);
         }
@@ -125,7 +126,7 @@ impl SliceController {
             service,
             slices: &live,
             nodes: &index.nodes,
-            topology: &index.topology,
+            topology: &index.topology_for(&rules),
             max_per_slice: self.0.max_per_slice,
             trigger: service_state.trigger_time,
         };

@@ -15,6 +15,7 @@ use service_client::text::Text;
 use service_client::watch::cache::Cache;
 use service_client::watch::stream::{Selectors, WatchEvent};
 use service_controllers_runtime::controller::{Controller, Key};
+use service_controllers_runtime::index::Index;
 use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::reconcile::{Attempt, WorkItem};
 use service_controllers_runtime::report::note::Note;
@@ -67,6 +68,28 @@ impl State {
             self.enqueue(WorkItem::new(key, Urgency::Now, Event::ZoneShares).about(Some(node)));
         }
     }
+}
+
+/// Warns if a Service still sends traffic to a silent Node. That is expected of an exempt Service, unless it has no other Ready pod.
+pub(crate) fn warn_of_traffic(attempt: &Attempt, index: &Index, rules: &EndpointRules<'_>) {
+    let service = rules.service;
+    let Some(pod) = index.serving_on_silent_nodes(rules).min_by_key(|pod| &pod.name) else { return };
+    let mut pods = index
+        .namespace(&service.namespace)
+        .into_iter()
+        .flat_map(|objects| objects.pods.pods_of(&service.name));
+    let why = if !index.is_never_withdrawn(service) {
+        "too few other pods would remain"
+    } else if pods.any(|pod| pod.ready && pod.node.as_deref().is_some_and(|node| !index.is_silent(node))) {
+        return;
+    } else {
+        "the Service is exempt"
+    };
+    let (name, node) = (&pod.name, pod.node.as_deref().unwrap_or_default());
+    let message = format!(
+        "Traffic still goes to pods on silent Nodes, such as Pod {name} on Node {node}, because {why}. They may be dead; repair or delete their Nodes"
+    );
+    attempt.warn(Note::on(service, Controller::Slices, "EndpointsOnSilentNode", message), ());
 }
 
 /// Shadow mode and `diff` check no Node, so they report the pods that they assume to be withdrawn.

@@ -55,6 +55,8 @@ fn serving(sim: &Sim) -> BTreeSet<String> {
 #[case::a_third_remains(false, &[Ready], &[Ready, Ready], "p0")]
 #[case::less_than_a_third(false, &[Ready], &[Ready, Ready, Ready], "p0 p1 p2 p3")]
 #[case::terminating_pods_take_no_load(false, &[Ready, Terminating], &[Ready, Ready, Ready], "p0 p1 p2 p3 p4")]
+#[case::terminating_pods_bring_no_load(false, &[Ready], &[Ready, Terminating, Terminating], "p0")]
+#[case::all_pods_terminate(false, &[Terminating], &[Terminating, Terminating, Terminating], "p0 p1 p2 p3")]
 #[case::no_other_pod_serves(false, &[Failing, WithoutPort, OnlyIPv6, Unconfirmed], &[Ready], "p4")]
 #[case::a_drained_pod_serves(true, &[Terminating], &[Ready, Unconfirmed], "p0")]
 #[case::a_live_node_is_kept(true, &[Unconfirmed], &[Ready, Unconfirmed], "p0")]
@@ -67,6 +69,67 @@ fn the_pods_of_silent_nodes_serve_only_if_too_few_others_do(
 ) {
     let serving = serving(&sim_of(is_keeping, on_live_nodes, on_silent_nodes));
     assert_eq!(Vec::from_iter(serving).join(" "), expected);
+}
+
+#[rstest]
+#[case(&[Ready], &[Ready], 0)]
+#[case(&[], &[Ready], 1)]
+#[case(&[Ready], &[Ready, Ready, Ready], 1)]
+fn a_service_that_falls_back_gets_a_warning(
+    #[case] on_live_nodes: &[Status],
+    #[case] on_silent_nodes: &[Status],
+    #[case] expected: usize,
+) {
+    let sim = sim_of(false, on_live_nodes, on_silent_nodes);
+    assert_eq!(sim.events.iter().filter(|event| event.reason == "EndpointsOnSilentNode").count(), expected);
+}
+
+#[test]
+fn a_withdrawn_pod_does_not_return_when_its_node_is_deleted() {
+    let mut sim = sim_of(false, &[Ready], &[Ready]);
+    sim.node_deleted("host-1");
+    sim.settle();
+    assert_eq!(ready(&sim), ["p0"]);
+    assert_eq!(sim.context.state.lock().index.silent_nodes(), 0);
+    set(&mut sim, 2, Ready, false);
+    sim.settle();
+    assert_eq!(ready(&sim), ["p0", "p2"]);
+}
+
+/// Each zone has three pods. Zone 0 is lost.
+#[rstest]
+#[case::withdrawn(3, false, "111222")]
+#[case::one_zone_remains(2, false, "---")]
+#[case::exempt(2, true, "000111")]
+fn a_lost_zone_takes_no_pod_from_the_live_zones(
+    #[case] zones: usize,
+    #[case] is_exempt: bool,
+    #[case] expected: &str,
+) {
+    let mut sim = new_sim(false);
+    let mut web = sim.services["web"].clone();
+    web.spec.traffic_distribution = None;
+    web.spec.publish_not_ready_addresses = is_exempt;
+    web.metadata.annotations.0 = vec![("service.kubernetes.io/topology-mode".into(), "Auto".into())];
+    sim.service(web);
+    let existing = Vec::from_iter(sim.nodes.keys().cloned());
+    existing.iter().for_each(|name| sim.node_deleted(name));
+    for number in 0..3 * zones {
+        set(&mut sim, number, Ready, false);
+        sim.node(node(&format!("host-{number}"), Some(&(number / 3).to_string())));
+    }
+    sim.settle();
+    for number in 0..3 {
+        sim.context.update(|state| state.set_silent(&format!("host-{number}").into(), true));
+        sim.settle();
+    }
+    let endpoints = sim.slices_of("web").flat_map(|slice| &slice.endpoints);
+    let ready = endpoints.filter(|endpoint| endpoint.conditions.ready == Some(true));
+    let mut hints = Vec::from_iter(
+        ready.map(|endpoint| endpoint.hints.as_ref().map_or("-", |hints| &*hints.for_zones[0].name)),
+    );
+    hints.sort_unstable();
+    assert_eq!(hints.concat(), expected);
 }
 
 #[test]

@@ -146,6 +146,9 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
     input.snapshot().keep_service_details();
     let loader = Loader::new(client, &mut input);
     loader.load(initial_requests(&subject)).await?;
+    if !matches!(subject, Subject::Address(_) | Subject::NodePort(_) | Subject::Cidr(_)) {
+        loader.load_node_events().await;
+    }
     if matches!(subject, Subject::Address(_)) {
         use service_controllers::keys::{MANAGED_BY, SLICE_MANAGER};
         // The EndpointSlice controller's slices are skipped, because they list only pods, and the matching pods are already loaded.
@@ -206,6 +209,7 @@ pub(in crate::cmd) async fn whole_cluster(
 ) -> Result<(), FetchError> {
     let loader = Loader::new(client, target);
     loader.load(initial_requests(&Subject::All)).await?;
+    loader.load_node_events().await;
     loader.load_pools().await;
     loader.load_related(None).await
 }
@@ -217,6 +221,7 @@ pub(in crate::cmd) async fn one_namespace(
 ) -> Result<(), FetchError> {
     let loader = Loader::new(client, input);
     loader.load([cluster_scoped_requests(), namespaced_requests(Some(namespace))].concat()).await?;
+    loader.load_node_events().await;
     loader.load_pools().await;
     loader.load_related(Some(namespace)).await?;
     loader
@@ -233,6 +238,7 @@ pub(in crate::cmd) async fn context_of_manifests(
 ) -> Result<BTreeSet<String>, FetchError> {
     let loader = Loader::new(client, input);
     loader.load(cluster_scoped_requests()).await?;
+    loader.load_node_events().await;
     loader.load_pools().await;
     if let Fetched::Refused(reason) = loader.fetch(&ObjectRequest::all(Kind::Service, None)).await? {
         loader.target.lock().input().miss_related("Services of other namespaces", reason);
@@ -299,6 +305,12 @@ impl<'a> Loader<'a> {
                 tracing::debug!(%error, "skipped an optional request");
             }
         }
+    }
+
+    /// Loads the Events that say which Nodes are silent.
+    async fn load_node_events(&self) {
+        let events = ObjectRequest::all(Kind::Event, Some("default"));
+        self.load_optional(vec![events.selected("fieldSelector", "involvedObject.kind=Node")]).await;
     }
 
     /// Whether the server serves an API group. A 403 for a list does not prove that the group exists, because the server checks

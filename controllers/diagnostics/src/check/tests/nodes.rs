@@ -94,26 +94,50 @@ fn a_service_with_kept_endpoints_is_never_healthy(#[case] edits: &[&str], #[case
     }
 }
 
+const SILENT: &str = "{apiVersion: v1, kind: Event, metadata: {name: n1.2}, type: Warning, reason: NodeSilent, \
+    lastTimestamp: '2026-01-01T00:00:05Z', involvedObject: {kind: Node, name: n1}}";
+const ANSWERS: &str = "{apiVersion: v1, kind: Event, metadata: {name: n1.1}, type: Normal, reason: NodeAnswers, \
+    lastTimestamp: '2026-01-01T00:00:05Z', involvedObject: {kind: Node, name: n1}}";
+
 #[rstest]
-#[case::withdrawn(true, &[], true)]
-#[case::without_the_flag(false, &[], false)]
-#[case::exempt(true, &["type: NodePort => type: NodePort, internalTrafficPolicy: Local"], false)]
-#[case::too_few_remain(true, &["nodeName: n1}] => conditions: {ready: false, serving: false}, targetRef: {kind: Pod, namespace: default, name: web-5d-x}}]"], false)]
-fn a_ready_pod_that_does_not_serve_is_possibly_withdrawn(
+#[case::silent(&[], "Problem EndpointsOnSilentNode: (web-5d-x) may be lost: node n1 is silent")]
+#[case::exempt(&[PUBLISH_NOT_READY], "Problem EndpointsOnSilentNode")]
+#[case::earlier_heartbeat(&["KubeletReady => KubeletReady, lastHeartbeatTime: '2026-01-01T00:00:00Z'"], "Problem EndpointsOnSilentNode")]
+#[case::later_heartbeat(&["KubeletReady => KubeletReady, lastHeartbeatTime: '2026-01-01T00:00:09Z'"], "")]
+#[case::answers_again(&["n1.1 => n1.3"], "")]
+#[case::event_of_a_tenant(&["kind: Node, name => kind: Node, namespace: shop, name"], "")]
+#[case::not_ready(&[UNREACHABLE], "Warning NodeNotReady")]
+fn a_service_on_a_silent_node_is_not_healthy(#[case] edits: &[&str], #[case] expected: &str) {
+    assert_first(&edited(&[STORED_SERVICE, POD, NODE, SILENT, ANSWERS], edits), "", expected);
+}
+
+#[rstest]
+#[case::event(true, SILENT, &[], "web-5d-y: Ready, but withdrawn; its node n1 is silent")]
+#[case::event_without_the_flag(false, SILENT, &[], "web-5d-y: Ready, but withdrawn; its node n1 is silent")]
+#[case::no_event(true, ANSWERS, &[], "possibly withdrawn because its node n1 does not answer; otherwise no EndpointSlice controller")]
+#[case::neither(false, ANSWERS, &[], "--withdraw-unreachable-nodes, they may have withdrawn pod web-5d-y because its node n1")]
+#[case::exempt(true, ANSWERS, &["type: NodePort => type: NodePort, internalTrafficPolicy: Local"], "")]
+#[case::too_few_remain(true, ANSWERS, &["nodeName: n2}] => conditions: {ready: false, serving: false}, targetRef: {kind: Pod, namespace: default, name: web-5d-x}}]"], "")]
+fn a_ready_pod_that_does_not_serve_is_called_withdrawn_only_with_evidence(
     #[case] has_flag: bool,
+    #[case] event: &str,
     #[case] edits: &[&str],
-    #[case] expected: bool,
+    #[case] expected: &str,
 ) {
+    let [live_pod, live_node, slice] = [POD, NODE, SLICE].map(|object| object.replace("n1", "n2"));
     let other = POD.replace("web-5d-x", "web-5d-y").replace("10.1.0.1", "10.1.0.2");
     let idle = "{addresses: [10.1.0.2], conditions: {ready: false, serving: false}, targetRef: {kind: Pod, namespace: default, name: web-5d-y}}";
-    let slice = SLICE.replace("endpoints: [", &format!("endpoints: [{idle}, "));
-    let mut snapshot =
-        input(Subject::All, &edited(&[STORED_SERVICE, POD, &other, NODE, &slice], edits), "").finish(0);
+    let slice = slice.replace("endpoints: [", &format!("endpoints: [{idle}, "));
+    let objects = edited(&[STORED_SERVICE, &live_pod, &other, NODE, &live_node, &slice, event], edits);
+    let mut snapshot = input(Subject::All, &objects, "").finish(0);
     snapshot.index.options.withdraw_unreachable_nodes = has_flag;
     let found = check(&snapshot, &Scope::default(), &Settings::default()).findings;
-    let is_reported =
-        found.iter().any(|found| found.message.contains("web-5d-y: Ready, but possibly withdrawn"));
-    assert_eq!(is_reported, expected, "{found:?}");
+    let message = found.iter().map(|found| &found.message).find(|message| message.contains("withdrawn"));
+    assert_eq!(
+        message.map(|message| message.contains(expected)),
+        (!expected.is_empty()).then_some(true),
+        "{found:?}"
+    );
 }
 
 #[test]

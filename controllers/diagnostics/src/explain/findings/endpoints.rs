@@ -322,6 +322,19 @@ fn may_have_kept_endpoints(case: &Case<'_, '_>) -> bool {
         && details.any(|details| details.is_unconfirmed)
 }
 
+/// Names a pod that the controllers might have withdrawn, although this command was not told of their flag and has seen no verdict.
+fn possible_withdrawal(case: &Case<'_, '_>) -> Option<String> {
+    let index = &case.snapshot.index;
+    if index.options.withdraw_unreachable_nodes || index.checks_nodes() {
+        return None;
+    }
+    let pod = index.possibly_withdrawn(case.service).filter(|pod| pod.ready).min_by_key(|pod| &pod.name)?;
+    let (name, node) = (&pod.name, pod.node.as_ref()?);
+    Some(format!(
+        " If the controllers run with --withdraw-unreachable-nodes, they may have withdrawn pod {name} because its node {node} does not answer."
+    ))
+}
+
 fn check_drift(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let is_unpublished = has_unpublished_pod(case);
     let effect = if is_unpublished {
@@ -338,7 +351,8 @@ fn check_drift(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
         Some(format!("{} ({change})", slice.name))
     }));
     if !changes.is_empty() {
-        let message = format!("The EndpointSlices are out of date. Pending: {changes}.{effect}");
+        let withdrawal = possible_withdrawal(case).filter(|_| !is_unpublished).unwrap_or_default();
+        let message = format!("The EndpointSlices are out of date. Pending: {changes}.{effect}{withdrawal}");
         findings.push(Code::SlicesDiffer.problem_if(is_unpublished, message));
     }
     let foreign = count(SliceState::NotOurs);

@@ -1,4 +1,4 @@
-//! Ready endpoints on Nodes that are not ready.
+//! Ready endpoints on Nodes that are silent or not ready.
 //!
 //! The node lifecycle controller marks the pods of a Node as unready only when it sees the Node's condition Ready change from True to
 //! another status. If the kubelet itself reports False and then stops, the pods stay ready until they are evicted. Endpoints also stay
@@ -32,11 +32,15 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
         return Some(kept);
     }
     let mut affected = Vec::new();
+    let (mut ready_pods, mut on_silent_nodes) = (0, 0);
     if case.service.selects_pods() && snapshot.knows_state_of_pods(case.service) {
         let ready = case.explanation.pods.iter().filter(|pod| pod.state == PodState::Ready);
         affected.extend(ready.filter_map(|verdict| {
             let (pod, _) = in_namespace.pods.get(&verdict.name)?;
+            ready_pods += 1;
             let node_failure = snapshot.node_failure_of(&case.service.namespace, pod)?;
+            on_silent_nodes +=
+                usize::from(pod.node.as_deref().is_some_and(|node| snapshot.index.is_silent(node)));
             Some(AffectedEndpoint { endpoint: verdict.name.clone(), node_failure })
         }));
     } else {
@@ -56,6 +60,11 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
             .filter(|slice| slice.service == *name)
             .flat_map(|slice| affected_in_foreign_slice(snapshot, slice)),
     );
+    if on_silent_nodes > 0 {
+        return Some(
+            Code::EndpointsOnSilentNode.problem_if(on_silent_nodes == ready_pods, describe(affected)),
+        );
+    }
     finding(affected)
 }
 
@@ -106,14 +115,16 @@ fn affected_in_foreign_slice(snapshot: &Snapshot, slice: &ForeignSlice) -> Vec<A
 
 /// Builds the finding. It is only a warning, because the containers of a Node often keep running when the Node's kubelet fails.
 fn finding(affected: Vec<AffectedEndpoint>) -> Option<Finding> {
+    (!affected.is_empty()).then(|| Code::NodeNotReady.warning(describe(affected)))
+}
+
+fn describe(affected: Vec<AffectedEndpoint>) -> String {
     // A dual-stack pod is in two slices, so remove the duplicates.
     let affected = BTreeSet::from_iter(affected);
-    (!affected.is_empty()).then(|| {
-        Code::NodeNotReady.warning(format!(
-            "Traffic to {} ({}) may be lost: {}.",
-            counted(affected.len(), "ready endpoint"),
-            listed(affected.iter().map(|entry| &entry.endpoint)),
-            listed(affected.iter().map(|entry| &entry.node_failure))
-        ))
-    })
+    format!(
+        "Traffic to {} ({}) may be lost: {}.",
+        counted(affected.len(), "ready endpoint"),
+        listed(affected.iter().map(|entry| &entry.endpoint)),
+        listed(affected.iter().map(|entry| &entry.node_failure))
+    )
 }

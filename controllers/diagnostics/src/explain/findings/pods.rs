@@ -77,7 +77,10 @@ fn check_readiness(case: &Case<'_, '_>) -> Option<Finding> {
     let cached = case.pods.iter().find(|cached| *cached.name == **name);
     let node_failure = cached.and_then(|pod| case.snapshot.node_failure_of(&case.service.namespace, pod));
     let is_withdrawn = pod.reason == Reason::ConditionNotTrue && cached.is_some_and(|pod| pod.ready);
-    Some(if node_failure.is_some() || is_withdrawn { finding.with_fix(Fix::InspectNode) } else { finding })
+    Some(match Fix::for_node(node_failure.is_some(), is_withdrawn) {
+        Some(fix) => finding.with_fix(fix),
+        None => finding,
+    })
 }
 
 /// Describes why a pod is not ready, from its status and its warning Events. The status alone does not say why a probe or a mount

@@ -83,8 +83,13 @@ impl Snapshot {
         self.knows(Kind::Node) && !self.related.predicted_nodes
     }
 
-    /// Describes the failure of a Node. Returns `None` if the Node is ready or was not read.
+    /// Describes the failure of a Node. Returns `None` if the Node is ready and not silent, or was not read.
     pub(crate) fn node_failure(&self, node: &str) -> Option<String> {
+        if self.index.is_silent(node) {
+            return Some(format!(
+                "node {node} is silent (Event NodeSilent: it neither renews its Lease nor answers)"
+            ));
+        }
         self.related.pools.nodes.get(node)?.failure()
     }
 

@@ -7,6 +7,7 @@ mod events;
 mod evidence;
 mod health;
 mod pods;
+mod silent;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -146,6 +147,8 @@ pub struct Snapshot {
     events: BTreeMap<HistoryKey, Vec<ObjectEvent>>,
     /// The warning Events of each pod, and of each Service or its Endpoints.
     warnings: BTreeMap<ObjectId, Vec<ObjectEvent>>,
+    /// The latest Event about the silence of each Node.
+    silence_events: BTreeMap<String, silent::SilenceEvent>,
     /// The failed liveness and startup probes, by the pod's namespace and name.
     probe_failures: BTreeMap<(String, String), Vec<ProbeFailure>>,
     /// The names of the slices in `foreign`, by Service.
@@ -463,6 +466,11 @@ impl Snapshot {
             Subject::Address(_) | Subject::NodePort(_) => return Ok(()),
         };
         let mut wire: EventWire = read(json)?;
+        // The Events of a tenant's namespace cannot refer to an object without a namespace.
+        if wire.involved_object.kind == "Node" && wire.involved_object.namespace.is_empty() {
+            self.add_node_event(wire);
+            return Ok(());
+        }
         let object = std::mem::take(&mut wire.involved_object);
         if namespace.is_some_and(|expected| object.namespace != *expected) {
             return Ok(());

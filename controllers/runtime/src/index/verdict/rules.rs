@@ -253,19 +253,22 @@ impl<'a> EndpointRules<'a> {
     fn enough_pods_remain(&self, family: AddressType, node_exists: impl Fn(&str) -> bool) -> bool {
         let mut any_serves = false;
         let is_load_bearable = self.service.ports.iter().all(|port| {
-            let (mut ready, mut terminating, mut withdrawn) = (0, 0, 0);
+            let (mut ready, mut terminating, mut withdrawn, mut withdrawn_terminating) = (0, 0, 0, 0);
             for (pod, endpoint) in self
                 .endpoints(family, &node_exists)
                 .filter(|(pod, _)| port.target_number(&pod.named_ports).is_some())
             {
                 ready += usize::from(endpoint.ready);
                 terminating += usize::from(endpoint.serving && endpoint.terminating);
-                withdrawn += usize::from(pod.ready && !endpoint.serving);
+                let is_withdrawn = pod.ready && !endpoint.serving;
+                withdrawn += usize::from(is_withdrawn && !endpoint.terminating);
+                withdrawn_terminating += usize::from(is_withdrawn && endpoint.terminating);
             }
             // Proxies use terminating endpoints only if none is ready.
             let remaining = if ready > 0 { ready } else { terminating };
+            let load = if ready + withdrawn > 0 { withdrawn } else { withdrawn_terminating };
             any_serves |= remaining > 0;
-            withdrawn <= MAX_WITHDRAWN_PER_POD * remaining
+            load <= MAX_WITHDRAWN_PER_POD * remaining
         });
         is_load_bearable && any_serves
     }
