@@ -138,6 +138,8 @@ struct Replay {
     server_id: Option<u32>,
     bindings: Bindings,
     ports: PortRange,
+    /// For how many seconds the controllers delay a change of a pod.
+    batch_period: f64,
     proxy: Option<Proxy>,
     controllers: Option<Controllers>,
 }
@@ -151,8 +153,17 @@ impl Replay {
     ) -> Result<(Self, Option<tempfile::TempDir>), LaunchError> {
         let ports = PortRange::parse(&case.server.node_port_range).unwrap_or(PortRange { first: 0, last: 0 });
         let client = Client::new(target.clone());
-        let mut replay =
-            Self { client, server_id, bindings: Bindings::default(), ports, proxy: None, controllers: None };
+        let period = case.controller_args.get("endpointslice-updates-batch-period").and_then(Value::as_str);
+        let batch_period = period.and_then(|text| text.strip_suffix('s')?.parse().ok()).unwrap_or_default();
+        let mut replay = Self {
+            client,
+            server_id,
+            bindings: Bindings::default(),
+            ports,
+            batch_period,
+            proxy: None,
+            controllers: None,
+        };
         if !case.has_controllers() {
             return Ok((replay, None));
         }
@@ -209,7 +220,11 @@ impl Replay {
             return vec![mismatch_with_note(&error)];
         }
         let controllers_id = self.controllers.as_ref().and_then(Controllers::id);
-        let processes: Vec<u32> = self.server_id.into_iter().chain(controllers_id).collect();
+        let mut processes: Vec<u32> = self.server_id.into_iter().chain(controllers_id).collect();
+        // Such a step must end before the batch is written, so it cannot wait for the processes to be idle.
+        if step.quiet < self.batch_period {
+            processes.clear();
+        }
         let settled =
             settle(step, &self.client, self.proxy.as_ref(), &processes, &mut self.bindings, self.ports);
         settled.await.err().unwrap_or_default()

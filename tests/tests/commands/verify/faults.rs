@@ -2,12 +2,15 @@
 //! must detect.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use serde_json::{Value, json};
 use service_controllers::webhook::CLAIM_NOT_WRITTEN;
 
 use super::harness::{Exchange, Fault, Lab, NO_FAULT};
+
+const SHORT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A step, a part of its failure message, and the fault.
 type Case = (&'static str, &'static str, Fault);
@@ -217,8 +220,13 @@ fn fake_slice_writer(exchange: &mut Exchange, manager: &str) {
 }
 
 async fn assert_fails(lab: &Lab, (step, message, fault): &Case) {
-    let flags = "--timeout=8s --pools --service-cidrs --slice-split --max-endpoints-per-slice=2";
-    let run = lab.verify(&format!("--steps={step} {flags}"), *fault).await;
+    let flags = format!("--steps={step} --pools --service-cidrs --slice-split --max-endpoints-per-slice=2");
+    let start = Instant::now();
+    let mut run = lab.verify(&format!("{flags} --timeout={}s", SHORT_TIMEOUT.as_secs()), *fault).await;
+    // On a starved machine, a wait that precedes the fault can time out too.
+    if start.elapsed() > SHORT_TIMEOUT && !run.out.contains(message) {
+        run = lab.verify(&format!("{flags} --timeout=2m"), *fault).await;
+    }
     run.assert(
         1,
         &[&format!("fail  {step} "), message, "Expected: ", "Seen: ", "Next: ", "0 passed, 1 failed"],

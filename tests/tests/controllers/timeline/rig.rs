@@ -1,14 +1,16 @@
 //! Runs a process that logs the history of a dual-stack server, and reads its log.
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::path::Path;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
 use service_controller_manager::logs::{Line, parse};
-use service_controllers_runtime::report::format::WATCHING;
+use service_controllers_runtime::report::format::{INTERRUPTED, WATCHING};
 use service_history::timeline::{Builder, Millis, Outage, OutageLog, Timeline};
 use service_tests::eventually::eventually;
 use service_tests::servers::account::Account;
@@ -53,6 +55,20 @@ impl Rig {
     /// Shadow mode, next to kube-controller-manager or to the lab's controllers.
     pub(super) async fn shadow() -> Self {
         Self::start("--shadow", true).await
+    }
+
+    /// Runs a test that causes `interruptions` of the history. Shadow mode also takes 5 s without a CPU for one, and leaves a gap in the
+    /// history. A test that fails with such an extra interruption in its log is therefore repeated, at most twice.
+    pub(super) async fn run(is_shadow: bool, interruptions: usize, mut test: impl AsyncFnMut(&Self)) {
+        for attempts_left in (0..3).rev() {
+            let rig = if is_shadow { Self::shadow().await } else { Self::active().await };
+            let Err(failure) = AssertUnwindSafe(test(&rig)).catch_unwind().await else {
+                return rig.controllers.stop().await.unwrap();
+            };
+            if attempts_left == 0 || rig.controllers.output().matches(INTERRUPTED).count() <= interruptions {
+                resume_unwind(failure);
+            }
+        }
     }
 
     async fn start(flag: &str, needs_writer: bool) -> Self {

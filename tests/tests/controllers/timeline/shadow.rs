@@ -128,7 +128,10 @@ async fn the_default_flags_need_no_crds_and_only_read_access_to_six_kinds() {
 async fn a_cause_may_be_late_but_is_never_wrong(
     #[values("pods", "services", "nodes", "endpointslices")] late: &'static str,
 ) {
-    let rig = Rig::shadow().await;
+    Rig::run(true, 0, async |rig| check_causes(rig, late).await).await;
+}
+
+async fn check_causes(rig: &Rig, late: &'static str) {
     let server = &rig.controllers.server;
     let set_node = async |ready| {
         let status = json!({"status": {"conditions": [{"type": "Ready", "status": ready}]}});
@@ -146,11 +149,11 @@ async fn a_cause_may_be_late_but_is_never_wrong(
     for (name, _) in incidents {
         create_pod_on(server, name, 1, if name == "node" { "other" } else { "n" }).await;
         publish(server, name).await;
-        until_state(&rig, name, "up").await;
+        until_state(rig, name, "up").await;
         set_failure(server, name, Some("OOMKilled")).await;
         rig.until(|log| (!log.about(name).contains("OOMKilled")).then(|| log.about(name))).await;
         set_failure(server, name, None).await;
-        until_state(&rig, name, "up").await;
+        until_state(rig, name, "up").await;
     }
 
     let start = now().await;
@@ -200,7 +203,6 @@ async fn a_cause_may_be_late_but_is_never_wrong(
         })
         .await;
     }
-    rig.controllers.stop().await.unwrap();
 }
 
 #[rstest]
@@ -208,12 +210,15 @@ async fn a_cause_may_be_late_but_is_never_wrong(
 #[case::relist(Some("endpointslices"))]
 #[tokio::test]
 async fn the_time_of_an_interruption_is_unknown(#[case] expired: Option<&'static str>) {
-    let rig = Rig::shadow().await;
+    Rig::run(true, 1, async |rig| check_interruption(rig, expired).await).await;
+}
+
+async fn check_interruption(rig: &Rig, expired: Option<&'static str>) {
     let (server, proxy) = (&rig.controllers.server, &rig.controllers.proxy);
     for name in ["recovers", "stays-down"] {
         create_pod(server, name, 1).await;
         publish(server, name).await;
-        until_state(&rig, name, "up").await;
+        until_state(rig, name, "up").await;
     }
     let before = now().await;
     match expired {
@@ -237,7 +242,7 @@ async fn the_time_of_an_interruption_is_unknown(#[case] expired: Option<&'static
         (rig.controllers.output().matches(WATCHING).count() > 1).then_some(())
     })
     .await;
-    until_state(&rig, "stays-down", "down").await;
+    until_state(rig, "stays-down", "down").await;
 
     let log = rig.log().await;
     for name in ["recovers", "stays-down"] {
@@ -256,5 +261,4 @@ async fn the_time_of_an_interruption_is_unknown(#[case] expired: Option<&'static
         }
         assert!(!timeline.between(Some(before), None).is_always_up(), "{context}");
     }
-    rig.controllers.stop().await.unwrap();
 }

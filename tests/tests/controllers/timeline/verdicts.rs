@@ -418,53 +418,54 @@ async fn the_listed_outages_and_explain_agree_with_a_watch(#[case] is_shadow: bo
     let mut seen = BTreeSet::new();
     let all_seeds: Vec<u64> = seeds_in("TIMELINE_SEEDS", quick_or_full(10, 20)).collect();
     for seeds in all_seeds.chunks(SEEDS_PER_SERVER) {
-        let rig = if is_shadow { Rig::shadow().await } else { Rig::active().await };
-        let server = &rig.controllers.server;
-        let watched = watch_slices(server).await;
-        let mut worlds: Vec<World> =
-            seeds.iter().map(|seed| World::new(*seed, !is_shadow, rig.upstream.is_some())).collect();
-        for _ in 0..25 {
-            join_all(worlds.iter_mut().map(|world| world.step(server, &watched))).await;
-            let services: Vec<&Value> = worlds.iter().map(|world| &world.service).collect();
-            rig.until_seen("services", services).await;
-            rig.until_seen("pods", worlds.iter().flat_map(|world| world.pods.values())).await;
-            let is_logged = |log: &Log, world: &World| {
-                let timeline = log.timeline(&world.name);
-                let mut outages = timeline.outages.iter().chain(&timeline.kept);
-                let family = outages
-                    .find(|outage| outage.end == timeline.end)
-                    .and_then(|outage| outage.family.clone());
-                value_at(&timeline.states, timeline.end - 1)
-                    .is_some_and(|state| (word(state), family) == *world.present())
-            };
-            let lagging = |log: &Log| {
-                worlds
-                    .iter()
-                    .find(|world| !is_logged(log, world))
-                    .map(|world| format!("{}\n{}", world.history(), log.about(&world.name)))
-            };
-            rig.until(lagging).await;
-            let end = now().await;
-            for world in &mut worlds {
-                world.steps.last_mut().unwrap().end = end;
+        Rig::run(is_shadow, 0, async |rig| {
+            let server = &rig.controllers.server;
+            let watched = watch_slices(server).await;
+            let mut worlds: Vec<World> =
+                seeds.iter().map(|seed| World::new(*seed, !is_shadow, rig.upstream.is_some())).collect();
+            for _ in 0..25 {
+                join_all(worlds.iter_mut().map(|world| world.step(server, &watched))).await;
+                let services: Vec<&Value> = worlds.iter().map(|world| &world.service).collect();
+                rig.until_seen("services", services).await;
+                rig.until_seen("pods", worlds.iter().flat_map(|world| world.pods.values())).await;
+                let is_logged = |log: &Log, world: &World| {
+                    let timeline = log.timeline(&world.name);
+                    let mut outages = timeline.outages.iter().chain(&timeline.kept);
+                    let family = outages
+                        .find(|outage| outage.end == timeline.end)
+                        .and_then(|outage| outage.family.clone());
+                    value_at(&timeline.states, timeline.end - 1)
+                        .is_some_and(|state| (word(state), family) == *world.present())
+                };
+                let lagging = |log: &Log| {
+                    worlds
+                        .iter()
+                        .find(|world| !is_logged(log, world))
+                        .map(|world| format!("{}\n{}", world.history(), log.about(&world.name)))
+                };
+                rig.until(lagging).await;
+                let end = now().await;
+                for world in &mut worlds {
+                    world.steps.last_mut().unwrap().end = end;
+                }
             }
-        }
-        let log = rig.log().await;
-        let mut listed = log.outages();
-        for world in &worlds {
-            let context = format!("{}\n{}", world.history(), log.about(&world.name));
-            let timeline = log.timeline(&world.name);
-            let mut drawn = [timeline.outages.clone(), timeline.kept.clone()].concat();
-            drawn.sort_by_key(|outage| (outage.start, outage.end));
-            world.check_outages(&drawn, &context);
-            world.check_outages(&listed.remove(&world.name).unwrap_or_default(), &context);
-            world.check_denials(&timeline, &context);
-            let events = watched.lock()[&world.name].len() - 1;
-            assert!(log.about(&world.name).matches(SLICES_CHANGED).count() <= events, "{context}");
-            assert!(!is_shadow || !format!("{timeline:?}").contains("another client"), "{context}");
-            seen.extend(world.steps.iter().filter_map(|step| step.verdicts.last().cloned()));
-        }
-        rig.controllers.stop().await.unwrap();
+            let log = rig.log().await;
+            let mut listed = log.outages();
+            for world in &worlds {
+                let context = format!("{}\n{}", world.history(), log.about(&world.name));
+                let timeline = log.timeline(&world.name);
+                let mut drawn = [timeline.outages.clone(), timeline.kept.clone()].concat();
+                drawn.sort_by_key(|outage| (outage.start, outage.end));
+                world.check_outages(&drawn, &context);
+                world.check_outages(&listed.remove(&world.name).unwrap_or_default(), &context);
+                world.check_denials(&timeline, &context);
+                let events = watched.lock()[&world.name].len() - 1;
+                assert!(log.about(&world.name).matches(SLICES_CHANGED).count() <= events, "{context}");
+                assert!(!is_shadow || !format!("{timeline:?}").contains("another client"), "{context}");
+                seen.extend(world.steps.iter().filter_map(|step| step.verdicts.last().cloned()));
+            }
+        })
+        .await;
     }
     println!("the seeds reached {seen:?}");
 }
