@@ -89,9 +89,7 @@ async fn a_client_that_distrusts_the_certificate_is_logged_once() {
     }
     let log_count =
         || webhook.process.output().matches("a client does not trust the webhook's certificate").count();
-    while log_count() == 0 {
-        sleep(Duration::from_millis(5)).await;
-    }
+    eventually("the warning", async || (log_count() > 0).then_some(())).await;
     assert_eq!(
         send_review(&webhook, "trusting-client").await["allowed"],
         true,

@@ -1,17 +1,17 @@
 //! Runs several replicas of the controllers as separate processes, to test which replica may write after the leader was paused.
 
-use std::{path::Path, time::Duration};
+use std::path::Path;
 
 use serde_json::{Value, json};
+use service_tests::eventually::eventually;
 use service_tests::servers::{
     api_server::ApiServer, invariants::text, lab::service, launch::start_controllers, process::Process,
 };
-use tokio::{process::Command, time::sleep};
+use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const SLICES: &str = "endpointslices?labelSelector=kubernetes.io%2Fservice-name%3Dweb";
 const POD_COUNT: usize = 60;
-const POLL: Duration = Duration::from_millis(20);
 
 /// The node that the pods are on.
 const NODE: &str = "scm-test-replicas";
@@ -52,15 +52,14 @@ async fn create_ready_pods(server: &ApiServer) {
 
 /// Waits until there are at least `at_least` slices, and returns their names and resource versions.
 async fn wait_for_slices(server: &ApiServer, at_least: usize) -> Vec<(String, String)> {
-    loop {
+    eventually("the slices", async || {
         let (_, list) = server.client.get(&server.path("discovery.k8s.io/v1", SLICES)).await.unwrap();
         let items = list["items"].as_array().cloned().unwrap_or_default();
-        if items.len() >= at_least {
-            let meta = |slice: &Value, key: &str| text(&slice["metadata"], key);
-            return items.iter().map(|slice| (meta(slice, "name"), meta(slice, "resourceVersion"))).collect();
-        }
-        sleep(POLL).await;
-    }
+        let meta = |slice: &Value, key: &str| text(&slice["metadata"], key);
+        let versions = items.iter().map(|slice| (meta(slice, "name"), meta(slice, "resourceVersion")));
+        (items.len() >= at_least).then(|| versions.collect())
+    })
+    .await
 }
 
 #[tokio::test]
@@ -72,10 +71,8 @@ async fn a_paused_leader_does_not_write_after_it_resumes() {
     create_ready_pods(&server).await;
     // The low rate limit ensures that this leader still has pending writes when it is paused.
     let stale = replica(&server, dir.path(), "stale", &["--kube-api-qps=20", "--kube-api-burst=20"]).await;
-    while holder(&server).await.is_empty() {
-        sleep(POLL).await;
-    }
-    let first = holder(&server).await;
+    let first =
+        eventually("a leader", async || Some(holder(&server).await).filter(|name| !name.is_empty())).await;
     let next = replica(&server, dir.path(), "next", &[]).await;
     let web = service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}));
     assert_eq!(server.client.call("POST", &server.path("", "services"), &web).await.unwrap().0, 201);
@@ -84,9 +81,7 @@ async fn a_paused_leader_does_not_write_after_it_resumes() {
         "the first leader wrote every slice before it could be paused"
     );
     stale.signal("STOP").await.unwrap();
-    while holder(&server).await == first {
-        sleep(POLL).await;
-    }
+    eventually("the next leader", async || (holder(&server).await != first).then_some(())).await;
     let created = wait_for_slices(&server, POD_COUNT).await;
     assert_eq!(created.len(), POD_COUNT, "the next leader should create exactly the missing slices");
     stale.signal("CONT").await.unwrap();

@@ -182,9 +182,7 @@ async fn a_leader_releases_its_lease_on_exit() {
         service_tests::servers::process::clear_settings(&mut command);
         command.args(["run", "--leader-elect-lease-duration=1h", "--kubeconfig"]).arg(&file);
         let process = start_controllers(command, &dir.path().join(leader)).await.unwrap();
-        while holder().await.is_none_or(|holder| holder.is_empty()) {
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
+        eventually("a leader", async || holder().await.filter(|holder| !holder.is_empty())).await;
         process.terminate().await.unwrap();
         assert_eq!(holder().await.as_deref(), Some(""), "{leader}");
     }
