@@ -1,6 +1,7 @@
 //! Runs child processes. The output of each process goes to a file, and the process is killed when its handle is dropped.
 
 use std::{
+    ffi::OsStr,
     fs::File,
     io,
     path::{Path, PathBuf},
@@ -67,6 +68,13 @@ pub fn clear_settings(command: &mut Command) -> &mut Command {
             command.env_remove(name);
         }
     }
+    command
+}
+
+/// Returns a command that does not inherit the `SCM_*` variables.
+pub fn clean_command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    clear_settings(&mut command);
     command
 }
 

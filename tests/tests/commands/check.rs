@@ -4,11 +4,11 @@ use std::fs;
 
 use rstest::rstest;
 use serde_json::{Value, json};
+use service_tests::servers::process::clean_command;
 use service_tests::servers::{
     account::Account,
     external_controllers::{ENDPOINTS, ExternalControllers, PODS, SERVICES},
 };
-use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 
@@ -38,7 +38,7 @@ pub(super) async fn run(command: &str, manifests: &str, kubeconfig: &str) -> (i3
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("web.yaml"), manifests).unwrap();
     fs::write(dir.path().join("kubeconfig"), kubeconfig).unwrap();
-    let output = Command::new(BINARY)
+    let output = clean_command(BINARY)
         .args(command.split(' '))
         .current_dir(&dir)
         .env("KUBECONFIG", "kubeconfig")
@@ -124,7 +124,7 @@ async fn each_command_reports_the_expected_result_for_edited_manifests(
 
 #[tokio::test]
 async fn without_a_server_the_error_says_what_to_do() {
-    let mut command = Command::new(BINARY);
+    let mut command = clean_command(BINARY);
     command.arg("check").env("KUBECONFIG", "/nonexistent").env_remove("KUBERNETES_SERVICE_HOST");
     let text = String::from_utf8(command.output().await.unwrap().stderr).unwrap();
     assert!(text.contains("with -f") && !text.contains("KUBERNETES_SERVICE_HOST"), "{text}");

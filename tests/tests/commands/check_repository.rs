@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use service_tests::servers::process::clean_command;
 use service_tests::{cli::user::has, require};
 
 use super::check::WEB;
@@ -27,7 +28,7 @@ impl Repository {
     }
 
     fn command(&self, arguments: &str) -> Command {
-        let mut command = Command::new(BINARY);
+        let mut command = clean_command(BINARY).into_std();
         command.arg("check").args(arguments.split(' ')).current_dir(&self.0);
         command
     }
@@ -103,8 +104,12 @@ fn explain_and_simulate_name_the_definition_that_they_ignored() {
         ("test/web.yaml", workload),
     ]);
     let run = |arguments: String| {
-        let output =
-            Command::new(BINARY).args(arguments.split(' ')).current_dir(&repository.0).output().unwrap();
+        let output = clean_command(BINARY)
+            .into_std()
+            .args(arguments.split(' '))
+            .current_dir(&repository.0)
+            .output()
+            .unwrap();
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap()
     };
@@ -142,8 +147,12 @@ fn explain_and_simulate_name_an_ignored_definition_of_any_kind() {
             ("staging/other.yaml", &object.replace("NUMBER", "80")),
         ]);
         for arguments in ["explain web -f .", "simulate -f ."] {
-            let output =
-                Command::new(BINARY).args(arguments.split(' ')).current_dir(&repository.0).output().unwrap();
+            let output = clean_command(BINARY)
+                .into_std()
+                .args(arguments.split(' '))
+                .current_dir(&repository.0)
+                .output()
+                .unwrap();
             let text = String::from_utf8(output.stdout).unwrap();
             has(&text, &["Note DuplicateObject", "prod/other.yaml:", "staging/other.yaml:"]);
         }
@@ -153,7 +162,12 @@ fn explain_and_simulate_name_an_ignored_definition_of_any_kind() {
 /// Runs a command in a directory with these files, and returns its exit status and all its output.
 fn run_with_files(files: &[(&str, &str)], arguments: &str) -> (Option<i32>, String) {
     let repository = Repository::with(files);
-    let output = Command::new(BINARY).args(arguments.split(' ')).current_dir(&repository.0).output().unwrap();
+    let output = clean_command(BINARY)
+        .into_std()
+        .args(arguments.split(' '))
+        .current_dir(&repository.0)
+        .output()
+        .unwrap();
     (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 

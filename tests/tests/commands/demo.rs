@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, path::Path, process::Stdio, time::Duration};
 
+use service_client::connect::{Watched, connect};
 use service_tests::{
     cli::{guide, user::has},
     eventually::eventually,
@@ -139,9 +140,8 @@ async fn the_demo_converges_and_errors_suggest_a_next_step() {
         "{ending}"
     );
 
-    let kubeconfig = kube::config::Kubeconfig::read_from(dir.path().join("kc")).unwrap();
-    let pods: kube::Api<k8s_openapi::api::core::v1::Pod> =
-        kube::Api::namespaced(kubeconfig.try_into().unwrap(), "demo");
+    let client = connect(Some(dir.path().join("kc").as_path()), Watched::default()).await.unwrap();
+    let pods: kube::Api<k8s_openapi::api::core::v1::Pod> = kube::Api::namespaced(client, "demo");
     let pods = pods.list(&kube::api::ListParams::default()).await.unwrap().items;
     let pod = pods[0].metadata.name.as_deref().unwrap();
     expect(&format!("explain pod {pod}"), &format!("did you mean demo/{pod}?")).await;
@@ -188,8 +188,8 @@ async fn a_restarted_lab_restores_its_nodes_from_the_data_directory() {
         assert!(!lab.output().contains("no nodes"), "{}", lab.output());
         has(&lab.output(), &["--controllers='*,-endpointslice-controller,-endpoints-controller,-"]);
 
-        let kubeconfig = kube::config::Kubeconfig::read_from(dir.path().join("data/kubeconfig")).unwrap();
-        let client: kube::Client = kubeconfig.try_into().unwrap();
+        let client =
+            connect(Some(dir.path().join("data/kubeconfig").as_path()), Watched::default()).await.unwrap();
         let pods = kube::Api::<Pod>::default_namespaced(client.clone());
         let manifest = serde_json::json!({"metadata": {"name": pod}, "spec": {"containers": [{"name": "c", "image": "web"}]}});
         pods.create(&kube::api::PostParams::default(), &serde_json::from_value(manifest).unwrap())

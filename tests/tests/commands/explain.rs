@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use service_tests::servers::process::clean_command;
 use service_tests::servers::{
     account::Account,
     external_controllers::{ENDPOINTS, EVENTS, ExternalControllers, OWN, PODS, SERVICES, SLICES},
 };
-use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 
@@ -25,7 +25,7 @@ impl Output {
 
 async fn explain(arguments: &[&str]) -> Output {
     let output =
-        Command::new(BINARY).arg("explain").args(arguments).env_remove("KUBECONFIG").output().await.unwrap();
+        clean_command(BINARY).arg("explain").args(arguments).env_remove("KUBECONFIG").output().await.unwrap();
     Output {
         code: output.status.code(),
         out: String::from_utf8(output.stdout).unwrap(),
@@ -198,7 +198,7 @@ async fn explain_and_check_read_why_the_kubelet_killed_a_container() {
         "message": "Container c failed startup probe, will be restarted", "involvedObject": {"kind": "Pod", "namespace": namespace, "name": "gated"}});
     cluster.send("POST", EVENTS, &event).await.unwrap();
     for arguments in [&["explain", "svc/shop"][..], &["check"]] {
-        let mut command = Command::new(BINARY);
+        let mut command = clean_command(BINARY);
         command.args(arguments).args(["-n", namespace]).env("KUBECONFIG", kubeconfig(&cluster, dir.path()));
         let output = command.output().await.unwrap();
         assert!(

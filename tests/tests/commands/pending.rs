@@ -3,7 +3,7 @@
 use serde_json::json;
 use service_tests::servers::lab::{Lab, SERVICES, service};
 use service_tests::servers::launch::kubeconfig_text;
-use tokio::process::Command;
+use service_tests::servers::process::clean_command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 
@@ -12,7 +12,7 @@ async fn assert_prints(lab: &Lab, command: &str, status: i32, expected: &[&str])
     let kubeconfig = lab.server.dir.path().join("commands.kubeconfig");
     std::fs::write(&kubeconfig, kubeconfig_text(&lab.server.target.url())).unwrap();
     let output =
-        Command::new(BINARY).args(command.split(' ')).env("KUBECONFIG", kubeconfig).output().await.unwrap();
+        clean_command(BINARY).args(command.split(' ')).env("KUBECONFIG", kubeconfig).output().await.unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(status), "{command}: {text}");
     for part in expected {

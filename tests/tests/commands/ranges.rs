@@ -1,19 +1,19 @@
 //! Tests what `ranges` counts, and that it gives the same result for an API server and for a dump of it.
 
 use serde_json::{Value, json};
+use service_tests::servers::process::clean_command;
 use service_tests::servers::{
     api_server::ApiServer,
     external_controllers::{OWN, SERVICES},
     lab::service,
 };
-use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const IF_CIDR_FLAG: &str = "--if-cidr=10.100.0.0/16";
 
 async fn report(arguments: &[&str]) -> Value {
     let output =
-        Command::new(BINARY).arg("ranges").args(arguments).arg("--output=json").output().await.unwrap();
+        clean_command(BINARY).arg("ranges").args(arguments).arg("--output=json").output().await.unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice(&output.stdout).unwrap()
 }
@@ -89,7 +89,7 @@ async fn ranges_gives_the_same_result_for_a_server_and_its_dump() {
     assert_eq!(live["outlook"][0]["moves"]["count"], used_and_blocking_counts(&live)[1]);
     // Find the server through `KUBECONFIG`, as kubectl does. With `-n`, only the blocking Services of that namespace are counted.
     let report_for_namespace = |namespace: &str| {
-        let mut command = Command::new(BINARY);
+        let mut command = clean_command(BINARY);
         command.args(["ranges", "-n", namespace, "--output=json"]).env("KUBECONFIG", &kubeconfig);
         async move { serde_json::from_slice::<Value>(&command.output().await.unwrap().stdout).unwrap() }
     };

@@ -4,11 +4,12 @@
 use std::process::Stdio;
 
 use serde_json::{Value, json};
+use service_tests::servers::process::clean_command;
 use service_tests::servers::{
     account::Account,
     external_controllers::{ENDPOINTS, ExternalControllers, PODS, SERVICES, SLICES},
 };
-use tokio::{io::AsyncWriteExt as _, process::Command};
+use tokio::io::AsyncWriteExt as _;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 
@@ -34,7 +35,7 @@ spec:
 
 /// Runs `simulate` with `objects` on standard input. Returns standard output on success, and standard error on failure.
 async fn simulate(objects: &str, arguments: &[&str]) -> Result<String, String> {
-    let mut child = Command::new(BINARY)
+    let mut child = clean_command(BINARY)
         .arg("simulate")
         .args(arguments)
         .env_remove("KUBECONFIG")

@@ -1,9 +1,10 @@
 //! Tests the log line of a reconcile in each log format, and how the `logs` command displays it.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use serde_json::{Value, json};
 use service_controller_manager::logs::{Line, parse};
+use service_tests::servers::process::clean_command;
 use service_tests::servers::{
     account::Account,
     api_server::ApiServer,
@@ -102,7 +103,7 @@ async fn an_event_carries_the_id_of_its_reconcile() {
 
 /// Runs `logs` on the controllers' output. Returns its standard output and standard error.
 pub(crate) fn logs(log: &str, arguments: &[&str]) -> (String, String) {
-    let mut command = Command::new(BINARY);
+    let mut command = clean_command(BINARY).into_std();
     command.arg("logs").args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut process = command.spawn().unwrap();
     let mut input = process.stdin.take().unwrap();

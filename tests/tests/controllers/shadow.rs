@@ -1,13 +1,13 @@
 //! Checks that `run --shadow` and `diff` write nothing, and instead report the writes that the controllers would make.
 
 use serde_json::{Value, json};
+use service_tests::servers::process::clean_command;
 use service_tests::servers::{
     account::Account,
     api_server::ApiServer,
     external_controllers::{ExternalControllers, PODS, SERVICES, SLICES},
     lab::service,
 };
-use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const CONTROLLERS: &str = "--controllers=endpointslice-controller";
@@ -18,7 +18,7 @@ async fn diff(server: &ApiServer, extra_flags: &[&str]) -> (Option<i32>, String)
     let kubeconfig = dir.path().join("kubeconfig");
     let url = server.target.url();
     std::fs::write(&kubeconfig, server.kubeconfig_of(Account::Shadow, &url).await.unwrap()).unwrap();
-    let mut command = Command::new(BINARY);
+    let mut command = clean_command(BINARY);
     // Pass the kubeconfig through `KUBECONFIG`, as for kubectl.
     command.args(["diff", CONTROLLERS, "--shadow-grace=1s"]).args(extra_flags).env("KUBECONFIG", &kubeconfig);
     let output = command.output().await.unwrap();
@@ -71,7 +71,7 @@ async fn diff_runs_an_optional_controller() {
     server.send("POST", SERVICES, &web).await.unwrap();
     let kubeconfig = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&kubeconfig, server.kubeconfig()).unwrap();
-    let mut command = Command::new(BINARY);
+    let mut command = clean_command(BINARY);
     command.args(["diff", "--controllers=load-balancer-controller", "--shadow-grace=1s"]);
     let output = command.env("KUBECONFIG", kubeconfig.path()).output().await.unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
@@ -81,7 +81,7 @@ async fn diff_runs_an_optional_controller() {
     for (controllers, code, message) in
         [(others, 0, ": 0 differences"), ("--controllers=none", 2, "selects no controller")]
     {
-        let mut command = Command::new(BINARY);
+        let mut command = clean_command(BINARY);
         command.args(["diff", controllers, "--shadow-grace=0s", "--namespace=other"]);
         let output = command.env("KUBECONFIG", kubeconfig.path()).output().await.unwrap();
         assert_eq!(output.status.code(), Some(code), "{output:?}");

@@ -10,6 +10,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use opentelemetry_proto::tonic::{collector::trace::v1::ExportTraceServiceRequest, trace::v1::Span};
 use prost::Message as _;
 use serde_json::{Value, json};
+use service_tests::servers::process::clean_command;
 use service_tests::servers::{
     account::Account,
     external_controllers::{ExternalControllers, SERVICES, SLICES},
@@ -178,7 +179,7 @@ async fn an_invalid_or_missing_tracing_file_is_rejected_in_one_line() {
         (&dir.path().join("none"), "cannot read --tracing-config-file"),
     ] {
         let kubeconfig = dir.path().join("kubeconfig");
-        let mut command = tokio::process::Command::new(BINARY);
+        let mut command = clean_command(BINARY);
         command.arg("run").arg(format!("--kubeconfig={}", kubeconfig.display()));
         command.arg("--secure-port=0").arg(format!("--tracing-config-file={}", file.display()));
         let output = command.output().await.unwrap();

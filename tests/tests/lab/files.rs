@@ -107,13 +107,12 @@ async fn generated_files_replace_only_their_earlier_versions() {
     }
 }
 
-/// Starts a lab through the `env` program, and sends SIGHUP to the lab. `option` is the `env` option that sets how SIGHUP is handled.
+/// Starts a lab, with `wrapper` before its command line, and sends SIGHUP to it.
 #[cfg(target_os = "linux")]
-async fn start_and_send_sighup(option: &str) -> service_tests::servers::launch::Server {
+async fn start_and_send_sighup(wrapper: &str) -> service_tests::servers::launch::Server {
     use service_tests::{case::ServerOptions, servers::launch::Launcher};
 
-    let lab =
-        format!("env {option}=HUP {BINARY} lab --secure-port={{port}} --token={{token}} --controllers=none");
+    let lab = format!("{wrapper} '{BINARY}' lab --secure-port={{port}} --token={{token}} --controllers=none");
     let unused = ServerOptions { service_cidrs: Vec::new(), node_port_range: String::new() };
     let server = Launcher::Shell(lab).start(&unused, &[]).await.unwrap();
     server.process.signal("HUP").await.unwrap();
@@ -123,14 +122,16 @@ async fn start_and_send_sighup(option: &str) -> service_tests::servers::launch::
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn closing_the_terminal_stops_the_lab_cleanly_unless_it_runs_under_nohup() {
-    let lab = start_and_send_sighup("--default-signal").await;
+    // The tests themselves may run under nohup. A child inherits an ignored signal, but a handled one is reset to its default.
+    let _handler = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup()).unwrap();
+    let lab = start_and_send_sighup("").await;
     let (status, output) = lab.process.ended().await.unwrap();
     assert!(status.success(), "{status}: {output}");
     let remaining_files: Vec<_> =
         fs::read_dir(lab.dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(remaining_files, ["server.log"]);
 
-    let lab = start_and_send_sighup("--ignore-signal").await;
+    let lab = start_and_send_sighup("nohup").await;
     lab.process.signal("INT").await.unwrap();
     let (_, output) = lab.process.ended().await.unwrap();
     assert!(output.contains("SIGINT") && !output.contains("SIGHUP"), "{output}");

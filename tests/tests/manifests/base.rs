@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use clap::Parser as _;
 use k8s_openapi::{
     api::{
         apps::v1::Deployment,
@@ -14,7 +13,7 @@ use k8s_openapi::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
-use service_controller_manager::args::{Cli, Command, RunArgs};
+use service_controller_manager::args::{Command, RunArgs};
 use service_tests::cli::user::{LabUser, has};
 use service_tests::{
     cli::kubectl::program,
@@ -64,9 +63,7 @@ fn container() -> Container {
 
 /// Parses the container's arguments with the program's command-line parser.
 fn run_args() -> RunArgs {
-    let arguments = container().args.unwrap();
-    let words = std::iter::once("service-controller-manager").chain(arguments.iter().map(String::as_str));
-    match Cli::try_parse_from(words).unwrap().command {
+    match crate::files::parse(container().args.unwrap()) {
         Command::Run(args) => args,
         other => panic!("{other:?}"),
     }
@@ -396,8 +393,8 @@ fn the_cluster_guide_matches_the_manifests() {
     let runs = shell.lines().filter_map(|line| line.trim().strip_prefix("service-controller-manager run"));
     let mut seen = 0;
     for arguments in runs {
-        let words = ["service-controller-manager", "run"].into_iter().chain(arguments.split_whitespace());
-        let Command::Run(args) = Cli::try_parse_from(words).unwrap().command else { panic!("{arguments}") };
+        let words = ["run"].into_iter().chain(arguments.split_whitespace()).map(str::to_owned);
+        let Command::Run(args) = crate::files::parse(words) else { panic!("{arguments}") };
         let names = args.controllers.selection.enabled().map(|controller| controller.name().to_owned());
         assert_eq!(names.collect::<BTreeSet<_>>(), enabled_controllers());
         seen += 1;

@@ -1,11 +1,11 @@
 //! Tests the scripts that set up a `kind` cluster, such as `hack/kind-up.sh`. Shell functions replace the programs that the scripts call.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, process::Command};
 
 use rstest::rstest;
 use serde_json::Value;
 
-use crate::files::{kustomize, objects, read, sh};
+use crate::files::{kustomize, objects, read, run_script};
 
 /// Describes a cluster in which upstream's EndpointSlice and ServiceCIDR controllers are disabled.
 const UPSTREAM_CONTROLLERS_DISABLED: &str = "FLAGS=-endpointslice-controller,-service-cidr-controller";
@@ -48,12 +48,17 @@ kubectl() {
 }
 helm() { :; }
 sleep() { [ -z "${RECOVERS-}" ] || unset FAILS; }
-unset KIND_EXPERIMENTAL_PROVIDER KIND_NODE_IMAGE SCM_BUILD_PROFILE
 export -f record engine docker podman kind kubectl helm sleep
 "#;
 
+/// Runs a script with the fakes. The environment is cleared, because they read common names such as `DOCKER` and `PROXY`.
+fn with_fakes(script: &str) -> Result<String, String> {
+    let kept = std::env::vars_os().filter(|(name, _)| name == "PATH" || name == "TMPDIR");
+    run_script(Command::new("bash").env_clear().envs(kept), &format!("{FAKES} {script}"))
+}
+
 fn kind_up(cluster: &str, mode: &str) -> Result<String, String> {
-    sh(&format!("{FAKES} {cluster} hack/kind-up.sh {mode}"))
+    with_fakes(&format!("{cluster} hack/kind-up.sh {mode}"))
 }
 
 /// Runs `kind-up.sh`, which must fail, and returns its standard output and standard error. The last line contains the exit status.
@@ -301,8 +306,9 @@ fn a_reset_waits_for_the_new_controller_manager() {
     let lines =
         [r#"["--controllers=*,-a"] True"#, r#"["--controllers=*"] False"#, r#"["--controllers=*"] True"#];
     std::fs::write(&states, lines.join("\n")).unwrap();
-    let variables = format!("STATES={} CONTROLLERS='*' SCM_TEST_KIND_CLUSTER=test", states.path().display());
-    let log = sh(&format!("{FAKES} {variables} hack/cluster/kind.sh up")).unwrap();
+    let variables =
+        format!("STATES='{}' CONTROLLERS='*' SCM_TEST_KIND_CLUSTER=test", states.path().display());
+    let log = with_fakes(&format!("{variables} hack/cluster/kind.sh up")).unwrap();
     assert_eq!(log.matches("component=kube-controller-manager").count(), lines.len(), "{log}");
     assert!(log.contains("mv /etc/edited /etc/kubernetes/manifests/"), "{log}");
 }

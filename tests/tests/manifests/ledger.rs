@@ -4,12 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use clap::Parser as _;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};
-use service_controller_manager::args::{Cli, Command, RunArgs};
+use service_controller_manager::args::{Command, RunArgs};
 use service_tests::servers::{
     account::Account,
     external_controllers::{ExternalControllers, OWN, SERVICES},
@@ -36,10 +35,7 @@ fn arguments() -> Vec<String> {
 
 #[test]
 fn the_arguments_parse_and_the_port_selectors_and_lease_match() {
-    let words = std::iter::once("service-controller-manager".to_owned()).chain(arguments());
-    let Command::Run(RunArgs { serving, lease, controllers, .. }) =
-        Cli::try_parse_from(words).unwrap().command
-    else {
+    let Command::Run(RunArgs { serving, lease, controllers, .. }) = crate::files::parse(arguments()) else {
         panic!("expected the run command");
     };
     assert_eq!(controllers.selection.enabled().count(), 4);

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use clap::Parser as _;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
 use k8s_openapi::api::core::v1::{PodTemplateSpec, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -11,7 +10,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use service_controller_manager::args::{Cli, Command, RunArgs};
+use service_controller_manager::args::{Command, RunArgs};
 use service_tests::{
     cli::kubectl::program,
     servers::{
@@ -66,8 +65,7 @@ fn arguments(objects: &[Value]) -> Vec<String> {
 }
 
 fn run_args(objects: &[Value]) -> RunArgs {
-    let words = std::iter::once("service-controller-manager".to_owned()).chain(arguments(objects));
-    match Cli::try_parse_from(words).unwrap().command {
+    match crate::files::parse(arguments(objects)) {
         Command::Run(args) => args,
         other => panic!("{other:?}"),
     }

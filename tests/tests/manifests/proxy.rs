@@ -3,10 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use clap::Parser as _;
 use k8s_openapi::api::{apps::v1::DaemonSet, core::v1::Container};
 use serde_json::Value;
-use service_controller_manager::args::{Cli, Command, ProxyArgs};
+use service_controller_manager::args::{Command, ProxyArgs};
 use service_tests::servers::permissions::{Rules, format_permission};
 
 const DAEMON_SET: &str = include_str!("../../../manifests/proxy/daemonset.yaml");
@@ -29,8 +28,8 @@ fn container() -> Container {
 fn arguments() -> ProxyArgs {
     let words = container().args.unwrap();
     let words = words.into_iter().map(|word| word.replace("$(NODE_NAME)", "node-1"));
-    match Cli::try_parse_from(std::iter::once("service-controller-manager".to_owned()).chain(words)) {
-        Ok(Cli { command: Command::Proxy(args), .. }) => args,
+    match crate::files::parse(words) {
+        Command::Proxy(args) => args,
         other => panic!("{other:?}"),
     }
 }

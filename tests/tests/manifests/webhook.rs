@@ -1,6 +1,5 @@
 //! Checks that `manifests/webhook` agrees with the program: its flags, its names, its configurations and the kinds that it reads.
 
-use clap::Parser as _;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
 };
@@ -10,7 +9,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
-use service_controller_manager::args::{Cli, Command, WebhookArgs};
+use service_controller_manager::args::{Command, WebhookArgs};
 
 const DEPLOYMENT: &str = include_str!("../../../manifests/webhook/deployment.yaml");
 const CONFIGURATION: &str = include_str!("../../../manifests/webhook/configuration.yaml");
@@ -31,8 +30,7 @@ fn deployment() -> Deployment {
 
 fn args() -> WebhookArgs {
     let container = deployment().spec.template.spec.unwrap().containers.remove(0);
-    let words = std::iter::once("service-controller-manager".to_owned()).chain(container.args.unwrap());
-    match Cli::try_parse_from(words).unwrap().command {
+    match crate::files::parse(container.args.unwrap()) {
         Command::Webhook(args) => args,
         other => panic!("{other:?}"),
     }

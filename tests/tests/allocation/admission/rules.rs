@@ -4,6 +4,7 @@
 use rstest::rstest;
 use service_tests::servers::lab::{IP_ADDRESSES, Lab, SERVICE_CIDRS};
 use service_tests::servers::launch::secure_port;
+use service_tests::servers::process::clean_command;
 
 use super::*;
 
@@ -161,7 +162,7 @@ async fn a_non_canonical_address_is_reported(cluster: &Cluster) {
 
     let kubeconfig = cluster.dir.path().join("admin");
     std::fs::write(&kubeconfig, cluster.server.kubeconfig()).unwrap();
-    let output = Command::new(binary())
+    let output = clean_command(binary())
         .args(["check", "-n", "spelling", "--kubeconfig"])
         .arg(kubeconfig)
         .output()
@@ -514,7 +515,7 @@ async fn without_the_service_cidr_api_only_node_ports_are_managed(#[case] variab
     let kubeconfig = cluster.dir.path().join("admin");
     std::fs::write(&kubeconfig, cluster.server.kubeconfig()).unwrap();
     let output =
-        Command::new(binary()).args(["ranges", "--kubeconfig"]).arg(kubeconfig).output().await.unwrap();
+        clean_command(binary()).args(["ranges", "--kubeconfig"]).arg(kubeconfig).output().await.unwrap();
     let report = String::from_utf8_lossy(&output.stdout);
     for expected in ["30000-32767", "excluded by NodePortRange closed", "cluster IPs are not checked"] {
         assert!(report.contains(expected), "{output:?}");

@@ -2,6 +2,7 @@
 
 use std::process::Stdio;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::response::AppendHeaders;
 use axum::{Json, Router};
@@ -20,6 +21,7 @@ use service_tests::servers::launch::{Launcher, Server, kubeconfig_as};
 use service_tests::servers::process::clear_settings;
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
+use tokio::time::timeout;
 
 fn binary() -> String {
     std::env::var("SCM_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_control-plane-under-test").into())
@@ -173,13 +175,13 @@ impl Running {
     }
 
     pub(super) async fn signal(self, name: &str) -> Finished {
-        let id = self.child.id().unwrap().to_string();
-        assert!(Command::new("kill").args(["-s", name, &id]).status().await.unwrap().success());
+        let script = format!("kill -s {name} {}", self.child.id().unwrap());
+        assert!(Command::new("sh").args(["-c", &script]).status().await.unwrap().success());
         self.finish().await
     }
 
     pub(super) async fn finish(self) -> Finished {
-        let output = self.child.wait_with_output().await.unwrap();
+        let output = timeout(Duration::from_mins(10), self.child.wait_with_output()).await.unwrap().unwrap();
         let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
         let exchanges = std::mem::take(&mut *self.exchanges.lock());
         Finished { status: output.status.code(), out, err, exchanges }
