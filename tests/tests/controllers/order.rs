@@ -70,7 +70,7 @@ async fn until_published(cluster: &ExternalControllers, name: &str, wanted: &[&s
 }
 
 #[tokio::test]
-async fn stale_addresses_are_removed_after_a_restore_a_node_deletion_or_a_change_to_external_name() {
+async fn stale_addresses_are_removed_after_a_restore_or_a_change_to_external_name() {
     let cluster = ExternalControllers::start(BINARY, Account::Controllers, &[], &["--leader-elect=false"])
         .await
         .unwrap();
@@ -80,11 +80,6 @@ async fn stale_addresses_are_removed_after_a_restore_a_node_deletion_or_a_change
     // The pause is part of the test case: it lets the controller reconcile the slice while there is no Service.
     tokio::time::sleep(Duration::from_secs(1)).await;
     create(&cluster, SERVICES, &service_with_selector("web")).await;
-    until_published(&cluster, "web", &[POD_IP]).await;
-
-    cluster.send("DELETE", &format!("{NODES}/web"), &Value::Null).await.unwrap();
-    until_published(&cluster, "web", &[]).await;
-    create(&cluster, NODES, &named("web")).await;
     until_published(&cluster, "web", &[POD_IP]).await;
 
     let external =

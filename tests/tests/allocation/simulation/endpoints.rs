@@ -91,6 +91,10 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
         cluster.churn().await;
         cluster.run.step().await;
     }
+    // A fresh process would remove the pods of a deleted Node, which a running one may still list.
+    if cluster.run.server.state().objects.get("nodes", SPARE_NODE).is_none() {
+        cluster.add_node(SPARE_NODE);
+    }
     cluster.run.settle().await;
     cluster.run.compare_with_a_fresh_process().await;
 }

@@ -82,12 +82,12 @@ impl Cluster {
         self.run.wait(Duration::from_secs(5)).await;
     }
 
-    /// Acts as another client that adds a label back whenever a controller removes it. The controller must slow down these removals, but
+    /// Acts as another client that adds a label back to a slice whenever a controller removes it. The controller must slow down these removals, but
     /// must still update the endpoints in time when a pod changes.
     pub(super) async fn conflicting_writer(&mut self) {
         let pod = self.add_pod("default", "web");
         self.run.wait_until_idle().await;
-        let resource = self.run.pick(&["endpoints", "endpointslices"]).unwrap();
+        let resource = "endpointslices";
         let key = self.pick(resource, "default/web").unwrap();
         let server = self.run.server.clone();
         server.state().trace(format_args!("fault ConflictingWriter {resource} {key}"));

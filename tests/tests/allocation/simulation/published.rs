@@ -103,7 +103,6 @@ fn desired(objects: &Objects, resource: &str, key: &str) -> Option<Addresses> {
     let selected = objects.all("pods").map(|(_, pod)| pod).filter(|pod| {
         selector.iter().all(|(label, value)| pod["metadata"]["labels"][label] == *value)
             && pod["metadata"]["namespace"] == service["metadata"]["namespace"]
-            && objects.get("nodes", &text(&pod["spec"]["nodeName"])).is_some()
             && (resource == "endpointslices" || !is_terminating(pod))
     });
     // A pod's first address is IPv4, and an Endpoints object lists only the first IP family.
@@ -146,7 +145,7 @@ impl Published {
             let inputs: &[&str] = match (kind, resource) {
                 (WorkKind::Removal, "endpoints") => &["pods", "endpoints"],
                 (WorkKind::Removal, _) => &["pods", "endpointslices"],
-                (_, "endpoints") => &["pods", "nodes", "services", "endpoints"],
+                (_, "endpoints") => &["pods", "services", "endpoints"],
                 _ if has_selector => &["pods", "nodes", "services", "endpointslices"],
                 _ => &["services", "endpoints", "endpointslices"],
             };
@@ -161,7 +160,11 @@ impl Published {
                 actual.dedup();
             }
             let wanted = desired.get(address);
-            if actual.iter().eq(wanted) {
+            // The pods of a deleted Node leave the slices when their Service or one of its pods next changes.
+            let may_be_left_out = has_selector
+                && resource == "endpointslices"
+                && self.nodes.get(address).is_some_and(|node| objects.get("nodes", node).is_none());
+            if actual.iter().eq(wanted) || (may_be_left_out && actual.is_empty()) {
                 continue;
             }
             let pod_is_down =

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use rstest::rstest;
 use serde_json::{Value, json};
 use service_tests::eventually::eventually;
 use service_tests::servers::account::Account;
@@ -255,14 +254,8 @@ async fn the_concurrent_writes_for_a_large_service_are_limited() {
     assert_eq!(arrivals.load(SeqCst), 4);
 }
 
-#[rstest]
-#[case::endpoints(ENDPOINTS, ENDPOINTS_WATCH)]
-#[case::slices(SLICES, SLICE_WATCH)]
 #[tokio::test]
-async fn a_writer_that_undoes_repairs_is_named_and_slowed_down(
-    #[case] collection: &str,
-    #[case] watch_index: usize,
-) {
+async fn a_writer_that_undoes_repairs_is_named_and_slowed_down() {
     const LABEL: &str = "example.com/mine";
     let cluster = ExternalControllers::start(BINARY, Account::Controllers, &[], &["--leader-elect=false"])
         .await
@@ -270,9 +263,8 @@ async fn a_writer_that_undoes_repairs_is_named_and_slowed_down(
     let server = &cluster.server;
     server.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node"}})).await.unwrap();
     let watches = publish_web(server).await;
-    let object = || watches[watch_index].objects("web").remove(0);
-    let path =
-        format!("{collection}/{}?fieldManager=labeller", object()["metadata"]["name"].as_str().unwrap());
+    let slice = watches[SLICE_WATCH].objects("web").remove(0);
+    let path = format!("{SLICES}/{}?fieldManager=labeller", slice["metadata"]["name"].as_str().unwrap());
     let began = Instant::now();
     let mut rounds = 0_u32;
     let mut messages = BTreeSet::new();

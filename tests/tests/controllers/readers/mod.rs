@@ -87,9 +87,7 @@ async fn run_seeds(server: &ApiServer, label: &str, program: Program, idle: Dura
         }
         stream::iter(&mut trials).for_each_concurrent(CONCURRENT_SEEDS, |trial| trial.prepare(index)).await;
         running = Some(program.start(server, dir.path(), &[CONTROLLERS, &max_per_slice]));
-        stream::iter(&mut trials)
-            .for_each_concurrent(CONCURRENT_SEEDS, |trial| trial.run(index, program))
-            .await;
+        stream::iter(&mut trials).for_each_concurrent(CONCURRENT_SEEDS, |trial| trial.run(index)).await;
     }
     // Wait for a fixed time, because no observable condition proves that a controller will not write again.
     tokio::time::sleep(idle).await;
@@ -113,11 +111,13 @@ fn follows_from_packing(harm: &Harm) -> bool {
         Change::SecondPort | Change::TargetPort | Change::RemoveSelector | Change::Idle => false,
         // Only a change that takes pods away can strand a reader.
         _ if harm.symptom == Symptom::Stranded => true,
-        Change::ReuseNames | Change::ReuseAddresses | Change::Scale | Change::ScaleFromZero => {
-            is_misled(harm)
-        }
+        Change::ReuseNames
+        | Change::ReuseAddresses
+        | Change::Scale
+        | Change::ScaleFromZero
+        | Change::LostNode => is_misled(harm),
         Change::Rollout | Change::PortRollout => is_misled(harm) && harm.at_takeover,
-        Change::GradualRollout | Change::GradualScale | Change::Canary | Change::LostNode => false,
+        Change::GradualRollout | Change::GradualScale | Change::Canary => false,
     }
 }
 
@@ -135,7 +135,6 @@ fn upstream_can_cause(harm: &Harm) -> bool {
         Change::ReuseNames => harm.at_takeover && harm.reader == "Linkerd",
         Change::ReuseAddresses => harm.at_takeover && harm.reader == "Cilium",
         Change::Rollout | Change::PortRollout => harm.symptom == Symptom::NoBackends,
-        Change::LostNode => is_misled(harm),
         _ => false,
     }
 }

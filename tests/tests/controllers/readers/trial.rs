@@ -8,7 +8,6 @@ use serde_json::Value;
 use service_tests::eventually::eventually;
 use service_tests::servers::api_server::ApiServer;
 
-use super::Program;
 use super::objects::{Objects, PORT_NAME};
 use super::packing::{self, Violation};
 use super::rules::{Endpoint, KUBERESOLVER, Readers, ready_addresses};
@@ -69,11 +68,11 @@ impl Trial {
     }
 
     /// Applies each step of `script[process]` while that controller process runs, and checks the readers after each step.
-    pub(super) async fn run(&mut self, process: usize, program: Program) {
+    pub(super) async fn run(&mut self, process: usize) {
         for (index, step) in std::mem::take(&mut self.script[process]).iter().enumerate() {
             self.objects.change_to(&step.workload).await;
-            // Upstream notices a deleted Node only when a pod changes.
-            if program == Program::Ours || !step.workload.has_pods_without_node() {
+            // A deleted Node is noticed only when a pod changes.
+            if !step.workload.has_pods_without_node() {
                 self.observe(step.change, index == 0).await;
             }
         }
