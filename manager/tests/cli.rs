@@ -16,7 +16,7 @@ use service_controller_manager::args::reference;
 
 fn run_binary(arguments: &[&str]) -> (Option<i32>, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_service-controller-manager"));
-    let output = command.args(arguments).output().unwrap();
+    let output = command.args(arguments).env_clear().output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (output.status.code(), text(output.stdout), text(output.stderr))
 }
@@ -103,6 +103,8 @@ fn sigterm_stops_a_process_whose_credential_plugin_hangs() {
     let mut run = Command::new(env!("CARGO_BIN_EXE_service-controller-manager"))
         .args(["run", "--secure-port=0", "--kubeconfig"])
         .arg(&file)
+        .env_clear()
+        .env("PATH", std::env::var_os("PATH").unwrap())
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
@@ -191,7 +193,7 @@ fn run_binary_as(name: &str, arguments: &[&str]) -> (Option<i32>, String, String
     let dir = tempfile::tempdir().unwrap();
     let link = dir.path().join(name);
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_service-controller-manager"), &link).unwrap();
-    let output = Command::new(link).args(arguments).output().unwrap();
+    let output = Command::new(link).args(arguments).env_clear().output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (output.status.code(), text(output.stdout), text(output.stderr))
 }

@@ -97,7 +97,6 @@ fn looks_like_service_name(word: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser as _;
     use rstest::rstest;
 
     #[rstest]
@@ -105,7 +104,8 @@ mod tests {
     #[case("scm lab --dmeo", "'--demo'")]
     #[case("scm run --log-format jsn", "'json'")]
     fn a_typo_gets_a_suggestion(#[case] words: &str, #[case] suggestion: &str) {
-        let line = super::one_line(&crate::args::Cli::try_parse_from(words.split(' ')).unwrap_err());
+        let line =
+            super::one_line(&crate::args::tests::parse::<crate::args::Cli>(words.split(' ')).unwrap_err());
         assert!(line.contains("similar") && line.contains(suggestion) && !line.contains('\n'), "{line}");
     }
 }

@@ -269,10 +269,10 @@ fn is_kind(word: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser as _;
     use rstest::rstest;
 
     use super::*;
+    use crate::args::tests::parse;
 
     #[derive(clap::Parser)]
     struct Cli {
@@ -281,7 +281,7 @@ mod tests {
     }
 
     fn subject(arguments: &[&str]) -> Result<Subject, SubjectError> {
-        let cli = Cli::try_parse_from([&["explain"], arguments].concat()).unwrap();
+        let cli = parse::<Cli>([&["explain"], arguments].concat()).unwrap();
         cli.args.subject("default")
     }
 
@@ -323,7 +323,7 @@ mod tests {
         let selector = Selector::parse("app=web,tier!=db").unwrap();
         let expected = Subject::Selected { kind: Kind::Pod, namespace: "demo".to_owned(), selector };
         assert_eq!(subject(&["pods", "-l", "app=web,tier!=db", "-n", "demo"]).unwrap(), expected);
-        let wrong = Cli::try_parse_from(["explain", "pods", "-l", "app in web"]).err().unwrap().to_string();
+        let wrong = parse::<Cli>(["explain", "pods", "-l", "app in web"]).err().unwrap().to_string();
         assert!(wrong.contains("unable to parse requirement"), "{wrong}");
     }
 

@@ -177,7 +177,6 @@ impl LabArgs {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser as _;
     use rstest::rstest;
 
     use crate::args::{Cli, Command};
@@ -192,7 +191,9 @@ mod tests {
     #[case(&[], true)]
     fn zones_and_network_require_nodes(#[case] flags: &[&str], #[case] is_valid: bool) {
         let line = ["service-controller-manager", "lab"].iter().chain(flags);
-        let Command::Lab(args) = Cli::parse_from(line).command else { panic!("expected the command `lab`") };
+        let Command::Lab(args) = crate::args::tests::parse::<Cli>(line.copied()).unwrap().command else {
+            panic!("expected the command `lab`")
+        };
         let settings = args.settings();
         assert_eq!(settings.is_ok(), is_valid, "{settings:?}");
     }

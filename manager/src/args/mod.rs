@@ -136,10 +136,19 @@ fn selector(text: &str) -> Result<Selector, String> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use clap::CommandFactory as _;
 
     use super::*;
+
+    /// Keeps the developer's `SCM_*` variables from setting flags.
+    pub(crate) fn without_variables(command: clap::Command) -> clap::Command {
+        command.mut_args(|flag| flag.env(None::<&str>)).mut_subcommands(without_variables)
+    }
+
+    pub(crate) fn parse<'a, T: Parser>(words: impl IntoIterator<Item = &'a str>) -> Result<T, clap::Error> {
+        T::from_arg_matches(&without_variables(T::command()).try_get_matches_from(words)?)
+    }
 
     #[test]
     fn the_definition_is_consistent() {
@@ -162,7 +171,7 @@ mod tests {
             assert!(!lines.is_empty(), "{}", command.get_name());
             for line in lines {
                 assert_eq!(line[1], command.get_name());
-                Program::try_parse_from(&line).unwrap_or_else(|error| panic!("{line:?}: {error}"));
+                parse::<Program>(line.clone()).unwrap_or_else(|error| panic!("{line:?}: {error}"));
             }
         }
     }
@@ -173,7 +182,7 @@ mod tests {
     #[case("--v=4")]
     fn logging_flags_use_the_syntax_of_kube_controller_manager(#[case] level: &str) {
         let line = ["service-controller-manager", "run", level, "--logging-format=json"];
-        let cli = Cli::try_parse_from(line).unwrap();
+        let cli = parse::<Cli>(line).unwrap();
         let logging = cli.command.logging().unwrap();
         assert_eq!((logging.verbosity, logging.log_format), (4, LogFormat::Json));
     }

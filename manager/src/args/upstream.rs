@@ -197,10 +197,11 @@ fn shell_word(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use clap::{CommandFactory as _, Parser as _};
+    use clap::CommandFactory as _;
 
     use super::*;
     use crate::args::Program;
+    use crate::args::tests::{parse, without_variables};
 
     const ENDPOINTS: &str =
         "--controllers=endpointslice-controller,endpoints-controller,endpointslice-mirroring-controller";
@@ -208,9 +209,9 @@ mod tests {
     /// Returns the flags of the suggested command. Asserts that the command is valid, and that the message mentions every given flag.
     fn suggestion(given: &str) -> String {
         let arguments: Vec<OsString> = format!("scm run {given}").split(' ').map(Into::into).collect();
-        let message = correction(&Program::command(), &arguments).unwrap();
+        let message = correction(&without_variables(Program::command()), &arguments).unwrap();
         let (_, command) = message.split_once("; use: ").unwrap();
-        Program::try_parse_from(command.replace('\'', "").split(' ')).unwrap();
+        parse::<Program>(command.replace('\'', "").split(' ')).unwrap();
         for flag in given.split(' ').filter(|word| word.starts_with("--")) {
             assert!(message.contains(flag_name(flag)), "{flag} is dropped silently: {message}");
         }

@@ -385,6 +385,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
+    use crate::args::tests::parse;
 
     #[derive(Parser)]
     struct CommandLine {
@@ -402,7 +403,7 @@ mod tests {
         #[case] runs: bool,
     ) {
         let line = ["lab", "--allocation=reconcile", "--controllers", selection];
-        let ledger = lab_ledger_controllers(&CommandLine::parse_from(line).lab);
+        let ledger = lab_ledger_controllers(&parse::<CommandLine>(line).unwrap().lab);
         assert_eq!(ledger.contains(&controller::Controller::Allocation), runs);
     }
 
@@ -413,7 +414,7 @@ mod tests {
     #[case("lab --demo --controllers=*,-load-balancer-controller", false)]
     #[case("lab --demo --controllers=none", false)]
     fn load_balancer_controller_runs_by_name_or_in_the_demo(#[case] line: &str, #[case] runs: bool) {
-        let args = CommandLine::parse_from(line.split(' ')).lab;
+        let args = parse::<CommandLine>(line.split(' ')).unwrap().lab;
         assert_eq!(is_enabled(&args, ControllerId::LoadBalancer), runs);
         assert!(!is_enabled(&args, ControllerId::EndpointHealth));
     }

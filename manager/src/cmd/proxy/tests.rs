@@ -6,12 +6,12 @@ use service_nodeproxy::{
 };
 
 use super::*;
-use crate::args::{Cli, Command};
+use crate::args::{Cli, Command, tests::without_variables};
 
 /// Resolves `flags` together with a configuration file that contains `fields`, or without a file if `fields` is empty. The file has two
 /// YAML documents, as kubeadm's files do.
 fn resolve_settings(flags: &str, fields: &str) -> Result<Resolved, InvalidValue> {
-    let matches = Cli::command()
+    let matches = without_variables(Cli::command())
         .try_get_matches_from(["scm", "proxy"].into_iter().chain(flags.split_whitespace()))
         .unwrap();
     let Command::Proxy(args) = Cli::from_arg_matches(&matches).unwrap().command else { panic!("not proxy") };
