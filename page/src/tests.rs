@@ -226,8 +226,9 @@ async fn a_service_and_an_object_are_shown_without_managed_fields() {
 /// Reads an event stream until the text `until` appears.
 async fn read_events_until(body: &mut Body, until: &str) -> String {
     let mut text = String::new();
+    let deadline = tokio::time::Instant::now() + std::time::Duration::from_mins(10);
     while !text.contains(until) {
-        let frame = body.frame().await.unwrap().unwrap();
+        let frame = tokio::time::timeout_at(deadline, body.frame()).await.expect(until).unwrap().unwrap();
         text += &String::from_utf8_lossy(frame.data_ref().unwrap());
     }
     text

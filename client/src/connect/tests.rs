@@ -252,7 +252,9 @@ async fn a_hanging_plugin_does_not_block_the_runtime() {
     write_kubeconfig(&file, "http://127.0.0.1:1", user, "c");
     let fifo = dir.path().join("go");
     let plugin_started = async {
+        let start = std::time::Instant::now();
         while !fifo.exists() {
+            assert!(start.elapsed() < std::time::Duration::from_mins(2), "the plugin does not start");
             tokio::task::yield_now().await;
         }
     };

@@ -91,11 +91,11 @@ impl WatchedLedger {
 
     /// Waits until the condition holds. The paused clock advances only while all tasks are idle.
     async fn wait_until(&self, what: &str, holds: impl Fn(&LedgerCache) -> bool) {
-        for _ in 0..1200 {
+        for _ in 0..12_000 {
             if self.ledger.with(|cache| holds(cache)) {
                 return;
             }
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
         panic!("timed out after two minutes waiting for: {what}");
     }
@@ -291,12 +291,11 @@ async fn a_list_without_a_version_is_ignored() {
     );
     let watched = WatchedLedger::new(script);
     watched.wait_until("Service a is cached", |cache| version_and_ip(cache, "a").is_some()).await;
-    let service_a_is_missing = || watched.ledger.with(|cache| version_and_ip(cache, "a").is_none());
-    while watched.ledger.with(|cache| version_and_ip(cache, "b").is_none()) {
-        assert!(!service_a_is_missing(), "Service a must stay cached");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    assert!(!service_a_is_missing());
+    let has_both = |cache: &LedgerCache| {
+        assert!(version_and_ip(cache, "a").is_some(), "Service a must stay cached");
+        version_and_ip(cache, "b").is_some()
+    };
+    watched.wait_until("Service b is cached", has_both).await;
     assert!(watched.counter("watch_errors", "services").is_some_and(|errors| errors >= 2));
 }
 

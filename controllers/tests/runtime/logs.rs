@@ -288,7 +288,9 @@ async fn the_backoff_of_a_watch_is_reset_after_an_outage() {
     run.begin_outage();
     run.lines_during(400).await;
     run.end_outage();
+    let start = tokio::time::Instant::now();
     while watches() < initial_watches + WATCHED_KINDS {
+        assert!(start.elapsed() < Duration::from_mins(10), "the watches do not resume");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     // Within a second of its recovery, the server is briefly unreachable again.

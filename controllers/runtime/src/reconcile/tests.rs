@@ -155,7 +155,9 @@ async fn the_end_of_an_outage_cancels_only_the_backoffs_that_it_caused() {
             .await;
     harness.enqueue("unreachable", Urgency::Now);
     harness.enqueue("busy", Urgency::Now);
+    let start = tokio::time::Instant::now();
     while harness.reconcile_times("unreachable").len() < 8 {
+        assert!(start.elapsed() < Duration::from_mins(10), "the retries stop");
         sleep(ms(10)).await;
     }
     // The failed retry keeps its permit for a moment. Its backoff is about six seconds.

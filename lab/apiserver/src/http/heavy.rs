@@ -71,7 +71,9 @@ mod tests {
             let heavy = heavy.clone();
             async move { heavy.run(usize::MAX, move || finish_receiver.recv().is_ok()).await.unwrap() }
         });
+        let start = std::time::Instant::now();
         while heavy.0.available_permits() > 0 {
+            assert!(start.elapsed() < std::time::Duration::from_mins(2), "the first request does not start");
             tokio::task::yield_now().await;
         }
         let mut second = Box::pin(heavy.run(1, || ()));

@@ -117,7 +117,8 @@ impl Client {
         let mut watch = self.open_watch(path).await;
         let mut events = Vec::new();
         while events.len() < count {
-            events.push(watch.next().await.unwrap());
+            let event = tokio::time::timeout(std::time::Duration::from_mins(2), watch.next()).await;
+            events.push(event.expect("the watch delivers too few events").unwrap());
         }
         events
     }

@@ -142,7 +142,9 @@ mod tests {
         client.open(1, "error").await;
         client.open(3, "stdout").await;
         // Only lines that are written after the client has attached are sent.
+        let start = std::time::Instant::now();
         while log.listeners() == 0 {
+            assert!(start.elapsed() < std::time::Duration::from_mins(2), "the client does not attach");
             tokio::task::yield_now().await;
         }
         log.write("a line".to_owned());
