@@ -37,7 +37,7 @@ pub(crate) struct EndpointFlags {
         default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     keep_endpoints_during_node_disruption: bool,
     /// Withdraw a Node's pods from their Services as soon as it neither renews its Lease nor answers on its kubelet's port. Only the
-    /// controllers connect to Nodes; shadow mode and the diagnostics report such pods as possibly withdrawn.
+    /// controllers connect to Nodes; shadow mode reports such pods as possibly withdrawn.
     #[arg(long, env = "SCM_WITHDRAW_UNREACHABLE_NODES", help_heading = "Node disruption", value_name = "BOOL",
         default_value_t = false, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     withdraw_unreachable_nodes: bool,
