@@ -31,6 +31,9 @@ pub struct EndpointControllers {
 }
 
 impl EndpointControllers {
+    /// The grace period of [`Self::log_upstream_history`].
+    pub const DEFAULT_GRACE: Duration = Duration::from_secs(30);
+
     /// [`Self::with_options`] with the default options.
     pub fn add_to(runtime: &mut Runtime, max_per_slice: usize, max_per_subset: usize) -> Self {
         Self::with_options(runtime, max_per_slice, max_per_subset, EndpointOptions::default())
@@ -127,7 +130,12 @@ impl EndpointControllers {
 
     /// Makes the EndpointSlice controller log the history of each Service in shadow mode, while upstream writes the slices.
     pub fn log_upstream_history(&self) {
-        self.context.state.lock().log.follow_upstream(self.watches_of(&[Services, Slices]));
+        self.log_upstream_history_with(Self::DEFAULT_GRACE);
+    }
+
+    /// The same, with the time for which the slices may differ from the pods before they are logged as out of date.
+    pub fn log_upstream_history_with(&self, grace: Duration) {
+        self.context.state.lock().log.follow_upstream(self.watches_of(&[Services, Slices, Pods]), grace);
     }
 
     /// Whether the cached slices or Endpoints are newer than the cached pods. If so, the slices or Endpoints may reflect pod changes
@@ -153,6 +161,15 @@ impl EndpointControllers {
     #[must_use]
     pub fn services_with_kept_endpoints(&self) -> usize {
         kept::count_services(&self.context.state.lock())
+    }
+
+    /// The namespace and name of each Service that is down. There are none while a watch that would show a recovery is failing.
+    #[must_use]
+    pub fn services_down(&self) -> Vec<(Text, Text)> {
+        if self.watches_of(&[Services, Slices, Pods]).iter().any(Watch::is_failing) {
+            return Vec::new();
+        }
+        self.context.state.lock().log().services_down()
     }
 
     /// Counts the silent Nodes.

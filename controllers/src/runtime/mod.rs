@@ -9,12 +9,13 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt as _, join_all, select_all, try_join_all};
 use service_client::error::Error;
 use service_client::leadership::Leadership;
+use service_client::text::Text;
 use service_controllers_allocation::allocation::{self, LedgerControllers};
 use service_controllers_allocation::{load_balancer, servicecidr};
 use service_controllers_endpoints::EndpointControllers;
 use service_controllers_health as health;
 use service_controllers_runtime::client::KubeApi;
-use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::controller::{Controller, ControllerId};
 use service_controllers_runtime::index::oddities::Oddities;
 use service_controllers_runtime::index::sizes::Sizes;
 use service_controllers_runtime::lease::{Candidate, Election, TermEnd};
@@ -41,6 +42,8 @@ pub struct ControllerSet {
     pub endpoint_options: EndpointOptions,
     /// Whether the history of each Service is logged if the client withholds its writes, as in `run --shadow`.
     pub logs_upstream_history: bool,
+    /// How long upstream's slices may differ from the pods before that history calls them out of date.
+    pub shadow_grace: Duration,
     /// The settings of the ledger's controllers, if they are enabled. The ledger records allocated IP addresses and node ports.
     /// These controllers take their client, election and listeners from the field `settings`.
     pub ledger: Option<allocation::Settings>,
@@ -58,10 +61,36 @@ impl ControllerSet {
             settings,
             endpoint_options: EndpointOptions::DEFAULT,
             logs_upstream_history: false,
+            shadow_grace: EndpointControllers::DEFAULT_GRACE,
             ledger: None,
             load_balancer: None,
             health: None,
         }
+    }
+
+    /// The controllers that this set runs.
+    #[must_use]
+    pub fn enabled(&self) -> Vec<ControllerId> {
+        // Every field is named, so that a new controller cannot be forgotten here.
+        let Self {
+            settings,
+            ledger,
+            load_balancer,
+            health,
+            endpoint_options: _,
+            logs_upstream_history: _,
+            shadow_grace: _,
+        } = self;
+        let original =
+            settings.controllers.iter().chain(ledger.iter().flat_map(|ledger| &ledger.controllers));
+        let mut enabled: Vec<ControllerId> = original.copied().map(Into::into).collect();
+        if load_balancer.is_some() {
+            enabled.extend([ControllerId::LoadBalancer, ControllerId::LoadBalancerPool]);
+        }
+        if health.is_some() {
+            enabled.push(ControllerId::EndpointHealth);
+        }
+        enabled
     }
 
     /// Runs the controllers until `shutdown`. If leader election is enabled, they run only while this replica leads.
@@ -69,14 +98,22 @@ impl ControllerSet {
     /// # Errors
     /// If the Lease was lost, or a controller or a watch panicked.
     pub async fn run(self, client: kube::Client, shutdown: CancellationToken) -> Result<(), Error> {
-        let Self { settings, endpoint_options, logs_upstream_history, ledger, load_balancer, health } = self;
+        let Self {
+            settings,
+            endpoint_options,
+            logs_upstream_history,
+            shadow_grace,
+            ledger,
+            load_balancer,
+            health,
+        } = self;
         settings.readiness.require_fresh(settings.metrics.watches().health().clone());
         let (leadership, election) = election(&client, &settings);
         let mut endpoints = runtime(client, &settings, leadership, &shutdown);
         let mut cidrs = endpoints.sibling();
         let caches = add_upstream_controllers(&mut endpoints, &mut cidrs, &settings, endpoint_options);
         if logs_upstream_history {
-            caches.endpoints.log_upstream_history();
+            caches.endpoints.log_upstream_history_with(shadow_grace);
         }
         let ledger = ledger.map(|ledger| LedgerControllers::watch(endpoints.sibling(), ledger, &shutdown));
         let mut groups = Groups { runtimes: vec![cidrs], ledger, endpoints };
@@ -329,6 +366,10 @@ impl Measured for Controllers {
 
     fn services_with_kept_endpoints(&self) -> usize {
         self.endpoints.services_with_kept_endpoints()
+    }
+
+    fn services_down(&self) -> Vec<(Text, Text)> {
+        self.endpoints.services_down()
     }
 
     fn silent_nodes(&self) -> usize {

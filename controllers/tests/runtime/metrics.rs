@@ -69,6 +69,7 @@ service_controller_pod_change_to_slice_seconds histogram
 service_controller_pods_left_out gauge reason
 service_controller_rejected_reconciles_total counter name
 service_controller_repeated_repairs_total counter name
+service_controller_service_down gauge namespace,service
 service_controller_services_with_kept_endpoints gauge
 service_controller_silent_nodes gauge
 service_controller_slice_writes_per_endpoint_change histogram
@@ -102,6 +103,9 @@ impl Measured for FixedSizes {
     fn oddities(&self) -> Oddities {
         Oddities { left_out: [3, 0, 0, 0, 2], disagreements: 6 }
     }
+    fn services_down(&self) -> Vec<(Arc<str>, Arc<str>)> {
+        vec![("shop".into(), "web".into())]
+    }
     fn queue(&self, controller: Controller) -> (usize, u64) {
         if controller == Controller::Slices { (4, 9) } else { (0, 0) }
     }
@@ -134,8 +138,8 @@ fn families(text: &str) -> BTreeMap<String, (String, String)> {
 async fn a_scrape_has_exactly_the_expected_metrics() {
     let mut registry = Registry::default();
     let metrics = Metrics::register(&mut registry);
-    let fixed: std::sync::Arc<dyn Measured> = std::sync::Arc::new(FixedSizes);
-    metrics.attach(std::sync::Arc::downgrade(&fixed));
+    let fixed: Arc<dyn Measured> = Arc::new(FixedSizes);
+    metrics.attach(Arc::downgrade(&fixed));
     metrics.elect("lock", Leadership::follower());
     let planned = Planned { added: 3, removed: 1, updated: 2, skipped: 5, ..Planned::default() };
     for controller in Controller::ALL {
@@ -185,6 +189,7 @@ async fn a_scrape_has_exactly_the_expected_metrics() {
         "rest_client_requests_total{code=\"409\",method=\"PUT\",host=\"10.96.0.1:443\"} 1",
         "rest_client_requests_total{code=\"<error>\",method=\"GET\",host=\"10.96.0.1:443\"} 1",
         "service_controller_cache_pods 7",
+        "service_controller_service_down{namespace=\"shop\",service=\"web\"} 1",
         "service_controller_slice_writes_per_endpoint_change_sum 0.25",
         "service_controller_watch_lists_total{kind=\"pods\"} 1",
         "service_controller_pods_left_out{reason=\"TerminalPhase\"} 3",

@@ -98,6 +98,7 @@ pub(super) async fn run(
     let mut set =
         controllers::build_set(settings.clone(), ledger, is_enabled_by_name, optional, &mut registry);
     set.logs_upstream_history = args.shadow;
+    set.shadow_grace = args.shadow_grace.0;
     set.endpoint_options.infers_silent_nodes = args.shadow;
     controllers::log_enabled(&set, &args.controllers.selection);
     let shadow = args.shadow.then(|| Differences::new(&mut registry, args.shadow_grace.0));

@@ -24,6 +24,10 @@ const TICKS_TO_CATCH_UP: u32 = 3;
 #[derive(Debug)]
 pub(super) struct Watches {
     followed: Vec<Watch>,
+    /// The watch of pods only adds causes, so its failure is no interruption.
+    pods: Vec<Watch>,
+    /// How long the slices may differ from the pods before they count as out of date.
+    grace: Duration,
     has_started: bool,
     /// Their number of failures at the last check.
     failures: u64,
@@ -35,8 +39,10 @@ pub(super) struct Watches {
 impl Watches {
     pub(super) fn start(&mut self) {
         let now = Timestamp::now();
-        (self.has_started, self.failures, self.last_check, self.last_event) =
-            (true, self.count_failures(), now, now);
+        self.has_started = true;
+        self.failures = self.count_failures();
+        self.last_check = now;
+        self.last_event = now;
     }
 
     fn count_failures(&self) -> u64 {
@@ -55,17 +61,26 @@ impl Watches {
 }
 
 impl Log {
-    /// Makes shadow mode log the history from these watches of Services and slices.
-    pub(crate) fn follow_upstream(&mut self, watches: Vec<Watch>) {
+    /// Makes shadow mode log the history from these watches of Services, slices and pods.
+    pub(crate) fn follow_upstream(&mut self, watches: Vec<Watch>, grace: Duration) {
+        let (pods, followed) = watches.into_iter().partition(|watch| watch.kind() == ObjectKind::Pods);
         let never = Timestamp::UNIX_EPOCH;
         self.watches = Some(Watches {
-            followed: watches,
+            followed,
+            pods,
+            grace,
             has_started: false,
             failures: 0,
             last_check: never,
             last_event: never,
             working_ticks: 0,
         });
+    }
+
+    /// The grace period, if shadow mode's slices and pods are current enough to be compared.
+    pub(super) fn grace_for_comparisons(&self) -> Option<Duration> {
+        let watches = self.watches.as_ref().filter(|_| self.mode == Mode::Shadow)?;
+        watches.pods.iter().all(Watch::is_steady).then_some(watches.grace)
     }
 }
 

@@ -6,14 +6,19 @@
 //! * `shadow` describes upstream's writes instead, and `interruptions` notices when it may have missed some.
 //! * `waiting` says why an outage continues.
 //! * `services` logs the changes of a Service that no write shows.
+//! * `stale` and `ports` log what the slices hide: that they are out of date, and that a pod may lack a port.
+//! * `down` names the Services that are down, for the metrics.
 
 mod changes;
 mod counts;
+mod down;
 mod edits;
 mod external;
 mod interruptions;
+mod ports;
 mod services;
 mod shadow;
+mod stale;
 mod states;
 pub(crate) mod verdict;
 mod waiting;
@@ -44,6 +49,8 @@ pub(crate) struct Log {
     /// The Services that were added or changed, each with the time until which its verdict waits for the slices to follow.
     awaiting_slices: VecDeque<(Instant, Name)>,
     external: external::ExternalSlices,
+    /// In shadow mode, the Services whose slices are compared with their pods every second, until they agree.
+    comparisons: HashMap<Name, Option<stale::OutOfDate>>,
     /// The watches from which shadow mode logs the history. Without them, it logs none.
     watches: Option<interruptions::Watches>,
 }
@@ -71,6 +78,7 @@ struct ServiceLog {
     /// One entry for each controller whose last write failed.
     failed_writes: Vec<writes::FailedWrite>,
     causes: Option<Box<shadow::Causes>>,
+    ports: Vec<ports::ExpectedPort>,
 }
 
 /// The log, together with the caches that it describes.

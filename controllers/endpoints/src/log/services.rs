@@ -36,20 +36,24 @@ impl Logger<'_> {
         let same = change.old.as_ref().zip(change.new.as_ref()).filter(|(old, new)| old.uid == new.uid);
         if let Some((old, new)) = same {
             if old != new {
+                self.check_ports_of_service(&name, Some(old), new);
                 self.service_updated(name, old, new, version);
             }
             return;
         }
         if let Some(logged) = self.log.services.remove(&name) {
             self.log_deletion(&name, &logged);
+            self.log.comparisons.remove(&name);
         }
-        if change.new.is_some() {
+        if let Some(new) = &change.new {
             let is_new = self.log.mode != Mode::Off;
             self.log.services.insert(name.clone(), ServiceLog { is_new, ..ServiceLog::default() });
+            self.check_ports_of_service(&name, None, new);
             if self.log.mode == Mode::Shadow {
                 self.log_earlier_slices(&name);
+                self.compare_soon(name.clone());
             }
-            if self.log.external.serve(&name) || change.new.as_ref().is_some_and(|new| new.external_name) {
+            if self.log.external.serve(&name) || new.external_name {
                 self.log_verdict(&name, None);
             } else if is_new {
                 self.await_slices(name);
@@ -62,7 +66,8 @@ impl Logger<'_> {
         let mut line = EndpointChanges::default();
         line.state = Some(ServiceState::Deleted.into());
         let was = logged.verdict.filter(|(was, _)| Some(*was) != line.state);
-        (line.was, line.was_for) = was.map(|(was, since)| (was, since.elapsed())).unzip();
+        line.was = was.map(|(was, _)| was);
+        line.was_for = was.map(|(_, since)| since.elapsed());
         line.log(&Key::new(controller, namespace, name), None, SERVICE_DELETED);
     }
 
@@ -74,8 +79,11 @@ impl Logger<'_> {
         {
             target_ports::warn_of_missing(new, &objects.pods.pods_of(&name.1).collect::<Vec<_>>());
         }
-        if let Some(change) = describe_change(old, new).filter(|_| self.log.mode == Mode::Shadow) {
-            self.service_changed_in_shadow(&name, change, version);
+        if self.log.mode == Mode::Shadow {
+            self.compare_soon(name.clone());
+            if let Some(change) = describe_change(old, new) {
+                self.service_changed_in_shadow(&name, change, version);
+            }
         }
         let is_new = self.log.services.get(&name).is_some_and(|logged| logged.is_new);
         if new.selects_pods() || is_new {

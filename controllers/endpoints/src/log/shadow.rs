@@ -80,6 +80,7 @@ impl Logger<'_> {
 
     /// Logs the difference between `before` and the cached slices. `version` is the resource version of the write.
     pub(super) fn log_upstream_write(&mut self, key: &Key, before: &[Arc<Slice>], slice: &str, version: u64) {
+        self.restart_comparison(&(key.namespace.clone(), key.name.clone()));
         let (index, after) = (self.index, self.slices(key));
         let [old, new] = [before, &after].map(|slices| endpoints_of(slices.iter().map(Arc::as_ref)));
         let changes = changes::between(&old, &new);
@@ -170,6 +171,9 @@ impl Logger<'_> {
         update: Option<&PodUpdate>,
         version: u64,
     ) {
+        if let Some(update) = update {
+            self.check_ports_of_pod(update);
+        }
         let index = self.index;
         let Some((namespace, objects)) =
             index.namespaces.get_key_value(namespace).filter(|_| self.log.mode == Mode::Shadow)
@@ -182,6 +186,7 @@ impl Logger<'_> {
         };
         for service in services {
             let key = Key::new(Controller::Slices, namespace, service);
+            self.compare_soon((namespace.clone(), service.clone()));
             let line = self.explain(&key, version, |name| name == pod);
             let ready = objects.pods.pod_of(service, pod).filter(|pod| pod.ready && !pod.terminating);
             let lacks_family = ready.zip(objects.services.get(service)).is_some_and(|(pod, service)| {

@@ -55,11 +55,17 @@ impl Logger<'_> {
         self.log_start(WATCHING);
         let mut names: Vec<Name> = self.log.services.keys().cloned().collect();
         names.sort();
+        self.log.comparisons.clear();
         for name in names {
             self.log.services.entry(name.clone()).and_modify(|service| {
-                (service.is_new, service.verdict, service.waiting, service.causes) = Default::default();
+                service.is_new = false;
+                service.verdict = None;
+                service.waiting = None;
+                service.causes = None;
             });
             self.log_verdict(&name, None);
+            self.repeat_suspicions(&name);
+            self.compare_soon(name);
         }
     }
 
@@ -95,6 +101,9 @@ impl Logger<'_> {
     pub(crate) fn tick(&mut self) {
         self.check_for_interruption(false);
         self.resume_after_interruption();
+        if let Some(grace) = self.log.grace_for_comparisons() {
+            self.compare_slices_with_pods(grace);
+        }
         while let Some((due, name)) = self.log.awaiting_slices.pop_front_if(|(due, _)| *due <= Instant::now())
         {
             self.log_verdict(&name, None);
@@ -179,13 +188,15 @@ impl Logger<'_> {
         if std::mem::take(&mut logged.is_new) {
             line.event = Some(event::SERVICE_ADDED);
         } else if let Some((was, since)) = logged.verdict {
-            (line.was, line.was_for) = (was != verdict).then(|| (was, since.elapsed())).unzip();
+            line.was = (was != verdict).then_some(was);
+            line.was_for = line.was.map(|_| since.elapsed());
         } else {
             let before = described.before.filter(|before| !before.is_empty());
             line.was = before.map(judge).filter(|was| *was != verdict);
         }
         if line.was.is_some() || logged.verdict.is_none() {
-            (logged.verdict, logged.waiting) = (Some((verdict, Instant::now())), None);
+            logged.verdict = Some((verdict, Instant::now()));
+            logged.waiting = None;
         }
         self.add_waiting_pods(key, verdict, &slices, line, described);
     }

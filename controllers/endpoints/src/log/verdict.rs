@@ -46,7 +46,7 @@ pub(super) fn judge(
     verdict.unwrap_or_default()
 }
 
-fn state_in(
+pub(super) fn state_in(
     family: AddressType,
     service: &Service,
     slices: &[Arc<Slice>],

@@ -94,13 +94,19 @@ impl Pod {
             ips: addresses(wire).collect(),
             hostname: interners.non_empty_text(&wire.spec.hostname),
             subdomain: interners.non_empty_text(&wire.spec.subdomain),
-            named_ports: named_ports(wire, interners),
+            named_ports: intern(ports_with_names(wire), interners),
             ready_since,
             ready,
             terminating: wire.metadata.deletion_timestamp.is_some(),
             finished: is_finished(&wire.status.phase),
         };
         (pod, interners.texts.labels(&wire.metadata.labels.0))
+    }
+
+    /// The container ports that [`Pod::named_ports`] omits, or `None` if there are none.
+    pub(crate) fn read_unnamed_ports(wire: &PodWire, interners: &mut Interners) -> Option<Arc<[NamedPort]>> {
+        let mut unnamed = ports(wire).filter(|(name, ..)| name.is_empty()).peekable();
+        unnamed.peek().is_some().then(|| intern(unnamed, interners))
     }
 
     /// Whether the pod has an address and is not in a terminal phase. A pod must meet both conditions to be an endpoint.
@@ -130,15 +136,20 @@ fn addresses(wire: &PodWire) -> impl Iterator<Item = Address> {
 
 /// The named ports of the containers, followed by the named ports of the sidecars.
 fn ports_with_names(wire: &PodWire) -> impl Iterator<Item = (&str, Protocol, i32)> {
-    let sidecars = wire.spec.init_containers.iter().filter(|c| c.restart_policy.as_deref() == Some("Always"));
-    let ports = wire.spec.containers.iter().chain(sidecars).flat_map(|c: &ContainerWire| &c.ports);
-    ports
-        .filter(|p| !p.name.is_empty())
-        .map(|p| (p.name.as_str(), p.protocol.as_deref().into(), p.container_port))
+    ports(wire).filter(|(name, ..)| !name.is_empty())
 }
 
-fn named_ports(wire: &PodWire, interners: &mut Interners) -> Arc<[NamedPort]> {
-    let ports: Vec<NamedPort> = ports_with_names(wire)
+fn ports(wire: &PodWire) -> impl Iterator<Item = (&str, Protocol, i32)> {
+    let sidecars = wire.spec.init_containers.iter().filter(|c| c.restart_policy.as_deref() == Some("Always"));
+    let ports = wire.spec.containers.iter().chain(sidecars).flat_map(|c: &ContainerWire| &c.ports);
+    ports.map(|p| (p.name.as_str(), p.protocol.as_deref().into(), p.container_port))
+}
+
+fn intern<'a>(
+    ports: impl Iterator<Item = (&'a str, Protocol, i32)>,
+    interners: &mut Interners,
+) -> Arc<[NamedPort]> {
+    let ports: Vec<NamedPort> = ports
         .map(|(name, protocol, number)| NamedPort { name: interners.texts.text(name), protocol, number })
         .collect();
     interners.named_ports.intern(ports.into())

@@ -31,7 +31,7 @@ pub use self::reasons::{NOT_READY, is_probe_reason};
 use self::slice_set::SliceSet;
 use self::topology::Topology;
 use self::verdict::EndpointOptions;
-use crate::cache::{Interners, Node, Pod, Service, ServiceDetails, SliceManager};
+use crate::cache::{Interners, NamedPort, Node, Pod, Protocol, Service, ServiceDetails, SliceManager};
 #[allow(deprecated)]
 pub use crate::compat::events;
 use crate::objects::{NodeWire, PodDetails, PodWire, ServiceWire, TrafficPolicies, WatchedPod};
@@ -44,6 +44,8 @@ pub struct Namespace {
     pub pods: PodIndex,
     /// The status details that explain why a pod is not ready, by pod name. A pod without such details has no entry.
     pub pod_details: HashMap<Text, PodDetails>,
+    /// The container ports without a name, for each pod that has any.
+    unnamed_ports: HashMap<Text, Arc<[NamedPort]>>,
     /// Services by name.
     pub services: HashMap<Text, Arc<Service>>,
     /// The details of the Services that have any, by name.
@@ -64,6 +66,15 @@ pub struct Namespace {
 pub type Home = (SliceManager, Text);
 
 impl Namespace {
+    /// Whether a container or a sidecar of a cached pod declares this port.
+    #[must_use]
+    pub fn declares_port(&self, pod: &Pod, number: i32, protocol: Protocol) -> bool {
+        let has_port = |ports: &Arc<[NamedPort]>| {
+            ports.iter().any(|port| (port.number, port.protocol) == (number, protocol))
+        };
+        has_port(&pod.named_ports) || self.unnamed_ports.get(&pod.name).is_some_and(has_port)
+    }
+
     /// The slices that a controller manages for a Service.
     pub fn set(&mut self, manager: SliceManager, service: &Text) -> &mut SliceSet {
         match manager {
@@ -325,7 +336,12 @@ impl Index {
             return self.put_pod(namespace, pod, &labels);
         }
         let (pod, labels) = Pod::read(wire, &mut self.shared);
-        let (namespace, _) = self.open_namespace(&wire.metadata.namespace);
+        let unnamed_ports = Pod::read_unnamed_ports(wire, &mut self.shared);
+        let (namespace, ns_cache) = self.open_namespace(&wire.metadata.namespace);
+        match unnamed_ports {
+            Some(ports) => ns_cache.unnamed_ports.insert(Arc::clone(&pod.name), ports),
+            None => ns_cache.unnamed_ports.remove(&pod.name),
+        };
         self.put_pod(namespace, pod, &labels)
     }
 
@@ -352,6 +368,7 @@ impl Index {
         let name = self.shared.texts.text(name);
         let (namespace, ns_cache) = self.open_namespace(namespace);
         ns_cache.pod_details.remove(&name);
+        ns_cache.unnamed_ports.remove(&name);
         let change = ns_cache.pods.remove(&name);
         PodUpdate { namespace, name, change }
     }

@@ -52,6 +52,11 @@ pods:
       conditions: [{type: Ready, status: "False", lastTransitionTime: "2026-01-01T00:00:00Z"}]
       containerStatuses:
         - {name: c, state: {running: {startedAt: "2026-01-01T00:00:01Z"}}, lastState: {terminated: {exitCode: 137, reason: OOMKilled}}}
+  - metadata: {name: probed}
+    spec: {containers: [{name: c, image: x, livenessProbe: {tcpSocket: {port: 80}}}]}
+    status: {containerStatuses: [{name: c, state: {terminated: {exitCode: 143, reason: Error}}}]}
+  - metadata: {name: batch}
+    spec: {restartPolicy: Never, containers: [{name: c, image: x}]}
   - metadata: {name: gated}
     spec: {containers: [{name: c, image: x}], readinessGates: [{conditionType: example.test/unmet}]}
     status: {conditions: [{type: Ready, status: "False"}, {type: ContainersReady, status: "True"}]}

@@ -2,6 +2,7 @@
 
 mod rig;
 mod shadow;
+mod signals;
 mod verdicts;
 
 use std::collections::BTreeMap;

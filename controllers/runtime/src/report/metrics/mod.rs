@@ -22,6 +22,7 @@ use crate::controller::{Controller, ControllerId};
 use crate::index::oddities::Oddities;
 use crate::index::sizes::Sizes;
 use crate::leadership::Leadership;
+use crate::text::Text;
 
 use controller::ControllerMetrics;
 use latency::Latency;
@@ -41,6 +42,11 @@ pub trait Measured: Send + Sync {
     /// Counts the Services whose endpoints are kept during a node disruption.
     fn services_with_kept_endpoints(&self) -> usize {
         0
+    }
+
+    /// The namespace and name of each Service that is down.
+    fn services_down(&self) -> Vec<(Text, Text)> {
+        Vec::new()
     }
 
     /// The number of silent Nodes.

@@ -18,6 +18,7 @@ use crate::controller::{Controller, ControllerId};
 use crate::index::oddities::Oddities;
 use crate::index::sizes::{Sizes, Slices};
 use crate::leadership::Leadership;
+use crate::text::Text;
 use crate::verdict::LeftOut;
 
 /// Returns the depth of a work queue and how many keys were added to it, or `None` if the queue has been dropped.
@@ -87,8 +88,19 @@ impl Collector for Source {
             "Nodes that neither renew their Lease nor answer, so that their pods are withdrawn",
             measured.silent_nodes(),
         )?;
+        encode_services_down(&mut encoder, &measured.services_down())?;
         encode_oddities(&mut encoder, &measured.oddities())
     }
+}
+
+fn encode_services_down(encoder: &mut DescriptorEncoder<'_>, services: &[(Text, Text)]) -> fmt::Result {
+    let down = ConstGauge::new(1_i64);
+    let help = "A series for each Service that has no serving ready endpoint, and an unready pod that is meant to run";
+    let mut family =
+        encoder.encode_descriptor("service_controller_service_down", help, None, down.metric_type())?;
+    services.iter().try_for_each(|(namespace, service)| {
+        down.encode(family.encode_family(&[("namespace", &**namespace), ("service", &**service)])?)
+    })
 }
 
 #[allow(clippy::cast_possible_wrap)] // cache sizes are far below `i64::MAX`
