@@ -121,9 +121,9 @@ impl Controller {
     }
 }
 
-/// Generates [`ControllerId`] and its methods `all` and `names` from one table.
+/// Generates [`ControllerId`] and its methods `all`, `optional` and `names` from one table.
 macro_rules! controller_ids {
-    ($($(#[$doc:meta])* $variant:ident { flag: $flag:literal, metrics: $metrics:literal, target: $target:literal })*) => {
+    ($($(#[$doc:meta])* $variant:ident { flag: $flag:literal, metrics: $metrics:literal, target: $target:literal, is_optional: $is_optional:literal })*) => {
         /// Any controller. [`Controller`] is an exhaustive enum in the released API and cannot gain variants, so newer controllers are
         /// listed here.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -139,6 +139,11 @@ macro_rules! controller_ids {
             pub fn all() -> impl Iterator<Item = Self> + Clone {
                 let original = Controller::ALL.into_iter().chain(Controller::OF_THE_LEDGER);
                 original.map(Self::Original).chain([$(Self::$variant),*])
+            }
+
+            /// The newer controllers that `--controllers` can name. They run only if it does.
+            pub fn optional() -> impl Iterator<Item = Self> {
+                [$($is_optional.then_some(Self::$variant)),*].into_iter().flatten()
             }
 
             /// Its names.
@@ -160,15 +165,19 @@ macro_rules! controller_ids {
 
 controller_ids! {
     /// load-balancer-controller
-    LoadBalancer { flag: "load-balancer-controller", metrics: "load_balancer_controller", target: "load_balancer" }
+    LoadBalancer {
+        flag: "load-balancer-controller", metrics: "load_balancer_controller", target: "load_balancer", is_optional: true
+    }
     /// The part of load-balancer-controller that writes the status of pools.
     LoadBalancerPool {
-        flag: "load-balancer-pool-controller", metrics: "load_balancer_pool_controller", target: "load_balancer_pool"
+        flag: "load-balancer-pool-controller", metrics: "load_balancer_pool_controller", target: "load_balancer_pool", is_optional: false
     }
     /// endpoint-health-controller
-    EndpointHealth { flag: "endpoint-health-controller", metrics: "endpoint_health_controller", target: "endpoint_health" }
+    EndpointHealth {
+        flag: "endpoint-health-controller", metrics: "endpoint_health_controller", target: "endpoint_health", is_optional: true
+    }
     /// The part of the `announce` command that writes the conditions of Services.
-    Announcer { flag: "load-balancer-announcer", metrics: "load_balancer_announcer", target: "announcer" }
+    Announcer { flag: "load-balancer-announcer", metrics: "load_balancer_announcer", target: "announcer", is_optional: false }
 }
 
 impl From<Controller> for ControllerId {

@@ -129,12 +129,10 @@ impl Controller {
     }
 }
 
-/// Further controllers, which run only if `--controllers` names them. They have no variant in [`Controller`], because adding a variant to
-/// that public enum would be a breaking change.
-const OPTIONAL: [ControllerId; 2] = [ControllerId::LoadBalancer, ControllerId::EndpointHealth];
-
+/// These controllers have no variant in [`Controller`], because adding one to that public enum would be a breaking change.
 fn optional_by_name(name: &str) -> Option<ControllerId> {
-    OPTIONAL.into_iter().find(|id| id.name() == name || id.name().strip_suffix("-controller") == Some(name))
+    ControllerId::optional()
+        .find(|id| id.name() == name || id.name().strip_suffix("-controller") == Some(name))
 }
 
 /// Whether an unknown name may belong to a newer upstream controller. A name that resembles one of ours counts as a typo instead.
@@ -253,7 +251,11 @@ pub enum SelectionError {
 }
 
 fn names() -> Vec<&'static str> {
-    [&Controller::ALL.map(Controller::name)[..], &OPTIONAL.map(ControllerId::name)].concat()
+    Controller::ALL
+        .into_iter()
+        .map(Controller::name)
+        .chain(ControllerId::optional().map(ControllerId::name))
+        .collect()
 }
 
 /// A list of names: `*` for all, `name`, `-name`, or `none` alone. An earlier entry wins over a later one.
@@ -282,7 +284,7 @@ impl ControllerSelection {
     /// Whether the list enables a controller that only this project has. Such a list was not copied from kube-controller-manager's flags.
     pub(crate) fn enables_extension(&self) -> bool {
         Controller::DISABLED_BY_DEFAULT.into_iter().any(|controller| self.enables(controller))
-            || OPTIONAL.into_iter().any(|controller| self.mention(controller) == Some(true))
+            || ControllerId::optional().any(|controller| self.mention(controller) == Some(true))
     }
 
     /// Whether the list contains `*`.

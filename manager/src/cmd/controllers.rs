@@ -130,11 +130,9 @@ pub(super) fn build_set(
 
 /// Logs the controllers of this process. Warns if `--controllers` seems to have been copied from kube-controller-manager.
 pub(super) fn log_enabled(set: &ControllerSet, selection: &ControllerSelection) {
-    let enabled =
-        selection.enabled().filter(|&id| runtime_controller(id).is_some() || ledger_controller(id).is_some());
-    let mut names: Vec<&str> = enabled.map(Controller::name).collect();
-    names.extend(set.load_balancer.as_ref().map(|_| ControllerId::LoadBalancer.name()));
-    names.extend(set.health.as_ref().map(|_| ControllerId::EndpointHealth.name()));
+    let has_flag =
+        |id: &ControllerId| id.original().is_some() || ControllerId::optional().any(|other| other == *id);
+    let names: Vec<&str> = set.enabled().into_iter().filter(has_flag).map(ControllerId::name).collect();
     tracing::info!(controllers = names.join(","), "enabled controllers");
 
     let publishes_endpoints = Controller::ENDPOINTS.into_iter().any(|id| selection.enables(id));

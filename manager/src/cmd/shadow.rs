@@ -15,7 +15,6 @@ use serde_json::json;
 use service_allocators::PortSharing;
 use service_client::source::printable;
 use service_controllers::{
-    controller::ControllerId,
     report::metrics::Metrics,
     runtime::{ControllerSet, Settings},
     words::counted,
@@ -113,26 +112,13 @@ fn controller_set(args: &DiffArgs, optional: &OptionalFlags, registry: &mut Regi
     set
 }
 
-fn enabled(set: &ControllerSet) -> Vec<ControllerId> {
-    let ledger_controllers = set.ledger.iter().flat_map(|ledger| &ledger.controllers);
-    let mut enabled: Vec<ControllerId> =
-        set.settings.controllers.iter().chain(ledger_controllers).copied().map(Into::into).collect();
-    if set.load_balancer.is_some() {
-        enabled.extend([ControllerId::LoadBalancer, ControllerId::LoadBalancerPool]);
-    }
-    if set.health.is_some() {
-        enabled.push(ControllerId::EndpointHealth);
-    }
-    enabled
-}
-
 /// Runs the controllers until they have planned everything, and each difference has disappeared or outlasted the grace period.
 async fn compare(
     set: ControllerSet,
     differences: &Arc<Differences>,
     client: &Client,
 ) -> Result<(), CommandError> {
-    let enabled = enabled(&set);
+    let enabled = set.enabled();
     if enabled.is_empty() {
         return Err(incomplete("--controllers selects no controller of this program"));
     }
