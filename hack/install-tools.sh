@@ -13,7 +13,7 @@
 #   kind            kind and kubectl from conda-forge; Podman from Debian
 #   network         ip, nft, conntrack, iptables, curl, jq, xxd from Debian
 #   browser         Chromium and ChromeDriver from Debian
-#   promtool        promtool from Debian
+#   promtool        promtool and Prometheus from Debian
 #   systemd         systemd-analyze from Debian
 #   dhcpcd          dhcpcd from Debian, without its service
 #   keepalived      keepalived from Debian, for the benchmarks
@@ -280,7 +280,7 @@ install_group() {
         systemd) apt_install systemd-analyze:systemd ;;
         keepalived) apt_install keepalived:keepalived ;;
         promtool)
-            if ! command -v promtool >/dev/null; then
+            if ! command -v promtool >/dev/null || ! command -v prometheus >/dev/null; then
                 once "$cache/promtool" unpack_promtool "$cache/promtool"
                 path_prefix+=$cache/promtool/bin:
             fi

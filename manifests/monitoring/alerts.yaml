@@ -68,6 +68,14 @@ spec:
           annotations:
             summary: "{{ $value }} pods are excluded from endpoints because their Node does not exist"
             description: "Run `service-controller-manager explain service NAMESPACE/NAME` to list them."
+        # Down for 15 of the last 20 minutes. With `for`, each short recovery of a crash loop would start the wait again.
+        - alert: ServiceDown
+          expr: count_over_time((max by (job, namespace, service) (service_controller_service_down{job="service-controller-manager"}))[20m:30s]) >= 30
+          labels:
+            severity: warning
+          annotations:
+            summary: "The Service {{ $labels.namespace }}/{{ $labels.service }} is down: none of its pods is ready"
+            description: "Run `service-controller-manager explain service {{ $labels.namespace }}/{{ $labels.service }}` for the cause."
         # Critical, because kept endpoints hide an outage from alerts that wait for an empty Service.
         - alert: ServiceEndpointsKept
           expr: max(service_controller_services_with_kept_endpoints{job="service-controller-manager"}) > 0

@@ -55,6 +55,8 @@ spec:
   endpoints:
     - port: metrics
       scheme: https
+      # Otherwise the labels `namespace` and `service` would name this Service instead of the one that is down.
+      honorLabels: true
       bearerTokenFile: /var/run/secrets/kubernetes.io/serviceaccount/token
       tlsConfig:
         # The certificate is self-signed. With --tls-cert-file, name its CA here instead (`ca`, `serverName`).

@@ -24,6 +24,8 @@ spec:
   endpoints:
     - port: metrics
       scheme: https
+      # Otherwise the labels `namespace` and `service` would name this Service instead of the one that is down.
+      honorLabels: true
       bearerTokenFile: /var/run/secrets/kubernetes.io/serviceaccount/token
       tlsConfig:
         # The certificate is self-signed.
@@ -39,6 +41,14 @@ spec:
   groups:
     - name: service-shadow
       rules:
+        # Down for 15 of the last 20 minutes. With `for`, each short recovery of a crash loop would start the wait again.
+        - alert: ServiceDown
+          expr: count_over_time((max by (job, namespace, service) (service_controller_service_down{job="service-shadow-metrics"}))[20m:30s]) >= 30
+          labels:
+            severity: warning
+          annotations:
+            summary: "The Service {{ $labels.namespace }}/{{ $labels.service }} is down: none of its pods is ready"
+            description: "Run `service-controller-manager explain service {{ $labels.namespace }}/{{ $labels.service }}` for the cause."
         - alert: ServiceShadowGone
           expr: absent(up{job="service-shadow-metrics"} == 1)
           for: 15m

@@ -6,12 +6,19 @@ use regex::Regex;
 use rstest::rstest;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use service_tests::eventually::eventually;
+use service_tests::servers::account::Account;
+use service_tests::servers::external_controllers::{ExternalControllers, PODS, SERVICES};
+use service_tests::servers::lab::service;
+use service_tests::servers::process::Process;
+use tokio::process::Command;
 
 use crate::{
     chart::{DISABLE_ALL, template},
-    files::{read, sh},
+    files::{objects, read, sh},
 };
 
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const ALL_COMPONENTS: &[&str] =
     &["controllers", "ledger", "webhook", "proxy", "shadow", "loadBalancer", "endpointHealth"];
 
@@ -166,6 +173,78 @@ fn each_alert_fires_for_its_fault() {
         monitored.test_case(&jobs, &fault.fires)
     });
     monitored.promtool(&cases.collect::<Vec<_>>());
+}
+
+/// The operator gives each target the labels `namespace` and `service`, which clash with those of the gauge. Prometheus scrapes one process
+/// once for each ServiceMonitor, and evaluates the alert with a shorter window.
+#[tokio::test]
+#[ignore = "needs prometheus and promtool"]
+async fn prometheus_names_the_service_that_is_down() {
+    let pod = json!({"metadata": {"name": "web", "labels": {"app": "web"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    let cluster = [
+        (SERVICES, service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}))),
+        (PODS, pod),
+    ];
+    let flags = ["--authorization-always-allow-paths=/metrics,/readyz"];
+    let controllers = ExternalControllers::start(BINARY, Account::Admin, &cluster, &flags).await.unwrap();
+    let address = |pattern: &str, log: &str| {
+        Some(
+            Regex::new(&format!(r"{pattern}.* address=(127\.0\.0\.1:[1-9]\d*)\s")).unwrap().captures(log)?[1]
+                .to_owned(),
+        )
+    };
+    let target = address("metrics and readiness", &controllers.output()).unwrap();
+    let spec = |file: &str, kind: &str| {
+        objects(&read(&format!("manifests/{file}.yaml")))
+            .into_iter()
+            .find(|object| object["kind"] == kind)
+            .unwrap()["spec"]
+            .take()
+    };
+    let monitors = [
+        ("monitoring/servicemonitor", "service-controller-manager"),
+        ("control-plane/monitoring", "service-controller-manager"),
+        ("shadow/monitoring", "service-shadow-metrics"),
+    ];
+    let jobs = monitors.map(|(file, job)| {
+        let labels = json!({"job": job, "namespace": "kube-system", "service": job, "pod": file});
+        json!({"job_name": file, "scheme": "https", "tls_config": {"insecure_skip_verify": true},
+            "honor_labels": spec(file, "ServiceMonitor")["endpoints"][0]["honorLabels"] == true,
+            "static_configs": [{"targets": [target], "labels": labels}]})
+    });
+    let directory = tempfile::tempdir().unwrap();
+    let rule_files =
+        [("controllers", "monitoring/alerts"), ("shadow", "shadow/monitoring")].map(|(name, file)| {
+            let rules =
+                spec(file, "PrometheusRule").to_string().replace("[20m:30s]) >= 30", "[20s:1s]) >= 2");
+            std::fs::write(directory.path().join(name), rules).unwrap();
+            name
+        });
+    let global = json!({"scrape_interval": "1s", "evaluation_interval": "1s"});
+    let config = json!({"global": global, "rule_files": rule_files, "scrape_configs": jobs});
+    std::fs::write(directory.path().join("prometheus.yml"), config.to_string()).unwrap();
+    let mut command = Command::new("prometheus");
+    command
+        .args([
+            "--config.file=prometheus.yml",
+            "--storage.tsdb.path=data",
+            "--web.listen-address=127.0.0.1:0",
+        ])
+        .current_dir(&directory);
+    let prometheus = Process::start(command, &directory.path().join("log")).unwrap();
+    let server =
+        eventually("Prometheus to listen", async || address("Listening on", &prometheus.output())).await;
+
+    let labels = format!(r#"namespace="{}",service="web""#, controllers.server.namespace);
+    for (selector, count) in
+        [("service_controller_service_down{", 3), (r#"ALERTS{alertname="ServiceDown","#, 2)]
+    {
+        let query = format!("promtool query instant http://{server} 'count({selector}{labels}}})'");
+        let has_all = || sh(&query).ok().filter(|result| result.contains(&format!("=> {count} ")));
+        eventually(&query, async || has_all()).await;
+    }
+    prometheus.kill().await.unwrap();
+    controllers.stop().await.unwrap();
 }
 
 /// Checks that the fixture is realistic. A counter that first appears with a fault must not start at 0, because Prometheus would never see
