@@ -84,12 +84,15 @@ pub(crate) struct Outages {
     /// The start of the period that the buffer covers, or `None` if it has no line about slices.
     since: Option<Millis>,
     gaps: Vec<Period>,
+    /// When the watches stopped, if they have not resumed.
+    stopped_at: Option<Millis>,
     dropped_before: Option<Millis>,
 }
 
 /// Lists the outages of all Services.
 pub(crate) fn outages(excerpt: &Excerpt, now: Millis) -> Outages {
-    let (mut log, mut summary) = (OutageLog::default(), OutageSummary::default());
+    let mut log = OutageLog::with_suspicions();
+    let mut summary = OutageSummary::default();
     for line in excerpt.decoded() {
         for outage in line.read(|line| log.push(line)) {
             summary.add(&outage);
@@ -103,7 +106,8 @@ pub(crate) fn outages(excerpt: &Excerpt, now: Millis) -> Outages {
     let more = list.rows.len().saturating_sub(OUTAGE_ROWS);
     list.rows.truncate(OUTAGE_ROWS);
     let since = coverage.period.filter(|_| coverage.has_slices).map(|period| period.start);
-    Outages { list, more, since, gaps: coverage.gaps, dropped_before: excerpt.dropped_before }
+    let stopped_at = coverage.period.filter(|_| coverage.is_interrupted).map(|period| period.end);
+    Outages { list, more, since, gaps: coverage.gaps, stopped_at, dropped_before: excerpt.dropped_before }
 }
 
 /// Returns the leader if it is another replica. A standby logs the holder of the Lease as `leader`, and logs its own `identity` when it

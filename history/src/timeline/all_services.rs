@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use service_controllers_runtime::report::format::{STARTED, WATCHING};
+use service_controllers_runtime::report::format::{PORT_SUSPICION_ENDED, PORT_UNDECLARED, STARTED, WATCHING};
 
-use super::model::{LogLine, Millis, Outage, Period, Present};
+use super::model::{Ending, LogLine, Millis, Outage, Period, Present};
 use super::record::Effect;
+use super::suspicions::Suspicions;
 use super::terms::{TermTime, Terms};
 use super::verdicts::Verdicts;
 use super::{older, spans};
@@ -32,48 +33,94 @@ pub struct Coverage {
     pub gaps: Vec<Period>,
     /// Whether any line is about slices, or about the start of their controller. Otherwise the log says nothing about outages.
     pub has_slices: bool,
+    /// Whether the watches of shadow mode stopped at the end of `period`, and have not resumed.
+    pub is_interrupted: bool,
 }
 
 /// Reads the lines about all Services.
 #[derive(Clone, Debug, Default)]
 pub struct OutageLog {
     terms: Terms,
-    /// The verdicts of each Service, and the time of its last line.
-    services: BTreeMap<(String, String), (Verdicts, TermTime)>,
+    services: BTreeMap<(String, String), ServiceLog>,
     has_slices: bool,
+    returns_suspicions: bool,
+}
+
+#[derive(Clone, Debug)]
+struct ServiceLog {
+    verdicts: Verdicts,
+    suspicions: Suspicions,
+    last_line: TermTime,
+}
+
+impl ServiceLog {
+    /// Notes a gap since the Service's last line, if there is one. Returns the suspicions that it ends.
+    fn check_for_gap(&mut self, terms: &Terms, until: Option<TermTime>) -> Vec<Outage> {
+        let Some(gap) = terms.gap_between(self.last_line, until) else { return Vec::new() };
+        self.verdicts.doubt(gap);
+        self.suspicions.end_all(gap, Ending::Unknown)
+    }
+
+    fn apply(&mut self, at: Millis, effect: &Effect) {
+        let verdicts = &mut self.verdicts;
+        match effect {
+            Effect::Slices(report) => {
+                let transitions = older::transitions(report);
+                let before = (report.state.is_none() && !verdicts.is_known())
+                    .then(|| report.readiness_before(&transitions))
+                    .flatten();
+                if let Some(before) = before.and_then(|before| older::verdict(&before)) {
+                    verdicts.infer(at, before);
+                }
+                verdicts.apply(at, report, &transitions);
+            }
+            Effect::Deleted(report) => verdicts.delete(at, report),
+            Effect::Staleness(staleness) => verdicts.note_staleness(at, *staleness),
+            Effect::None => {}
+        }
+    }
+
+    fn take_outages(&mut self, terms: &Terms, present: Present) -> Vec<Outage> {
+        let clock_steps = terms.clock_steps(self.last_line);
+        self.verdicts
+            .take_ended()
+            .iter()
+            .filter_map(|stretch| stretch.describe(&clock_steps, present))
+            .collect()
+    }
 }
 
 impl OutageLog {
+    /// Creates a log that also returns periods of the class [`Suspicion`](super::Class::Suspicion), which are not outages.
+    #[must_use]
+    pub fn with_suspicions() -> Self {
+        Self { returns_suspicions: true, ..Self::default() }
+    }
+
     /// Reads the next line, and returns the outages that it ends. Pass the lines about other objects too.
     pub fn push(&mut self, line: &LogLine<'_>) -> Vec<ServiceOutage> {
         let time = self.terms.observe(line);
         self.has_slices |= matches!(line.message, STARTED | WATCHING);
         let effect = Effect::read(line);
-        let (Effect::Slices(report) | Effect::Deleted(report), Some(namespace), Some(service)) =
-            (&effect, line.field("namespace"), line.field("service"))
+        let is_relevant = !matches!(effect, Effect::None)
+            || (self.returns_suspicions && matches!(line.message, PORT_UNDECLARED | PORT_SUSPICION_ENDED));
+        let (true, Some(namespace), Some(service)) =
+            (is_relevant, line.field("namespace"), line.field("service"))
         else {
             return Vec::new();
         };
         self.has_slices = true;
         let name = (namespace.to_owned(), service.to_owned());
-        let (verdicts, last) = self.services.entry(name.clone()).or_insert((Verdicts::default(), time));
-        if let Some(gap) = self.terms.gap_between(std::mem::replace(last, time), Some(time)) {
-            verdicts.doubt(gap);
-        }
+        let new =
+            ServiceLog { verdicts: Verdicts::default(), suspicions: Suspicions::default(), last_line: time };
+        let service = self.services.entry(name.clone()).or_insert(new);
+        let mut ended = service.check_for_gap(&self.terms, Some(time));
+        service.last_line = time;
         let at = self.terms.resolve(time);
-        if matches!(effect, Effect::Deleted(_)) {
-            verdicts.delete(at, report);
-        } else {
-            let transitions = older::transitions(report);
-            let before = (report.state.is_none() && !verdicts.is_known())
-                .then(|| report.readiness_before(&transitions))
-                .flatten();
-            if let Some(before) = before.and_then(|before| older::verdict(&before)) {
-                verdicts.infer(at, before);
-            }
-            verdicts.apply(at, report, &transitions);
-        }
-        take_outages(&name, verdicts, &self.terms.clock_steps(time), Present::Unknown)
+        service.apply(at, &effect);
+        ended.extend(service.suspicions.apply(at, line));
+        ended.extend(service.take_outages(&self.terms, Present::Unknown));
+        of_service(&name, ended).collect()
     }
 
     /// Returns the outages that no line has ended. `now` is given if the last process is known to be still running.
@@ -87,30 +134,28 @@ impl OutageLog {
             .zip(covered.last())
             .map(|(first, last)| Period { start: first.start, end: last.end });
         let gaps = covered.windows(2).map(|pair| Period { start: pair[0].end, end: pair[1].start }).collect();
-        let is_running = now.is_some() && terms.last().is_some_and(|term| !term.is_interrupted);
-        let present = if is_running { Present::Running } else { Present::Unknown };
+        let is_interrupted = terms.last().is_some_and(|term| term.is_interrupted);
+        let present = if now.is_some() && !is_interrupted { Present::Running } else { Present::Unknown };
+        let end = period.map_or(0, |period| period.end);
         let mut outages = Vec::new();
-        for (name, (mut verdicts, last)) in self.services {
-            if let Some(gap) = self.terms.gap_between(last, None) {
-                verdicts.doubt(gap);
-            }
-            verdicts.finish(period.map_or(0, |period| period.end), false);
-            outages.extend(take_outages(&name, &mut verdicts, &self.terms.clock_steps(last), present));
+        for (name, mut service) in self.services {
+            let mut ended = service.check_for_gap(&self.terms, None);
+            service.verdicts.finish(end, false);
+            ended.extend(service.suspicions.end_all(end, Ending::Ongoing));
+            ended.extend(service.take_outages(&self.terms, present));
+            outages.extend(of_service(&name, ended));
         }
-        (outages, Coverage { period, gaps, has_slices: self.has_slices })
+        (outages, Coverage { period, gaps, has_slices: self.has_slices, is_interrupted })
     }
 }
 
-fn take_outages(
+fn of_service(
     (namespace, service): &(String, String),
-    verdicts: &mut Verdicts,
-    clock_steps: &[Millis],
-    present: Present,
-) -> Vec<ServiceOutage> {
-    let outages = std::mem::take(&mut verdicts.ended)
-        .into_iter()
-        .filter_map(|stretch| stretch.describe(clock_steps, present));
-    outages
-        .map(|outage| ServiceOutage { namespace: namespace.clone(), service: service.clone(), outage })
-        .collect()
+    outages: Vec<Outage>,
+) -> impl Iterator<Item = ServiceOutage> {
+    outages.into_iter().map(|outage| ServiceOutage {
+        namespace: namespace.clone(),
+        service: service.clone(),
+        outage,
+    })
 }

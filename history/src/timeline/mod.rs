@@ -3,7 +3,7 @@
 //! ```text
 //! LogLine --> terms  --+
 //!         \-> record --+-> replay -> Timeline -> views (zooming and grouping)
-//!                            \-> verdicts -> outages
+//!                            \-> verdicts -> outages -> classify
 //! ```
 //!
 //! A term is a period in which one process ran the endpoint controllers, so the terms are the periods that the log covers. A record is one
@@ -13,6 +13,7 @@
 //! The command `logs` and the web UI both draw the result. The strings in the result come from the log, and are not escaped.
 
 mod all_services;
+mod classify;
 mod model;
 mod older;
 mod older_triggers;
@@ -23,6 +24,7 @@ mod replay;
 mod report;
 mod spans;
 mod summary;
+mod suspicions;
 mod terms;
 #[cfg(test)]
 mod tests;
@@ -36,7 +38,7 @@ use service_controllers_runtime::report::format::MORE_ENDPOINTS;
 
 pub use self::all_services::{Coverage, OutageLog, ServiceOutage};
 pub use self::model::{
-    Change, ChangeKind, Count, Ending, LogLine, Millis, Outage, Period, Present, ReadyCount, Row,
+    Change, ChangeKind, Class, Count, Ending, LogLine, Millis, Outage, Period, Present, ReadyCount, Row,
     ServiceState, Span, State, Timeline,
 };
 pub use self::outages::describe_length;
@@ -62,8 +64,12 @@ impl Builder {
     /// Creates a builder for a Service.
     #[must_use]
     pub fn new(namespace: &str, service: &str) -> Self {
-        let (namespace, service) = (namespace.to_owned(), service.to_owned());
-        Self { namespace, service, terms: Terms::default(), records: Vec::new() }
+        Self {
+            namespace: namespace.to_owned(),
+            service: service.to_owned(),
+            terms: Terms::default(),
+            records: Vec::new(),
+        }
     }
 
     /// Creates a builder for another Service, which has not appeared in the log yet. The new builder inherits the terms (the
@@ -120,7 +126,7 @@ impl Builder {
                 report.readiness.is_some() && (report.has_changes || report.covers_all_slices)
             }
             Effect::Deleted(_) => true,
-            Effect::None => false,
+            Effect::Staleness(_) | Effect::None => false,
         });
         let Some(Effect::Slices(report)) = last else { return self.build(None) };
         let manager = if report.source == SliceSource::Pods { SLICE_MANAGER } else { MIRROR_MANAGER };

@@ -275,12 +275,17 @@ pub struct Outage {
     pub end: Millis,
     /// The Service's state.
     pub state: ServiceState,
+    /// How much attention it needs.
+    pub class: Class,
     /// The IP family, if the outage did not affect all of the Service's families.
     pub family: Option<String>,
     /// False if the outage may have begun before `start`.
     pub start_is_known: bool,
     /// Whether a new Service only waited briefly for its first pod, which is not a fault.
     pub is_routine: bool,
+    /// Whether no pod failed and the Service did not change. If the Service's deletion follows, the outage was its first step.
+    #[serde(skip)]
+    pub(super) is_faultless: bool,
     /// How the outage ended.
     pub ending: Ending,
     /// The cause of the outage, as in `the last one left: web-1 (not ready: OOMKilled)`.
@@ -289,10 +294,31 @@ pub struct Outage {
     pub reason: String,
     /// The Node, if its failure took the last endpoints away.
     pub node: Option<String>,
+    /// The Node from which the last pods were evicted, unless a replacement had a fault of its own.
+    pub drained_node: Option<String>,
     /// The reasons why the outage continued, such as a pod that could not start: `web-2 (no address: Unschedulable)`.
     pub waiting: Vec<String>,
     /// The outage's length, `cause` and `waiting` in one sentence.
     pub description: String,
+}
+
+/// What kind of [`Outage`] it was, in the order of a list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Class {
+    /// A pod or a Node failed, or the Service was broken in another way.
+    Fault,
+    /// The Service was left without pods. A scale to zero and a blocked ReplicaSet look the same.
+    LostPods,
+    /// Endpoints were kept, or the state is one of a later release.
+    Uncertain,
+    /// The Service was up, but a ready pod may not listen on its port.
+    Suspicion,
+    /// The Service has been without pods, or without a port or an IP family, since it first appeared in the log.
+    Idle,
+    /// The Service was deleted, and has not been recreated.
+    Deleted,
 }
 
 /// How an [`Outage`] ended.

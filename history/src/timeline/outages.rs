@@ -9,6 +9,7 @@ use service_controllers_runtime::index::NOT_READY;
 use service_controllers_runtime::report::format::reason::{self, Kind};
 use service_controllers_runtime::report::format::{Entry, ServiceState, Verdict};
 
+use super::classify::Evidence;
 use super::model::{Ending, Millis, Outage, Present, State};
 use super::older;
 use super::report::{SliceReport, SliceSource, Transition, family_of};
@@ -18,11 +19,11 @@ const MAX_NAMED_PODS: usize = 3;
 /// The maximum number of pods that are remembered as leaving, and as waiting.
 const MAX_ENTRIES: usize = 32;
 /// A replacement pod is expected to appear within this time, so a shorter period without pods is not reported.
-const REPLACEMENT_DELAY: Millis = 2000;
+pub(super) const REPLACEMENT_DELAY: Millis = 2000;
 /// A new Service or pod that stays unready for longer than this has failed to start.
 pub(super) const MAX_ROUTINE_START: Millis = 60_000;
 /// The reason of a pod that left the slices, if the log has no other.
-const REMOVED: &str = "removed";
+pub(super) const REMOVED: &str = "removed";
 
 /// Measures for how long a condition held during an outage.
 #[derive(Clone, Debug, Default)]
@@ -32,13 +33,27 @@ pub(super) struct Stopwatch {
 }
 
 impl Stopwatch {
-    fn set(&mut self, at: Millis, holds: bool) {
+    pub(super) fn set(&mut self, at: Millis, holds: bool) {
         *self = Self { earlier: self.length(at), running_since: holds.then_some(at) };
     }
 
-    fn length(&self, end: Millis) -> Millis {
+    pub(super) const fn is_running(&self) -> bool {
+        self.running_since.is_some()
+    }
+
+    pub(super) fn length(&self, end: Millis) -> Millis {
         self.earlier + self.running_since.map_or(0, |since| (end - since).max(0))
     }
+}
+
+/// What the log has shown of a Service before a stretch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Past {
+    /// The Service is older than the log, and has not worked in it.
+    #[default]
+    AsFound,
+    Created,
+    WasUp,
 }
 
 /// A period in which a Service had one verdict.
@@ -51,7 +66,8 @@ pub(super) struct Stretch {
     pub(super) start_is_known: bool,
     /// Whether this is the Service's first stretch in the log.
     pub(super) is_first: bool,
-    /// Whether another client has deleted the Service's slices, and nothing else has happened.
+    pub(super) past: Past,
+    /// Whether the stretch began with the deletion of a slice, and no slice has been written since.
     pub(super) only_lost_its_slices: bool,
     /// `None` while there is nothing to explain.
     pub(super) cause: Option<Box<Cause>>,
@@ -61,19 +77,23 @@ pub(super) struct Stretch {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cause {
     previous: Option<ServiceState>,
-    is_mirrored: bool,
-    is_new_service: bool,
+    pub(super) is_mirrored: bool,
+    pub(super) is_new_service: bool,
+    /// Whether the Service had neither pods nor endpoints at the first line, and that line removed none.
+    pub(super) began_empty: bool,
     /// Describes another client's edit, or the creation of the Service.
-    event: Option<String>,
-    service_change: Option<String>,
+    pub(super) event: Option<String>,
+    pub(super) service_change: Option<String>,
     /// The last endpoints to leave, of which there were `left_count`.
-    left: Vec<Entry>,
+    pub(super) left: Vec<Entry>,
     left_count: usize,
     late_publication: Option<&'static str>,
-    without_pods: Stopwatch,
+    pub(super) without_pods: Stopwatch,
     /// The time in which terminating endpoints were serving. Proxies use those as a last resort.
     serving: Stopwatch,
-    waiting: Vec<(Millis, Entry)>,
+    /// The time in which shadow mode found that the slices did not match the pods.
+    pub(super) stale: Stopwatch,
+    pub(super) waiting: Vec<(Millis, Entry)>,
 }
 
 impl Stretch {
@@ -86,6 +106,7 @@ impl Stretch {
             ending: Ending::Ongoing,
             start_is_known: false,
             is_first: false,
+            past: Past::AsFound,
             only_lost_its_slices: false,
             cause: None,
         }
@@ -106,7 +127,8 @@ impl Stretch {
             return stretch;
         }
         let mut left = last_to_leave(verdict, report, transitions);
-        let (left_count, late_publication) = (left.len(), late_publication_reason(report, &left));
+        let left_count = left.len();
+        let late_publication = late_publication_reason(report, &left);
         left.truncate(MAX_ENTRIES);
         let creation = match (report.is_creation(), report.is_first_publication()) {
             (true, _) => Some("the Service was created"),
@@ -117,6 +139,7 @@ impl Stretch {
             previous: previous.map(|previous| previous.state),
             is_mirrored: report.source == SliceSource::Mirror,
             is_new_service: creation.is_some(),
+            began_empty: report.is_empty() && report.left.is_empty(),
             event: report.edit.clone().or(creation.map(str::to_owned)),
             service_change: report.service_change(),
             left,
@@ -126,7 +149,7 @@ impl Stretch {
         };
         Self {
             start_is_known: start_is_known && late_publication.is_none(),
-            only_lost_its_slices: report.removes_slice && !report.names_a_cause(),
+            only_lost_its_slices: report.removes_slice,
             cause: Some(Box::new(cause)),
             ..stretch
         }
@@ -138,7 +161,7 @@ impl Stretch {
         if !matches!(self.verdict.state, Down | NoneServing | PortMismatch) {
             return;
         }
-        self.only_lost_its_slices &= (report.removes_slice || !report.has_changes) && !report.names_a_cause();
+        self.only_lost_its_slices &= report.removes_slice || !report.has_changes;
         let cause = self.cause.get_or_insert_default();
         if !report.has_changes {
             cause.service_change = cause.service_change.take().or_else(|| report.service_change());
@@ -182,13 +205,23 @@ impl Stretch {
     /// Ends an outage of both IP families at `at`, and returns the rest, which affects only one family.
     pub(super) fn split_off(&mut self, verdict: Verdict, at: Millis) -> Self {
         let mut rest = Self { verdict, start: at, is_first: false, ..self.clone() };
-        (self.end, self.ending) = (at, Ending::Recovered);
+        self.end = at;
+        self.ending = Ending::Recovered;
         if let Some((first, rest)) = self.cause.as_mut().zip(rest.cause.as_mut()) {
             first.waiting.retain(|(since, _)| *since < at);
             rest.waiting.retain(|(since, _)| *since >= at);
-            (rest.without_pods, rest.serving) = Default::default();
+            rest.without_pods = Stopwatch::default();
+            rest.serving = Stopwatch::default();
+            rest.stale = Stopwatch::default();
         }
         rest
+    }
+
+    /// Whether a change of the Service or of a pod explains how the outage began.
+    pub(super) fn is_explained(&self) -> bool {
+        self.cause.as_ref().is_some_and(|cause| {
+            cause.service_change.is_some() || cause.left.iter().any(|entry| reason_of(entry) != REMOVED)
+        })
     }
 
     /// The pod that the outage's description names as the last to leave.
@@ -228,7 +261,8 @@ impl Stretch {
             _ if end == start => "for an unknown time".to_owned(),
             _ => format!("for at least {length}"),
         };
-        let (explanation, waiting) = (cause.describe(state), cause.describe_waiting(end, ending));
+        let explanation = cause.describe(state);
+        let waiting = cause.describe_waiting(end, ending);
         let explanations: Vec<&str> =
             std::iter::once(&explanation).chain(&waiting).map(String::as_str).collect();
         let serving = match cause.serving.length(end) {
@@ -242,17 +276,21 @@ impl Stretch {
             && !is_open_ended
             && end - start <= MAX_ROUTINE_START
             && cause.waiting.iter().all(|(_, entry)| !kind_of(entry).is_unusual());
+        let evidence = Evidence { stretch: self, cause };
         Some(Outage {
             start,
             end,
             state,
+            class: evidence.class(),
             family: family.map(|family| family.name().to_owned()),
             start_is_known,
             is_routine,
+            is_faultless: start_is_known && evidence.is_faultless(),
             ending,
             description: format!("{subject} {period}; {}{serving}", explanations.join("; then ")),
-            reason: cause.summarize(state, start, end),
-            node: cause.failed_node().map(str::to_owned),
+            reason: evidence.summarize(),
+            node: evidence.failed_node().map(str::to_owned),
+            drained_node: evidence.drained_node().map(str::to_owned),
             cause: explanation,
             waiting,
         })
@@ -261,7 +299,7 @@ impl Stretch {
 
 impl Cause {
     /// A reinstalled Service already has clients, so its start continues their outage.
-    fn is_recreated(&self) -> bool {
+    pub(super) fn is_recreated(&self) -> bool {
         self.previous == Some(ServiceState::Deleted)
     }
 
@@ -285,8 +323,15 @@ impl Cause {
                 Some(format!("the last {} left, such as {}", self.left_count, describe_pod(first)))
             }
         };
-        let clauses =
-            [self.event.as_deref(), self.service_change.as_deref(), effect.as_deref(), self.late_publication];
+        let was_stale = self.stale.is_running() || self.stale.earlier > 0;
+        let stale = was_stale.then_some("the slices were out of date, so check their controller");
+        let clauses = [
+            self.event.as_deref(),
+            self.service_change.as_deref(),
+            effect.as_deref(),
+            self.late_publication,
+            stale,
+        ];
         let clauses: Vec<&str> = clauses.into_iter().flatten().collect();
         match (&clauses[..], self.previous) {
             ([], None) => "the start of the outage is not in the log".to_owned(),
@@ -295,52 +340,8 @@ impl Cause {
         }
     }
 
-    /// The Node whose failure took the last endpoints away, if they were all on it.
-    fn failed_node(&self) -> Option<&str> {
-        let node = failed_node(self.left.first()?)?;
-        self.left.iter().all(|entry| failed_node(entry) == Some(node)).then_some(node)
-    }
-
-    /// The cause in a few words. The latest unusual reason matters most, because a failed rollout begins with a routine one.
-    fn summarize(&self, state: ServiceState, start: Millis, end: Millis) -> String {
-        let waiting = self.waiting.iter().rev().map(|(_, entry)| entry);
-        let pod = |is_wanted: fn(Kind) -> bool| {
-            let entry = waiting
-                .clone()
-                .chain(&self.left)
-                .find(|entry| entry.why.is_some() && is_wanted(kind_of(entry)))?;
-            Some(reason::shorten(reason_of(entry)))
-        };
-        let had_no_pods = self.without_pods.running_since.is_some()
-            || self.without_pods.length(end) >= REPLACEMENT_DELAY.max((end - start) / 2);
-        let left = self.left.first().and_then(|entry| entry.why.as_deref());
-        let summary = match (state, self.failed_node()) {
-            (ServiceState::Deleted, _) => "deleted",
-            (ServiceState::Kept, _) => "kubelets stopped reporting",
-            (ServiceState::PortMismatch, _) => "port mismatch",
-            (_, Some(node)) => {
-                let state = left.and_then(|reason| reason.split(':').next()).unwrap_or_default();
-                return state.replacen("its Node", &format!("Node {node}"), 1);
-            }
-            (ServiceState::Down, _) if self.is_mirrored && self.event.is_none() => "no mirrored endpoint",
-            _ => pod(Kind::is_unusual)
-                .or(left.filter(|why| self.service_change.is_some() || *why == reason::NOT_SELECTED))
-                .or(self.event.as_deref().filter(|_| !self.is_new_service))
-                .or(had_no_pods.then_some("no pods"))
-                .or(self.is_recreated().then_some("recreated"))
-                .or((left == Some(reason::DELETED)).then_some("pod deleted"))
-                .or(left.filter(|reason| *reason != REMOVED))
-                .or_else(|| pod(|_| true))
-                .unwrap_or("unknown"),
-        };
-        summary.to_owned()
-    }
-
-    /// Describes why the outage continued. It lists the waiting pods that had an unusual reason, in order of time.
-    ///
-    /// If all reasons were routine, such as `ContainerCreating`, the description names a single pod. If the Service recovered, this is the
-    /// pod whose reason stayed the same for the longest time. Otherwise it is the pod that was logged last.
-    fn describe_waiting(&self, end: Millis, ending: Ending) -> Vec<String> {
+    /// The waiting pods, each with the time for which its reason stayed the same and its position, from the longest to the shortest.
+    pub(super) fn longest_waiting(&self, end: Millis) -> Vec<(Millis, usize, &Entry)> {
         let mut next_change = BTreeMap::new();
         let mut ranked = Vec::new();
         for (position, (at, entry)) in self.waiting.iter().enumerate().rev() {
@@ -348,6 +349,15 @@ impl Cause {
             ranked.push((length, position, entry));
         }
         ranked.sort_by_key(|(length, ..)| Reverse(*length));
+        ranked
+    }
+
+    /// Describes why the outage continued. It lists the waiting pods that had an unusual reason, in order of time.
+    ///
+    /// If all reasons were routine, such as `ContainerCreating`, the description names a single pod. If the Service recovered, this is the
+    /// pod whose reason stayed the same for the longest time. Otherwise it is the pod that was logged last.
+    fn describe_waiting(&self, end: Millis, ending: Ending) -> Vec<String> {
+        let ranked = self.longest_waiting(end);
         // The latest reason matters most in an outage that has not ended, even if that reason has lasted only briefly.
         let latest = self.waiting.iter().enumerate().next_back().filter(|_| ending != Ending::Recovered);
         let latest = latest.map(|(position, (_, entry))| (position, entry));
@@ -407,16 +417,16 @@ fn late_publication_reason(report: &SliceReport, left: &[Entry]) -> Option<&'sta
     reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
 }
 
-fn reason_of(entry: &Entry) -> &str {
+pub(super) fn reason_of(entry: &Entry) -> &str {
     entry.why.as_deref().unwrap_or_default()
 }
 
-fn kind_of(entry: &Entry) -> Kind {
+pub(super) fn kind_of(entry: &Entry) -> Kind {
     Kind::of(reason_of(entry))
 }
 
 /// The pod's Node, if its failure is the pod's reason.
-fn failed_node(entry: &Entry) -> Option<&str> {
+pub(super) fn failed_node(entry: &Entry) -> Option<&str> {
     entry.node.as_deref().filter(|_| kind_of(entry) == Kind::NodeFailure)
 }
 

@@ -3,15 +3,15 @@
 use service_api::log_messages::SERVICE_REJECTED;
 use service_controllers_runtime::controller::{Controller, ControllerId};
 use service_controllers_runtime::report::format::{
-    FOUND_CHANGES, KEEPING_ENDPOINTS, NO_READY_ENDPOINT, POLICY, PORTS_CHANGED, SERVICE_DELETED,
-    SLICE_EDITED, SLICE_REMOVED, SLICES_CHANGED, STATE_CHANGED, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED,
-    WROTE_SLICES,
+    FOUND_CHANGES, KEEPING_ENDPOINTS, LASTED_MS, MISSING_ENDPOINTS, NO_READY_ENDPOINT, POLICY,
+    PORT_UNDECLARED, PORTS_CHANGED, SERVICE_DELETED, SLICE_EDITED, SLICE_REMOVED, SLICES_CHANGED,
+    SLICES_CURRENT, STALE_ENDPOINTS, STATE_CHANGED, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED, WROTE_SLICES,
 };
 use tracing::Level;
 
-use super::model::{ChangeKind, LogLine};
+use super::model::{ChangeKind, LogLine, Millis};
 use super::older_triggers;
-use super::report::SliceReport;
+use super::report::{SliceReport, milliseconds};
 use super::terms::TermTime;
 
 /// The controllers that allocate addresses and ports. Their warnings mean that an allocation for a Service failed.
@@ -39,11 +39,23 @@ pub(super) enum Effect {
     None,
     Slices(Box<SliceReport>),
     Deleted(Box<SliceReport>),
+    Staleness(Staleness),
+}
+
+/// What shadow mode has found by comparing the slices with the pods, and for how long that has been so.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Staleness {
+    /// The slices have ready endpoints, but none of those pods is ready.
+    HidesOutage(Millis),
+    /// A pod is ready, but the slices have no ready endpoint.
+    ProlongsOutage(Millis),
+    Ended,
 }
 
 impl Effect {
     pub(super) fn read(line: &LogLine<'_>) -> Self {
         let report = || Box::new(SliceReport::read(line));
+        let length = || milliseconds(line, LASTED_MS).unwrap_or(0);
         match line.message {
             WROTE_SLICES | FOUND_CHANGES | NO_READY_ENDPOINT | SLICE_EDITED | SLICE_REMOVED
             | SLICES_CHANGED | STATE_CHANGED => Self::Slices(report()),
@@ -52,6 +64,9 @@ impl Effect {
                 Self::Slices(report())
             }
             SERVICE_DELETED => Self::Deleted(report()),
+            STALE_ENDPOINTS => Self::Staleness(Staleness::HidesOutage(length())),
+            MISSING_ENDPOINTS => Self::Staleness(Staleness::ProlongsOutage(length())),
+            SLICES_CURRENT => Self::Staleness(Staleness::Ended),
             _ => Self::None,
         }
     }
@@ -131,8 +146,10 @@ fn kind(line: &LogLine<'_>, effect: &Effect) -> ChangeKind {
         Effect::None if is_warning && is_from_allocator && line.field("reason").is_some() => {
             ChangeKind::Refusal
         }
-        Effect::None if is_warning => ChangeKind::Warning,
+        Effect::Staleness(_) | Effect::None if is_warning || line.message == PORT_UNDECLARED => {
+            ChangeKind::Warning
+        }
         Effect::None if is_from_allocator || line.field("objects").is_some() => ChangeKind::Allocation,
-        Effect::Slices(_) | Effect::None => ChangeKind::Endpoints,
+        Effect::Slices(_) | Effect::Staleness(_) | Effect::None => ChangeKind::Endpoints,
     }
 }

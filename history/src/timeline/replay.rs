@@ -163,6 +163,7 @@ pub(super) fn replay(
         match &record.effect {
             Effect::Slices(report) => replay.apply(at, report),
             Effect::Deleted(report) => replay.delete(at, report),
+            Effect::Staleness(staleness) => replay.verdicts.note_staleness(at, *staleness),
             Effect::None => {}
         }
     }

@@ -2,9 +2,9 @@
 
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::report::format::{
-    EndpointState, Entry, KEEPING_ENDPOINTS, NO_READY_ENDPOINT, Readiness, SERVICE_DELETED, SLICE_EDITED,
-    SLICE_REMOVED, SLICES_CHANGED, STATE_CHANGED, STOPPED_KEEPING, Verdict, event, parse_entries,
-    parse_readiness, parse_transition, parse_versions,
+    EndpointState, Entry, KEEPING_ENDPOINTS, NO_READY_ENDPOINT, Readiness, SERVICE_DELETED, SLICE_DELETED,
+    SLICE_EDITED, SLICE_REMOVED, SLICES_CHANGED, STATE_CHANGED, STOPPED_KEEPING, Verdict, WROTE_SLICES,
+    event, parse_entries, parse_readiness, parse_transition, parse_versions,
 };
 
 use super::model::{LogLine, Millis, State};
@@ -24,7 +24,7 @@ pub(super) struct SliceReport {
     pub(super) state: Option<Verdict>,
     pub(super) was: Option<Verdict>,
     pub(super) was_ms: Option<Millis>,
-    /// Whether another client deleted a slice, as the garbage collector does for a deleted Service.
+    /// Whether a slice was deleted, as happens when its Service is deleted.
     pub(super) removes_slice: bool,
     event: String,
     changed: Option<String>,
@@ -94,8 +94,6 @@ impl SliceReport {
         let (event, changed) = event_and_change(line);
         let edited_slice =
             line.field("slices").filter(|_| matches!(line.message, SLICE_EDITED | SLICE_REMOVED));
-        let milliseconds =
-            |name| line.field(name)?.parse::<u64>().ok().map(|length| length.min(MAX_LENGTH).cast_signed());
         let state = line.field("state").map(Verdict::parse);
         let versions = line.field("newest").or_else(|| line.field("versions")).map_or((0, 0), parse_versions);
         let has_changes = match line.message {
@@ -103,12 +101,21 @@ impl SliceReport {
             KEEPING_ENDPOINTS | STOPPED_KEEPING => state.is_none(),
             _ => true,
         };
+        let removes_slice = match line.message {
+            SLICE_REMOVED => true,
+            // Release 0.8.0 lacks the field. Its versions reveal only the deletion of the newest slice.
+            SLICES_CHANGED => line
+                .field(SLICE_DELETED)
+                .map_or(!is_mirror && versions.1 < versions.0, |value| value == "true"),
+            // The API server deletes the Endpoints object together with its Service, and that event can arrive first.
+            WROTE_SLICES => is_mirror && versions.0 > 0 && versions.1 == 0,
+            _ => false,
+        };
         let mut report = Self {
             state,
             was: line.field("was").map(Verdict::parse),
-            was_ms: milliseconds("was_ms"),
-            removes_slice: line.message == SLICE_REMOVED
-                || (line.message == SLICES_CHANGED && !is_mirror && versions.1 < versions.0),
+            was_ms: milliseconds(line, "was_ms"),
+            removes_slice,
             event: event.to_owned(),
             changed: changed.map(str::to_owned),
             edit: edited_slice.map(|slice| format!("{} ({slice})", line.message)),
@@ -124,7 +131,7 @@ impl SliceReport {
             readiness: line.field("endpoints").and_then(parse_readiness),
             versions,
             covers_all_slices: line.field("newest").is_some(),
-            unconfirmed_ms: milliseconds("unconfirmed_ms"),
+            unconfirmed_ms: milliseconds(line, "unconfirmed_ms"),
             is_delayed: line.field("delayed").is_some(),
             ..Self::default()
         };
@@ -171,9 +178,12 @@ impl SliceReport {
         self.event == event::SERVICE_ADDED
     }
 
-    /// Whether the line explains its changes by a change of the Service or of a pod.
-    pub(super) fn names_a_cause(&self) -> bool {
-        self.service_change().is_some() || self.left.iter().any(|entry| entry.why.is_some())
+    /// Whether the line shows that the Service has no pods, or no endpoints if it does not count pods.
+    pub(super) fn is_empty(&self) -> bool {
+        let endpoints =
+            self.readiness.as_ref().map(|families| families.iter().map(|family| family.total).sum());
+        let has_no_slices = self.covers_all_slices && self.versions.1 == 0;
+        self.selected.or(endpoints).map_or(has_no_slices, |count| count == 0)
     }
 
     /// Whether the Service had no slices when the controller started, as if it was created just before.
@@ -229,6 +239,11 @@ impl SliceReport {
         };
         self.readiness.as_ref()?.iter().map(undo).collect()
     }
+}
+
+/// Reads a field that has a length of time.
+pub(super) fn milliseconds(line: &LogLine<'_>, name: &str) -> Option<Millis> {
+    line.field(name)?.parse::<u64>().ok().map(|length| length.min(MAX_LENGTH).cast_signed())
 }
 
 /// The fields `event` and `changed` of a line from any release.

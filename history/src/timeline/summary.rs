@@ -1,28 +1,41 @@
 //! Sums up the outages of all Services in a short list, which `logs --outages` and the web UI both show.
 //!
-//! A Service has one row for its own faults. Services share a row only if the cause is known to be the same.
+//! A Service has one row for each class of its outages. Services share a row if they are idle, or if the cause is known to be the same.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::{Ending, Millis, Outage, ServiceOutage, ServiceState, describe_length};
+use super::{Class, Ending, Millis, Outage, ServiceOutage, ServiceState, describe_length};
 
 /// The groups of all Nodes have at most this many members, which bounds the memory. Further outages are added to each Service's own row.
 const MAX_NODE_MEMBERS: usize = 20_000;
+/// An outage without a fault is a part of the Service's deletion if it began at most this long before. A namespace's pods are deleted first.
+const MAX_TEARDOWN: Millis = 5 * 60_000;
+/// Two lines about the same moment can be this far apart.
+const MAX_LINE_DELAY: Millis = 50;
 
-/// What the outages of a row have in common.
+/// What the outages of a row have in common, apart from their class.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Group {
-    /// Nothing is shared, so each Service gets a row.
-    None,
-    Node(String),
-    /// The Services of this namespace were deleted, and have not been recreated.
-    Deleted(String),
+enum Shared {
+    /// Each Service gets a row.
+    Nothing,
+    /// All Services of the class share a row.
+    Class,
+    FailedNode(String),
+    DrainedNode(String),
+    Namespace(String),
     Kept,
-    UnknownState,
 }
+
+impl Shared {
+    const fn is_node(&self) -> bool {
+        matches!(self, Self::FailedNode(_) | Self::DrainedNode(_))
+    }
+}
+
+type Group = (Class, Shared);
 
 /// The sum of some outages of one Service.
 #[derive(Debug)]
@@ -45,7 +58,8 @@ impl Tally {
             _ => &outage.reason,
         };
         let family = outage.family.as_ref().map(|family| format!("{family}: ")).unwrap_or_default();
-        let (is_open, total) = (outage.ending == Ending::Ongoing, outage.end - outage.start);
+        let is_open = outage.ending == Ending::Ongoing;
+        let total = outage.end - outage.start;
         Self {
             since: outage.start,
             until: outage.end,
@@ -57,21 +71,18 @@ impl Tally {
         }
     }
 
-    fn add_to(self, tallies: &mut BTreeMap<String, Self>, service: String) {
-        let sum = match tallies.remove(&service) {
-            None => self,
-            Some(other) => Self {
-                since: self.since.min(other.since),
-                until: self.until.max(other.until),
-                // An outage that only changes its state counts once.
-                times: self.times + other.times - usize::from(self.since == other.until),
-                total: self.total.saturating_add(other.total),
-                is_exact: self.is_exact && other.is_exact,
-                is_open: self.is_open || other.is_open,
-                main: self.main.max(other.main),
-            },
-        };
-        tallies.insert(service, sum);
+    fn plus(self, other: Self) -> Self {
+        // An outage that only changes its state counts once.
+        let continues = (0..=MAX_LINE_DELAY).contains(&(self.since - other.until));
+        Self {
+            since: self.since.min(other.since),
+            until: self.until.max(other.until),
+            times: self.times + other.times - usize::from(continues),
+            total: self.total.saturating_add(other.total),
+            is_exact: self.is_exact && other.is_exact,
+            is_open: self.is_open || other.is_open,
+            main: self.main.max(other.main),
+        }
     }
 }
 
@@ -79,6 +90,8 @@ impl Tally {
 #[derive(Debug, Default)]
 pub struct OutageSummary {
     groups: BTreeMap<Group, BTreeMap<String, Tally>>,
+    /// The latest outage of each Service, if it had no fault. It joins the Service's deletion if that follows.
+    faultless: BTreeMap<String, (Group, Tally)>,
     node_members: usize,
     routine: usize,
 }
@@ -87,13 +100,15 @@ pub struct OutageSummary {
 #[derive(Debug, Serialize)]
 #[non_exhaustive]
 pub struct OutageList {
-    /// The number of Services that were down.
+    /// The number of Services that were down, with or without a fault.
     pub down: usize,
     /// The number of Services that were deleted.
     pub deleted: usize,
     /// The number of new Services that only waited briefly for their first pod. They have no row.
     pub routine: usize,
-    /// Open outages come first, and then the longest. Periods that may not be faults come last.
+    /// A sentence with the number of Services in each class, or `None` if there are no rows.
+    pub headline: Option<String>,
+    /// The rows in the order of their classes. In each class, open outages come first, and then the newest.
     pub rows: Vec<OutageRow>,
 }
 
@@ -102,6 +117,8 @@ pub struct OutageList {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct OutageRow {
+    /// The class of the outages.
+    pub class: Class,
     /// The start of the first outage.
     pub since: Millis,
     /// The Services, as `NAMESPACE/NAME`.
@@ -110,86 +127,149 @@ pub struct OutageRow {
     pub times: usize,
     /// Their total length, as in `21 s` or `≥ 3.4 s, open`.
     pub total: String,
-    /// Whether a fault lasts until the end of the log. A Service that stays deleted is not counted as one.
+    /// Whether a fault lasts until the end of the log. A Service that stays idle or deleted is not counted as one.
     pub is_open: bool,
     /// The cause of the open outage, or else of the longest.
     pub cause: String,
 }
 
 impl OutageSummary {
-    /// Adds an outage, in any order. Returns false for a routine start that has ended, which is only counted.
+    /// Adds an outage. Each Service's outages should come in order of time. Returns false for a routine start that has ended, which is only counted.
     pub fn add(&mut self, ServiceOutage { namespace, service, outage, .. }: &ServiceOutage) -> bool {
         if outage.is_routine && outage.ending != Ending::Ongoing {
             self.routine += 1;
             return false;
         }
-        let group = match (outage.state, &outage.node) {
-            (ServiceState::Deleted, _) if outage.ending != Ending::Recovered => {
-                Group::Deleted(namespace.clone())
-            }
-            (ServiceState::Kept, _) => Group::Kept,
-            (ServiceState::Unknown, _) => Group::UnknownState,
-            (_, Some(node)) if self.node_members < MAX_NODE_MEMBERS => Group::Node(node.clone()),
-            _ => Group::None,
+        let has_room = self.node_members < MAX_NODE_MEMBERS;
+        let shared = match (outage.class, &outage.node, &outage.drained_node) {
+            (Class::Deleted, ..) => Shared::Namespace(namespace.clone()),
+            _ if outage.state == ServiceState::Kept => Shared::Kept,
+            (Class::Idle | Class::Uncertain, ..) => Shared::Class,
+            (_, Some(node), _) if has_room => Shared::FailedNode(node.clone()),
+            (.., Some(node)) if has_room => Shared::DrainedNode(node.clone()),
+            _ => Shared::Nothing,
         };
-        let (is_node, name) = (matches!(group, Group::Node(_)), format!("{namespace}/{service}"));
-        let members = self.groups.entry(group).or_default();
-        self.node_members += usize::from(is_node && !members.contains_key(&name));
-        Tally::of(outage).add_to(members, name);
+        let group = (outage.class, shared);
+        let name = format!("{namespace}/{service}");
+        let mut tally = Tally::of(outage);
+        if outage.class != Class::Suspicion
+            && let Some((earlier_group, earlier)) = self.faultless.remove(&name)
+        {
+            let is_next_step = outage.is_faultless || outage.state == ServiceState::Deleted;
+            if is_next_step && earlier.until == outage.start && outage.start - earlier.since <= MAX_TEARDOWN {
+                tally = Tally { main: tally.main.clone(), ..tally.plus(earlier) };
+            } else {
+                self.insert(earlier_group, name.clone(), earlier);
+            }
+        }
+        if outage.is_faultless {
+            self.faultless.insert(name, (group, tally));
+        } else {
+            self.insert(group, name, tally);
+        }
         true
+    }
+
+    fn insert(&mut self, group: Group, service: String, tally: Tally) {
+        let is_node = group.1.is_node();
+        let members = self.groups.entry(group).or_default();
+        let earlier = members.remove(&service);
+        self.node_members += usize::from(is_node && earlier.is_none());
+        members.insert(service, earlier.into_iter().fold(tally, Tally::plus));
     }
 
     /// Returns the sorted rows.
     #[must_use]
     pub fn finish(mut self) -> OutageList {
-        let count = |is_counted: fn(&Group) -> bool| {
-            let groups = self.groups.iter().filter(|(group, _)| is_counted(group));
-            groups.flat_map(|(_, members)| members.keys()).collect::<BTreeSet<_>>().len()
-        };
-        let down = count(|group| matches!(group, Group::None | Group::Node(_)));
-        let deleted = count(|group| matches!(group, Group::Deleted(_)));
-        let (mut own, mut rows) = (self.groups.remove(&Group::None).unwrap_or_default(), Vec::new());
-        for (group, members) in self.groups {
-            if matches!(group, Group::Node(_)) && members.len() == 1 {
-                for (service, tally) in members {
-                    tally.add_to(&mut own, service);
-                }
-            } else {
-                rows.extend(row(&group, &members));
+        for (service, (group, tally)) in std::mem::take(&mut self.faultless) {
+            self.insert(group, service, tally);
+        }
+        // A Node that affected only one Service does not get a row of its own.
+        let single =
+            self.groups.extract_if(.., |(_, shared), members| shared.is_node() && members.len() == 1);
+        for ((class, _), members) in single.collect::<Vec<_>>() {
+            for (service, tally) in members {
+                self.insert((class, Shared::Nothing), service, tally);
             }
         }
-        rows.extend(own.into_iter().filter_map(|member| row(&Group::None, &BTreeMap::from([member]))));
-        rows.sort_by_key(|(rank, _)| *rank);
+        let down = self.count(&[Class::Fault, Class::LostPods, Class::Idle]);
+        let deleted = self.count(&[Class::Deleted]);
+        let headline = self.headline();
+        let mut rows = Vec::new();
+        for ((class, shared), members) in self.groups {
+            if shared == Shared::Nothing {
+                rows.extend(members.into_iter().filter_map(|member| row(class, &BTreeMap::from([member]))));
+            } else {
+                rows.extend(row(class, &members));
+            }
+        }
+        rows.sort_by_key(|(recency, row)| (row.class, Reverse(*recency)));
         OutageList {
             down,
             deleted,
             routine: self.routine,
+            headline,
             rows: rows.into_iter().map(|(_, row)| row).collect(),
         }
     }
+
+    /// The number of Services that have an outage in any of these classes.
+    fn count(&self, classes: &[Class]) -> usize {
+        let groups = self.groups.iter().filter(|((class, _), _)| classes.contains(class));
+        groups.flat_map(|(_, members)| members.keys()).collect::<BTreeSet<_>>().len()
+    }
+
+    /// As in `1 Service was down, 4 lost their pods, and 2 were deleted.`
+    fn headline(&self) -> Option<String> {
+        let mut clauses = Vec::new();
+        for (class, one, several) in [
+            (Class::Fault, "was down", "were down"),
+            (Class::LostPods, "lost its pods", "lost their pods"),
+            (Class::Uncertain, "may have been down", "may have been down"),
+            (Class::Suspicion, "may have a wrong port", "may have a wrong port"),
+            (Class::Idle, "was idle from the start", "were idle from the start"),
+            (Class::Deleted, "was deleted", "were deleted"),
+        ] {
+            let noun = |noun| if clauses.is_empty() { noun } else { "" };
+            match self.count(&[class]) {
+                0 => {}
+                1 => clauses.push(format!("1{} {one}", noun(" Service"))),
+                count => clauses.push(format!("{count}{} {several}", noun(" Services"))),
+            }
+        }
+        let last = clauses.pop()?;
+        Some(if clauses.is_empty() {
+            format!("{last}.")
+        } else {
+            format!("{}, and {last}.", clauses.join(", "))
+        })
+    }
 }
 
-/// Returns a row with its sort key.
-fn row(group: &Group, members: &BTreeMap<String, Tally>) -> Option<((u8, Reverse<Millis>), OutageRow)> {
+/// Returns a row, after the key by which the rows of its class are sorted.
+fn row(class: Class, members: &BTreeMap<String, Tally>) -> Option<((bool, Millis, Millis), OutageRow)> {
     let longest = members.values().max_by_key(|tally| (tally.is_open, tally.total))?;
-    // Most deletions are intended and never end, so they must not displace the faults.
-    let (rank, is_open) = match group {
-        Group::Deleted(_) => (3, false),
-        Group::Kept | Group::UnknownState => (2, longest.is_open),
-        _ => (u8::from(!longest.is_open), longest.is_open),
-    };
+    let since = members.values().map(|tally| tally.since).min()?;
+    let until = members.values().map(|tally| tally.until).max()?;
     let length = match longest.total {
         0 if !longest.is_exact => "unknown".to_owned(),
         total if longest.is_exact => describe_length(total),
         total => format!("≥ {}", describe_length(total)),
     };
+    let cause = if class == Class::Idle && members.len() > 1 {
+        let causes: BTreeSet<&str> = members.values().map(|tally| tally.main.2.as_str()).collect();
+        format!("idle: {}", Vec::from_iter(causes).join("; "))
+    } else {
+        longest.main.2.clone()
+    };
     let row = OutageRow {
-        since: members.values().map(|tally| tally.since).min()?,
+        class,
+        since,
         services: members.keys().cloned().collect(),
         times: longest.times,
         total: if longest.is_open { length + ", open" } else { length },
-        is_open,
-        cause: longest.main.2.clone(),
+        is_open: longest.is_open && !matches!(class, Class::Suspicion | Class::Idle | Class::Deleted),
+        cause,
     };
-    Some(((rank, Reverse(longest.total)), row))
+    Some(((longest.is_open, until, since), row))
 }

@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 
 use rstest::rstest;
 use service_controllers_runtime::report::format::{
-    KEEPING_ENDPOINTS, SLICE_REMOVED, SLICES_CHANGED, STATE_CHANGED, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED,
+    KEEPING_ENDPOINTS, MISSING_ENDPOINTS, PORT_SUSPICION_ENDED, PORT_UNDECLARED, SLICE_REMOVED,
+    SLICES_CHANGED, SLICES_CURRENT, STALE_ENDPOINTS, STATE_CHANGED, STOPPED_KEEPING, TRAFFIC_POLICY_CHANGED,
 };
 use service_controllers_runtime::report::look::ReconcileIds;
 use service_controllers_runtime::report::trigger::{Event, Trigger};
@@ -43,6 +44,11 @@ fn for_each_line(log: &str, mut push: impl FnMut(&LogLine<'_>)) {
             SLICES_CHANGED,
             STATE_CHANGED,
             TRAFFIC_POLICY_CHANGED,
+            MISSING_ENDPOINTS,
+            PORT_SUSPICION_ENDED,
+            PORT_UNDECLARED,
+            SLICES_CURRENT,
+            STALE_ENDPOINTS,
         ]
         .contains(&message);
         if names_pods
@@ -489,6 +495,22 @@ const STATED: &str = "
     103 the Service was deleted | state=deleted | was=down | was_ms=1000",
     "102-103 down Deleted: not selected, 103-110 deleted Ongoing: deleted"
 )]
+#[case::older_slice_of_two_families_is_deleted_first(
+    "102 the slices changed | state=down in IPv4 | was=up | newest=10->10 | deleted=true | slices=web-x
+    105 the slices changed | state=down | was=down in IPv4 | newest=10->0 | deleted=true | slices=web-y
+    106 the Service was deleted | state=deleted | was=down",
+    "102-110 deleted Ongoing: deleted"
+)]
+#[case::mirror_is_deleted_first(
+    "102 the slices changed | controller=endpointslice-mirroring-controller | state=down | was=up | deleted=true | slices=web-x
+    103 the Service was deleted | state=deleted | was=down",
+    "102-110 deleted Ongoing: deleted"
+)]
+#[case::slice_is_emptied_first(
+    "102 the slices changed | state=down | was=up | newest=10->11 | deleted=false | slices=web-x
+    103 the Service was deleted | state=deleted | was=down",
+    "102-103 down Deleted: unknown, 103-110 deleted Ongoing: deleted"
+)]
 #[case::new_leader_confirms(
     "102 wrote slices | state=down | was=up | newest=10->11 | FAILS\n103 stopping\n105 started to publish pods | newest=11
     105 no ready endpoint | state=down | newest=11->11 | selected=1",
@@ -535,6 +557,131 @@ fn the_stated_verdicts_are_listed(#[case] lines: &str, #[case] expected: &str) {
     assert!(
         !timeline.is_always_up() && timeline.changes.iter().all(|change| change.kind != ChangeKind::Warning)
     );
+}
+
+/// Lists the rows for a log in which shadow mode watches from second 100 to 999. Both readers must find the same outages.
+///
+/// `LEAVES(why)` stands for the line in which the last pod leaves, `WAITS(why)` for a waiting pod, and `RETURNS` for the recovery.
+fn rows_of(lines: &str) -> String {
+    let mut log = format!("100 started to log the changes of slices | newest=10\n{lines}\n999 stopping");
+    for (short, long) in [
+        (
+            "LEAVES(",
+            "the slices changed | state=down | was=up | selected=1 | slices=x | transitions=a (ready -> terminating) | left=a (",
+        ),
+        ("WAITS(", "no ready endpoint | state=down | selected=1 | waiting=b ("),
+        ("EMPTY", "no ready endpoint | state=down | selected=0"),
+        ("RETURNS", "the slices changed | state=up | was=down | slices=x"),
+        ("DELETED", "the Service was deleted | state=deleted | was=down"),
+    ] {
+        log = log.replace(short, long);
+    }
+    let mut all = OutageLog::with_suspicions();
+    let mut listed = Vec::new();
+    for_each_line(&log, |line| listed.extend(all.push(line)));
+    listed.extend(all.finish(None).0);
+    let outages =
+        listed.iter().map(|one| one.outage.clone()).filter(|outage| outage.class != Class::Suspicion);
+    assert_eq!(outages.collect::<Vec<_>>(), timeline_of(&log).outages);
+    let mut summary = OutageSummary::default();
+    for outage in &listed {
+        summary.add(outage);
+    }
+    let describe = |row: &OutageRow| format!("{:?} {}x {}: {}", row.class, row.times, row.total, row.cause);
+    summary.finish().rows.iter().map(describe).collect::<Vec<_>>().join(" / ")
+}
+
+#[rstest]
+#[case::idle("100 EMPTY", "Idle 1x ≥ 14 min 59 s, open: no pods")]
+#[case::idle_and_then_started("100 EMPTY\n200 WAITS(not ready)\n203 RETURNS", "Idle 1x ≥ 103 s: no pods")]
+#[case::idle_and_then_stuck(
+    "100 EMPTY\n990 WAITS(no address: ContainerCreating)",
+    "Fault 1x ≥ 14 min 59 s, open: ContainerCreating"
+)]
+#[case::no_mirror(
+    "100 no ready endpoint | controller=endpointslice-mirroring-controller | state=down | endpoints=0 of 0 ready (mirrored)",
+    "Idle 1x ≥ 14 min 59 s, open: no mirrored endpoint"
+)]
+#[case::failing_from_the_start("100 WAITS(not ready)", "Fault 1x ≥ 14 min 59 s, open: not ready")]
+#[case::old_port_mismatch(
+    "100 the Service has a new state | state=port-mismatch",
+    "Idle 1x ≥ 14 min 59 s, open: port mismatch"
+)]
+#[case::new_port_mismatch(
+    "990 the Service has a new state | state=port-mismatch | was=up",
+    "Fault 1x ≥ 9 s, open: port mismatch"
+)]
+#[case::old_missing_family(
+    "100 no ready endpoint | state=down in IPv6 | selected=1 | waiting=a (no IPv6 address)",
+    "Idle 1x ≥ 14 min 59 s, open: IPv6: no IPv6 address"
+)]
+#[case::cut_log("990 the slices changed | state=down", "Fault 1x ≥ 9 s, open: unknown")]
+#[case::scale_to_zero("900 LEAVES(terminating)\n901 EMPTY", "LostPods 1x ≥ 99 s, open: no pods")]
+#[case::job_runs_again(
+    "900 LEAVES(not ready: Completed)\n901 EMPTY\n960 RETURNS",
+    "LostPods 1x 60 s: Completed"
+)]
+#[case::crash_and_scale_to_zero("900 LEAVES(not ready: Error)\n950 EMPTY", "LostPods 1x ≥ 99 s, open: Error")]
+#[case::fault_before_an_idle_time(
+    "200 LEAVES(not ready)\n213 RETURNS\n900 LEAVES(terminating)\n901 EMPTY",
+    "Fault 1x 13 s: not ready / LostPods 1x ≥ 99 s, open: no pods"
+)]
+#[case::namespace_is_deleted(
+    "900 LEAVES(terminating)\n901 EMPTY\n930 DELETED",
+    "Deleted 1x ≥ 99 s, open: deleted"
+)]
+#[case::deleted_much_later(
+    "200 LEAVES(terminating)\n201 EMPTY\n930 DELETED",
+    "LostPods 1x 12 min 10 s: no pods / Deleted 1x ≥ 69 s, open: deleted"
+)]
+#[case::deleted_after_a_wrong_selector(
+    "900 LEAVES(not selected) | changed=selector a -> b\n901 EMPTY\n930 DELETED",
+    "Fault 1x 30 s: not selected / Deleted 1x ≥ 69 s, open: deleted"
+)]
+#[case::quick_replacement(
+    "900 LEAVES(terminating)\n901 WAITS(not ready)\n904 RETURNS",
+    "Fault 1x 4 s: terminating"
+)]
+#[case::missing_secret(
+    "900 LEAVES(terminating)\n901 WAITS(no address: ContainerCreating)\n990 WAITS(not ready)\n993 RETURNS",
+    "Fault 1x 93 s: ContainerCreating"
+)]
+#[case::never_ready(
+    "990 LEAVES(terminating)\n991 WAITS(no address: ContainerCreating)\n999 WAITS(not ready)",
+    "Fault 1x ≥ 9 s, open: new pod not ready"
+)]
+#[case::drain(
+    "900 LEAVES(terminating: EvictionByEvictionAPI) on n3\n901 WAITS(not ready)\n920 RETURNS",
+    "Fault 1x 20 s: evicted from Node n3"
+)]
+#[case::drain_without_room(
+    "900 LEAVES(terminating: EvictionByEvictionAPI) on n3\n901 WAITS(no address: Unschedulable)\n920 RETURNS",
+    "Fault 1x 20 s: Unschedulable after eviction from Node n3"
+)]
+#[case::preemption(
+    "900 LEAVES(terminating: PreemptionByScheduler)\n901 WAITS(no address: ContainerCreating)",
+    "Fault 1x ≥ 99 s, open: ContainerCreating after PreemptionByScheduler"
+)]
+#[case::stale_slices(&format!("990 {STALE_ENDPOINTS} | lasted_ms=30000"), "Fault 1x ≥ 39 s, open: slices are out of date")]
+#[case::stale_slices_catch_up(
+    &format!("930 {STALE_ENDPOINTS} | lasted_ms=30000\n954 {SLICES_CURRENT}\n954 LEAVES(deleted) | was_ms=854000\n957 RETURNS"),
+    "Fault 1x ≥ 57 s: slices are out of date"
+)]
+#[case::stale_slices_of_a_deleted_service(
+    &format!("930 {STALE_ENDPOINTS} | lasted_ms=30000\n950 the Service was deleted | state=deleted | was=up"),
+    "Fault 1x ≥ 50 s: slices are out of date / Deleted 1x ≥ 49 s, open: deleted"
+)]
+#[case::ready_pod_is_not_published(
+    &format!("900 LEAVES(terminating)\n935 {MISSING_ENDPOINTS} | lasted_ms=30000\n960 {SLICES_CURRENT}\n960 RETURNS"),
+    "Fault 1x 60 s: slices are out of date"
+)]
+#[case::suspicion(
+    &format!("200 LEAVES(not ready)\n213 RETURNS\n300 {PORT_UNDECLARED} | port=80/TCP | pod=job\n310 {PORT_SUSPICION_ENDED} | port=80/TCP
+    990 {PORT_UNDECLARED} | port=80/TCP | pod=w"),
+    "Fault 1x 13 s: not ready / Suspicion 2x ≥ 19 s, open: suspicion: pod w does not declare port 80"
+)]
+fn an_outage_gets_a_class_and_a_cause(#[case] lines: &str, #[case] expected: &str) {
+    assert_eq!(rows_of(lines), expected);
 }
 
 #[rstest]

@@ -9,7 +9,8 @@ use service_controllers_runtime::report::format::{ServiceState, Verdict};
 
 use super::model::{Ending, Millis};
 use super::older;
-use super::outages::Stretch;
+use super::outages::{Past, Stretch};
+use super::record::Staleness;
 use super::report::{SliceReport, SliceSource, Transition};
 
 /// Upstream writes the slices of two IP families one after the other, so a shorter difference between them is not a separate outage.
@@ -18,12 +19,17 @@ const MAX_FAMILY_DELAY: Millis = 1000;
 const MAX_CLOCK_DIFFERENCE: Millis = 1000;
 /// If a Service's deletion follows that of its slices within this time, both have the same cause.
 pub(super) const MAX_DELETION_DELAY: Millis = 10_000;
+/// The watches can deliver the two deletions this far out of order. The line about the slice may then blame an unrelated change.
+const MAX_WATCH_DELAY: Millis = 1000;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Verdicts {
     current: Option<Stretch>,
     /// The verdict and its start, if the current outage of both IP families has ended for one of them.
     narrowed: Option<(Verdict, Millis)>,
+    /// The verdict of the slices, while they are out of date and hide the current outage.
+    hidden: Option<Verdict>,
+    past: Past,
     /// Whether the current verdict is from the field `state`, and not derived from the counts of an older release.
     is_stated: bool,
     /// The last time at which the current verdict is known to have held, or else the end of the previous stretch.
@@ -31,7 +37,7 @@ pub(super) struct Verdicts {
     is_in_doubt: bool,
     /// The controller of the last line, and the resulting version of its slices.
     version: (SliceSource, u64),
-    /// The stretches that have ended. The caller may take them at any time.
+    /// The stretches that have ended.
     pub(super) ended: Vec<Stretch>,
 }
 
@@ -59,6 +65,7 @@ impl Verdicts {
     pub(super) fn infer(&mut self, since: Millis, verdict: Verdict) {
         if self.is_in_doubt {
             self.end(self.known_at, Ending::Unknown);
+            self.hidden = None;
         }
         if self.current.is_none() {
             self.current = Some(Stretch::inferred(verdict, since.max(self.known_at)));
@@ -96,7 +103,8 @@ impl Verdicts {
         if report.has_changes || report.covers_all_slices {
             self.version = (report.source, report.versions.1);
         }
-        (self.is_stated, self.known_at) = (report.state.is_some(), at);
+        self.is_stated = report.state.is_some();
+        self.known_at = at;
     }
 
     fn is_deleted(&self) -> bool {
@@ -105,6 +113,7 @@ impl Verdicts {
 
     /// Ends the current stretch if lines are missing before `report`, and adds the stretch that `report` itself proves.
     fn check_continuity(&mut self, at: Millis, verdict: Verdict, report: &SliceReport) {
+        self.end_hidden_outage(at);
         let since = report.was_ms.map(|length| at - length);
         let previous = report.state.map(|_| report.was.unwrap_or(verdict));
         let matches = previous.is_none_or(|previous| self.verdict() == Some(previous));
@@ -144,6 +153,7 @@ impl Verdicts {
                 }
                 // One family has really recovered in between, however briefly.
                 (Some((narrow, since)), _) => {
+                    current.past = self.past;
                     let rest = current.split_off(narrow, since);
                     self.ended.push(std::mem::replace(current, rest));
                 }
@@ -154,6 +164,9 @@ impl Verdicts {
             at,
             if verdict.state == ServiceState::Deleted { Ending::Deleted } else { Ending::Recovered },
         );
+        if report.is_creation() {
+            self.past = self.past.max(Past::Created);
+        }
         self.current =
             Some(Stretch { is_first, ..Stretch::begin(at, previous, verdict, report, transitions) });
     }
@@ -163,14 +176,76 @@ impl Verdicts {
         let deleted = ServiceState::Deleted.into();
         if !self.is_deleted() || self.is_in_doubt {
             self.check_continuity(at, deleted, report);
-            let start = self
-                .current
-                .take_if(|current| current.only_lost_its_slices && at - current.start <= MAX_DELETION_DELAY)
-                .map_or(at, |current| current.start);
             self.end(at, Ending::Deleted);
+            let start = self.fold_lost_slices(at);
             self.current = Some(Stretch { start_is_known: true, ..Stretch::inferred(deleted, start) });
         }
-        (self.is_stated, self.known_at, self.version) = (report.state.is_some(), at, Default::default());
+        self.is_stated = report.state.is_some();
+        self.known_at = at;
+        self.version = Default::default();
+    }
+
+    /// Removes the last stretches if they only show that the slices went before their Service. Returns when the deletion began.
+    fn fold_lost_slices(&mut self, deleted_at: Millis) -> Millis {
+        let mut start = deleted_at;
+        while let Some(stretch) = self.ended.pop_if(|stretch| {
+            let delay = deleted_at - stretch.start;
+            let is_near =
+                if stretch.is_explained() { delay < MAX_WATCH_DELAY } else { delay <= MAX_DELETION_DELAY };
+            stretch.only_lost_its_slices && stretch.end == start && is_near
+        }) {
+            start = stretch.start;
+        }
+        start
+    }
+
+    /// Takes the stretches that have ended, unless a deletion of the Service may still remove them.
+    pub(super) fn take_ended(&mut self) -> Vec<Stretch> {
+        let may_be_deleted = self.current.as_ref().is_some_and(|current| current.only_lost_its_slices);
+        if may_be_deleted { Vec::new() } else { std::mem::take(&mut self.ended) }
+    }
+
+    /// Applies a line in which shadow mode compares the slices with the pods.
+    pub(super) fn note_staleness(&mut self, at: Millis, staleness: Staleness) {
+        let since = match staleness {
+            Staleness::HidesOutage(length) => {
+                self.infer(at - length, ServiceState::Up.into());
+                if let Some(current) =
+                    self.current.as_ref().filter(|current| current.verdict.state.is_ordinary())
+                {
+                    let start = current.start.max(at - length);
+                    self.hidden = Some(current.verdict);
+                    self.replace_current(start, ServiceState::Down.into());
+                }
+                self.is_stated = true;
+                Some(at - length)
+            }
+            Staleness::ProlongsOutage(length) => Some(at - length),
+            Staleness::Ended => None,
+        };
+        if let Some(current) = self.current.as_mut().filter(|_| !self.is_in_doubt) {
+            current
+                .cause
+                .get_or_insert_default()
+                .stale
+                .set(since.unwrap_or(at).max(current.start), since.is_some());
+            self.known_at = at;
+        }
+        if since.is_none() {
+            self.end_hidden_outage(at);
+        }
+    }
+
+    /// Returns to the verdict of the slices, which the following lines refer to.
+    fn end_hidden_outage(&mut self, at: Millis) {
+        if let Some(verdict) = self.hidden.take().filter(|_| !self.is_in_doubt) {
+            self.replace_current(at, verdict);
+        }
+    }
+
+    fn replace_current(&mut self, at: Millis, verdict: Verdict) {
+        self.end(at, Ending::Recovered);
+        self.current = Some(Stretch::inferred(verdict, at));
     }
 
     /// Ends the last stretch at the end of the log. `is_confirmed` is whether the current slices prove that it continued.
@@ -184,13 +259,18 @@ impl Verdicts {
     pub(super) fn end(&mut self, at: Millis, ending: Ending) {
         let narrowed = self.narrowed.take();
         let Some(mut stretch) = self.current.take() else { return };
+        if stretch.verdict.state.is_ordinary() {
+            self.past = Past::WasUp;
+        }
+        stretch.past = self.past;
         let is_separate =
             |(_, since): &(Verdict, Millis)| at - since >= MAX_FAMILY_DELAY || ending != Ending::Recovered;
         if let Some((verdict, since)) = narrowed.filter(is_separate) {
             let rest = stretch.split_off(verdict, since);
             self.ended.push(std::mem::replace(&mut stretch, rest));
         }
-        (stretch.end, stretch.ending) = (at.max(stretch.start), ending);
+        stretch.end = at.max(stretch.start);
+        stretch.ending = ending;
         self.known_at = stretch.end;
         self.ended.push(stretch);
     }

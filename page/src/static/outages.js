@@ -6,8 +6,8 @@ import { objectLink } from "./explain.js";
 import { describeTime } from "./lines.js";
 import { fetchJson } from "./store.js";
 
-/** @typedef {{ since: number, services: string[], times: number, total: string, isOpen: boolean, cause: string }} Row */
-/** @typedef {{ rows: Row[], more: number, since?: number, gaps: unknown[], droppedBefore?: number }} Outages */
+/** @typedef {{ class: string, since: number, services: string[], times: number, total: string, isOpen: boolean, cause: string }} Row */
+/** @typedef {{ headline?: string, rows: Row[], more: number, since?: number, gaps: unknown[], stoppedAt?: number, droppedBefore?: number }} Outages */
 
 const MAX_NAMES = 3;
 /** The shortest and the longest pause between requests, in milliseconds. Open outages grow without a new line. */
@@ -15,10 +15,11 @@ const MIN_REFRESH = 1000;
 const MAX_REFRESH = 10000;
 
 /** Says what the list covers. @param {Outages} outages */
-function noteOf({ rows, more, since, gaps, droppedBefore }) {
+function noteOf({ headline, more, since, gaps, stoppedAt, droppedBefore }) {
   if (!since) return "This process has no log line about EndpointSlices, so outages are unknown.";
   const sentences = [
-    rows.length === 0 && !droppedBefore && "The log of this process shows none.",
+    stoppedAt && `The watches stopped at ${describeTime(stoppedAt)} and have not resumed.`,
+    headline ?? "The log of this process shows no Service without a ready endpoint, and looks for nothing else.",
     gaps.length > 0 && `The log has ${count(gaps.length, "gap")}.`,
     droppedBefore && `Some from before ${describeTime(droppedBefore)} may be missing.`,
     more > 0 && `“logs --outages” lists ${count(more, "more row")}.`,
@@ -27,7 +28,7 @@ function noteOf({ rows, more, since, gaps, droppedBefore }) {
 }
 
 /** @param {Row} row */
-function rowItem({ since, services, times, total, isOpen, cause }) {
+function rowItem({ class: kind, since, services, times, total, isOpen, cause }) {
   const links = services.slice(0, MAX_NAMES).map((service, index) => {
     const [namespace, name] = service.split("/");
     return [index > 0 && ", ", objectLink("services", namespace, name)];
@@ -39,7 +40,7 @@ function rowItem({ since, services, times, total, isOpen, cause }) {
     h("span", null, times > 1 && `${number(times)} times, `, total),
     h("span", null, cause),
   ];
-  return h("li", { class: isOpen ? "open" : "" }, cells);
+  return h("li", { class: `class-${kind}${isOpen ? " open" : ""}` }, cells);
 }
 
 export class OutagesCard {
@@ -75,6 +76,7 @@ export class OutagesCard {
     }
     this.title.textContent = outages.since ? `Outages since ${describeTime(outages.since)} UTC` : "Outages";
     this.note.textContent = noteOf(outages);
+    this.note.classList.toggle("stopped", Boolean(outages.stoppedAt));
     if (this.#shown === JSON.stringify(outages.rows)) return;
     this.#shown = JSON.stringify(outages.rows);
     const focused = [...this.rows.querySelectorAll("a")].indexOf(document.activeElement);

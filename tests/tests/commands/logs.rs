@@ -5,6 +5,7 @@ use std::{fmt::Write as _, fs, process::Stdio};
 
 use serde_json::json;
 use service_controller_manager::logs::parse;
+use service_controllers::report::format;
 use service_tests::{
     cli::{guide::TIMEOUT, user::has},
     eventually::eventually,
@@ -156,7 +157,12 @@ fn log_of_states(changes: &[(u8, &str, &str, &str)]) -> String {
     let mut states = std::collections::BTreeMap::new();
     for (second, service, state, reason) in changes {
         let was = states.insert(service, state).unwrap_or(&"up");
-        let message = if *state == "deleted" { "the Service was deleted" } else { "wrote slices" };
+        let (message, fields) = match *state {
+            "idle" => ("no ready endpoint", "state=down selected=0".to_owned()),
+            "suspect" => (format::PORT_UNDECLARED, "port=80/TCP pod=job".to_owned()),
+            "deleted" => ("the Service was deleted", format!("state={state} was={was}")),
+            _ => ("wrote slices", format!("state={state} was={was} id=1")),
+        };
         let _ = write!(
             log,
             "ts=2026-01-01T14:00:{second:02}Z level=info msg={message:?} controller=endpointslice-controller"
@@ -167,15 +173,18 @@ fn log_of_states(changes: &[(u8, &str, &str, &str)]) -> String {
                 r#" left="p ({reason}) at 10.1.0.1 on n2" transitions="p (ready -> not ready) at 10.1.0.1""#
             );
         }
-        let _ = writeln!(log, " namespace=erp service={service} state={state} was={was} id=1");
+        let _ = writeln!(log, " namespace=erp service={service} {fields}");
     }
     log
 }
 
 #[tokio::test]
 async fn outages_are_summed_grouped_sorted_and_filtered() {
-    let (long_name, node) = ("a-service-whose-name-leaves-no-room", "its Node is not ready");
+    let long_name = "a-service-whose-name-leaves-no-room";
+    let node = "its Node is not ready";
     let log = log_of_states(&[
+        (0, "idle-1", "idle", ""),
+        (0, "idle-2", "idle", ""),
         (1, "old", "deleted", ""),
         (2, "older", "deleted", ""),
         (3, "chat", "down", "not ready"),
@@ -191,28 +200,44 @@ async fn outages_are_summed_grouped_sorted_and_filtered() {
         (40, "again", "deleted", ""),
         (43, "again", "down", ""),
         (44, "again", "up", ""),
+        (45, "api", "down", "terminating: EvictionByEvictionAPI"),
+        (45, "ui", "down", "terminated: EvictionByEvictionAPI"),
+        (47, "api", "up", ""),
+        (48, "ui", "up", ""),
+        (49, "other", "suspect", ""),
         (50, long_name, "down", r"not ready: \u001b[2J in a container with a long name"),
-        (52, "other", "external", ""),
+        (52, "name", "external", ""),
     ]);
-    let expected = r"4 Services were down, and 2 Services were deleted.
-The log covers 2026-01-01 14:00:00 to 14:00:52 UTC.
-
+    let expected = r"6 Services were down, 1 may have been down, 1 may have a wrong port, 2 were idle
+    from the start, and 2 were deleted.
 SINCE     SERVICE     TIMES  TOTAL         CAUSE
 14:00:50  erp/a-service-whose-name-leaves-no-room
                       1      ≥ 2 s, open   \u{1b}[2J in a container with a long
                                            name
-14:00:03  erp/chat    2      11 s          not ready
+14:00:45  2 Services  1      3 s           evicted from Node n2
+    erp/api, erp/ui
+14:00:40  erp/again   1      4 s           deleted
 14:00:20  2 Services  1      ≥ 4 s         Node n2 is not ready
     erp/chat, erp/db
-14:00:40  erp/again   1      4 s           deleted
+14:00:03  erp/chat    2      11 s          not ready
 14:00:30  erp/next    1      10 s          unknown state
+14:00:49  erp/other   1      ≥ 3 s, open   suspicion: pod job does not declare
+                                           port 80
+14:00:00  2 Services  1      ≥ 52 s, open  idle: no pods
+    erp/idle-1, erp/idle-2
 14:00:01  2 Services  1      ≥ 51 s, open  deleted
     erp/old, erp/older
 
 For one Service, use --timeline --object NAME.
 ";
     let (output, _) = logs(&["--outages"], &[&log]).await;
-    assert_eq!(output, expected);
+    // That line also says how old the log is.
+    let (head, rest) = output.split_once("The log covers 2026-01-01 14:00:00 to 14:00:52 UTC").unwrap();
+    assert_eq!(head.to_owned() + rest.split_once("\n\n").unwrap().1, expected);
+    let (output, notes) = logs(&["--outages", "-ojson"], &[&log]).await;
+    has(&output, &[r#""class":"idle""#, r#""drainedNode":"n2""#, "idle-1", "idle-2"]);
+    assert!(!output.contains("other") && notes.contains("erp/other: suspicion"), "{output}{notes}");
+    has(&logs(&["--outages", "--object=idle-2"], &[&log]).await.0, &["erp/idle-2"]);
     let names: Vec<String> = (0..22).map(|number| format!("web-{number}")).collect();
     let many =
         log_of_states(&names.iter().map(|name| (1, name.as_str(), "down", "failed")).collect::<Vec<_>>());
@@ -249,13 +274,20 @@ async fn a_list_without_outages_says_what_the_log_lacks() {
     let mirrored = "ts=2026-01-01T14:00:29Z level=info msg=\"the Service has a new state\" controller=endpointslice-mirroring-controller \
         namespace=erp service=db state=external\n";
     let early = mirrored.to_owned() + &quiet.replace(":00Z", ":30Z");
-    let listening = service_controllers::report::format::LISTENING;
+    let blind = format!(
+        "{quiet}ts=2026-01-01T14:00:20Z level=info msg={:?} controller=endpointslice-controller unconfirmed_ms=5000\n",
+        format::INTERRUPTED
+    );
+    let listening = format::LISTENING;
     let restarted_early = format!("{quiet}ts=2026-01-01T14:00:28Z level=info msg={listening:?}\n{early}");
     for (log, flag, status, expected) in [
-        (quiet.as_str(), "-otext", 0, "The log shows no outage."),
+        (quiet.as_str(), "-otext", 0, "The log shows no Service without a ready endpoint."),
+        (&quiet, "-otext", 0, "14:00:00 UTC, "),
+        (&quiet, "-nother", 0, "looks only for Services without a ready endpoint"),
+        (&blind, "-nother", 0, "The watches stopped at 2026-01-01 14:00:15 UTC"),
         (&restarted, "-otext", 0, "It has a gap of 30 s"),
         (&restarted_early, "-otext", 0, "It has a gap of 28 s"),
-        (&unknown, "-otext", 0, "does not say whether these Services worked"),
+        (&unknown, "-otext", 0, "1 Service may have been down."),
         (&write_line(0, "slices", "a"), "-otext", 0, "It lacks the controller's start"),
         (INCIDENT, "-nother", 0, "No outage in the log matches"),
         (INCIDENT, "--object=node/n2", 0, "It mentions no such Service."),
@@ -269,6 +301,11 @@ async fn a_list_without_outages_says_what_the_log_lacks() {
         assert_eq!(output.is_empty(), status != 0, "{output}");
     }
     assert!(!logs(&["--outages"], &[&early]).await.0.contains("gap"));
+    assert!(!logs(&["--outages"], &[&(blind.clone() + &early)]).await.0.contains("watches stopped"));
+    for (log, is_complete) in [(&quiet, true), (&blind, false), (&restarted, false)] {
+        let (_, notes) = logs_with_status(1, &["--timeline", "--object=erp/web"], &[log]).await;
+        assert_eq!(notes.contains("it was up and did not change"), is_complete, "{notes}");
+    }
 }
 
 #[tokio::test]

@@ -299,6 +299,7 @@ fn draw(
     let (summary, is_running) = read_all(merge, |line, log| Ok(history.push(line, log)))?;
     let present_note =
         cluster.and_then(|client| Handle::current().block_on(confirm(client, &mut history, is_running)));
+    let silence_note = history.explain_silence().filter(|_| merge.dropped_before.is_none());
     let found = history.finish(since, until);
     let text = found.map(|(service, timeline)| {
         drawing::draw(&service, timeline, merge.dropped_before, is_wide, Paint::of(ColorMode::Auto))
@@ -310,7 +311,7 @@ fn draw(
     // If the Service was not found, the likely reason is an input that is unreadable or from another program. Such inputs are reported
     // first.
     check_inputs(merge)?;
-    print_notes(summary.notes(true));
+    print_notes(summary.notes(true).into_iter().chain(silence_note));
     text.map(drop).map_err(|error| SelectError::from(error).into())
 }
 
@@ -325,10 +326,11 @@ fn list_outages(
 ) -> Result<(), CommandError> {
     let mut outages = Outages::new(scope, json_prefix, io::stdout());
     let (summary, is_running) = read_all(merge, |line, log| outages.push(line, log))?;
-    let now = is_running.then(|| now.as_millisecond());
-    let report = outages.finish(now, merge.dropped_before).map_err(CommandError::Output)?;
+    let report = outages
+        .finish(now.as_millisecond(), is_running, merge.dropped_before)
+        .map_err(CommandError::Output)?;
     match &report {
-        Ok(report) if json_prefix.is_some() => print_notes([report.note()]),
+        Ok(report) if json_prefix.is_some() => print_notes(report.notes()),
         Ok(report) => {
             to_stdout(&report.text(is_wide, Paint::of(ColorMode::Auto))).map_err(CommandError::Output)?;
         }

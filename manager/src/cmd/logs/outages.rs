@@ -12,11 +12,11 @@ use serde_json::json;
 use service_client::source::printable;
 use service_controllers::{report::format, words::counted};
 use service_history::timeline::{
-    Coverage, Ending, LogLine, Millis, OutageList, OutageLog, OutageRow, OutageSummary, Period,
+    Class, Coverage, Ending, LogLine, Millis, OutageList, OutageLog, OutageRow, OutageSummary, Period,
     ServiceOutage, describe_length,
 };
 
-use super::drawing::{DAY, WIDTH, date_and_time, format_time, paragraph};
+use super::drawing::{DAY, WIDTH, ago, date_and_time, format_time, paragraph};
 use crate::{
     logs::{Line, ObjectNames},
     paint::{Paint, Style},
@@ -27,6 +27,9 @@ use crate::{
 const MAX_ROWS: usize = 20;
 const MAX_NAMES: usize = 3;
 const MIN_CAUSE_WIDTH: usize = 24;
+/// What a list without a fault does not prove.
+const BLIND_SPOT: &str = "This list looks only for Services without a ready endpoint, so it misses errors from ready pods. \
+    `check -A` finds other problems.";
 
 /// Why `--outages` cannot say whether there were any.
 #[derive(Debug, thiserror::Error)]
@@ -79,14 +82,24 @@ pub(super) struct Report {
     list: OutageList,
     /// The sentences that say what the log covers.
     coverage: Vec<String>,
+    /// Says since when shadow mode has been blind.
+    interruption: Option<String>,
     is_one_day: bool,
     is_filtered: bool,
 }
 
 impl<W: Write> Outages<W> {
     pub(super) fn new(scope: Scope, json_prefix: Option<&'static str>, out: W) -> Self {
-        let (holders, log, summary) = Default::default();
-        Self { scope, holders, has_start: false, has_match: false, log, summary, json_prefix, out }
+        Self {
+            scope,
+            holders: BTreeSet::new(),
+            has_start: false,
+            has_match: false,
+            log: OutageLog::with_suspicions(),
+            summary: OutageSummary::default(),
+            json_prefix,
+            out,
+        }
     }
 
     /// Reads the next line, and returns whether it is about a selected Service.
@@ -120,6 +133,7 @@ impl<W: Write> Outages<W> {
             if self.scope.overlaps(found.outage.start, end)
                 && self.selects(&found.namespace, &found.service)
                 && self.summary.add(found)
+                && found.outage.class != Class::Suspicion
                 && let Some(prefix) = self.json_prefix
             {
                 writeln!(self.out, "{prefix}{}", to_json(found))?;
@@ -128,20 +142,28 @@ impl<W: Write> Outages<W> {
         Ok(())
     }
 
-    /// Adds the outages that have not ended. `now` is given if the controller is still running. The log may lack lines until `dropped_before`.
+    /// Adds the outages that have not ended. `is_running` is whether the controller still runs. The log may lack lines until `dropped_before`.
     pub(super) fn finish(
         mut self,
-        now: Option<Millis>,
+        now: Millis,
+        is_running: bool,
         dropped_before: Option<Millis>,
     ) -> io::Result<Result<Report, OutagesError>> {
-        let (open, Coverage { period, mut gaps, has_slices, .. }) = std::mem::take(&mut self.log).finish(now);
+        let (open, Coverage { period, mut gaps, has_slices, is_interrupted, .. }) =
+            std::mem::take(&mut self.log).finish(is_running.then_some(now));
         self.add(&open)?;
         let Some(period) = period.filter(|_| has_slices) else { return Ok(Err(OutagesError::NoSlices)) };
         let (scope, list) = (self.scope, self.summary.finish());
         if list.rows.is_empty() && !scope.overlaps(period.start, period.end) {
             return Ok(Err(OutagesError::OutOfRange(describe_period(period))));
         }
-        let mut coverage = vec![format!("The log covers {} UTC.", describe_period(period))];
+        let age = ago(period.end, now);
+        let interruption = (is_interrupted && scope.overlaps(period.end, Millis::MAX)).then(|| {
+            let stop = date_and_time(period.end);
+            format!("The watches stopped at {stop} UTC{age}, and have not resumed. Later outages are unknown; see `logs --level warn`.")
+        });
+        let age = if is_running || interruption.is_some() { "" } else { &age };
+        let mut coverage = vec![format!("The log covers {} UTC{age}.", describe_period(period))];
         gaps.retain(|gap| scope.overlaps(gap.start, gap.end));
         coverage.extend(describe_gaps(&gaps));
         let dropped_before = dropped_before.filter(|until| scope.overlaps(Millis::MIN, *until));
@@ -159,7 +181,7 @@ impl<W: Write> Outages<W> {
         let is_filtered =
             scope.namespace.is_some() || scope.objects.is_some() || scope.since.or(scope.until).is_some();
         let is_one_day = list.rows.iter().all(|row| row.since.div_euclid(DAY) == period.end.div_euclid(DAY));
-        Ok(Ok(Report { list, coverage, is_one_day, is_filtered }))
+        Ok(Ok(Report { list, coverage, interruption, is_one_day, is_filtered }))
     }
 }
 
@@ -169,7 +191,8 @@ fn to_json(ServiceOutage { namespace, service, outage, .. }: &ServiceOutage) -> 
         "namespace": namespace, "service": service, "state": outage.state, "family": outage.family,
         "start": time(outage.start), "end": time(outage.end), "milliseconds": outage.end - outage.start,
         "startIsKnown": outage.start_is_known, "ending": outage.ending,
-        "cause": outage.reason, "node": outage.node, "description": outage.description,
+        "cause": outage.reason, "node": outage.node, "drainedNode": outage.drained_node, "class": outage.class,
+        "description": outage.description,
     })
 }
 
@@ -192,24 +215,24 @@ fn describe_gaps(gaps: &[Period]) -> Option<String> {
 }
 
 impl Report {
-    /// What the log covers, for standard error next to JSON.
-    pub(super) fn note(&self) -> String {
-        format!("note: {}", self.coverage.join(" "))
+    /// What the log covers and the suspicions, for standard error next to JSON.
+    pub(super) fn notes(&self) -> Vec<String> {
+        let mut notes = vec![format!("note: {}", self.coverage.join(" "))];
+        notes.extend(self.interruption.iter().map(|sentence| format!("warning: {sentence}")));
+        let suspicions = self.list.rows.iter().filter(|row| row.class == Class::Suspicion);
+        notes.extend(suspicions.map(|row| format!("note: {}: {}", row.services.join(", "), row.cause)));
+        notes
     }
 
     pub(super) fn text(&self, is_wide: bool, paint: Paint) -> String {
-        let OutageList { down, deleted, routine, rows, .. } = &self.list;
-        let were =
-            |count| format!("{} {}", counted(count, "Service"), if count == 1 { "was" } else { "were" });
-        let verdict = match (*down, *deleted) {
-            (0, 0) if !rows.is_empty() => "The log does not say whether these Services worked.".to_owned(),
-            (0, 0) if self.is_filtered => "No outage in the log matches the flags.".to_owned(),
-            (0, 0) => "The log shows no outage.".to_owned(),
-            (down, 0) => format!("{} down.", were(down)),
-            (0, deleted) => format!("{} deleted.", were(deleted)),
-            (down, deleted) => format!("{} down, and {} deleted.", were(down), were(deleted)),
-        };
-        let mut out = paragraph(&verdict, Style::Bold, paint);
+        let OutageList { routine, headline, rows, .. } = &self.list;
+        let headline = headline.as_deref().unwrap_or(if self.is_filtered {
+            "No outage in the log matches the flags."
+        } else {
+            "The log shows no Service without a ready endpoint."
+        });
+        let mut out = paragraph(headline, Style::Bold, paint);
+        out.extend(self.interruption.iter().map(|sentence| paragraph(sentence, Style::Red, paint)));
         out.extend(self.coverage.iter().map(|sentence| paragraph(sentence, Style::Plain, paint)));
         let shown = if is_wide { rows.as_slice() } else { &rows[..rows.len().min(MAX_ROWS)] };
         let omitted = (shown.len() < rows.len())
@@ -223,6 +246,9 @@ impl Report {
         if !rows.is_empty() {
             let _ = write!(out, "\n{}\n", self.table(shown, is_wide, paint));
             footer.push("For one Service, use --timeline --object NAME.".to_owned());
+        }
+        if rows.iter().all(|row| row.class != Class::Fault) {
+            footer.push(BLIND_SPOT.to_owned());
         }
         out.extend(footer.iter().map(|sentence| paragraph(sentence, Style::Faint, paint)));
         out
@@ -270,7 +296,8 @@ impl Report {
         };
         let mut out = format_row(&header, Style::Bold);
         for (row, cells) in rows.iter().zip(&cells) {
-            out += &format_row(cells, if row.is_open { Style::Red } else { Style::Plain });
+            let open = if row.class == Class::Fault { Style::Red } else { Style::Yellow };
+            out += &format_row(cells, if row.is_open { open } else { Style::Plain });
             if row.services.len() > 1 {
                 let count = if is_wide { row.services.len() } else { row.services.len().min(MAX_NAMES) };
                 let names: Vec<&str> = row.services[..count].iter().map(String::as_str).collect();

@@ -23,7 +23,7 @@ const ERROR_FIELDS: [&str; 2] = ["error", "why"];
 const OBJECT_FIELDS: [&str; 6] =
     ["namespace", "service", "servicecidr", "servicepool", "pool", "nodeportrange"];
 /// The fields that only `-o wide` shows.
-const WIDE_ONLY_FIELDS: [&str; 15] = [
+const WIDE_ONLY_FIELDS: [&str; 17] = [
     "writes",
     "versions",
     "gathering",
@@ -36,6 +36,8 @@ const WIDE_ONLY_FIELDS: [&str; 15] = [
     "newest",
     "unconfirmed_ms",
     "was_ms",
+    "lasted_ms",
+    "deleted",
     "event",
     "changed",
     "selected",

@@ -14,7 +14,7 @@ use service_controllers::explain::report::Severity;
 use service_controllers::explain::{self, Kind, Settings, Subject};
 use service_controllers::keys::{MANAGED_BY, MIRROR_MANAGER, SLICE_MANAGER};
 use service_controllers_runtime::report::format::SLICES_CHANGED;
-use service_history::timeline::{Ending, Millis, Outage, Timeline};
+use service_history::timeline::{Millis, Outage, Timeline};
 use service_tests::eventually::eventually;
 use service_tests::faults::seeds::{quick_or_full, seeds_in};
 use service_tests::servers::api_server::ApiServer;
@@ -42,6 +42,8 @@ struct World {
     steps: Vec<Step>,
     /// The number of the first snapshot of the slices that belongs to the next step.
     snapshot: usize,
+    /// Whether the last event of the slices was a deletion. If the Service's own deletion followed within seconds, the two would count as one.
+    has_lost_a_slice: bool,
 }
 
 #[derive(Debug)]
@@ -65,6 +67,18 @@ fn is_from(slice: &Value, manager: &str) -> bool {
     slice["metadata"]["labels"][MANAGED_BY] == manager
 }
 
+/// Whether a slice still has pods, although a mirror has a ready address for its IP family and its port.
+fn is_replaced(slice: &Value, slices: &[Value]) -> bool {
+    let port = &slice["ports"][0];
+    let replaces = |mirror: &Value| {
+        is_from(mirror, MIRROR_MANAGER)
+            && mirror["addressType"] == slice["addressType"]
+            && items(&mirror["endpoints"]).iter().any(|endpoint| endpoint["conditions"]["ready"] == true)
+            && (port.is_null() || mirror["ports"][0]["name"] == port["name"])
+    };
+    is_from(slice, SLICE_MANAGER) && !items(&slice["endpoints"]).is_empty() && slices.iter().any(replaces)
+}
+
 impl World {
     fn new(seed: u64, keeps_endpoints: bool, writer_is_upstream: bool) -> Self {
         let (service, endpoints, pods, steps) = Default::default();
@@ -79,6 +93,7 @@ impl World {
             pods,
             steps,
             snapshot: 0,
+            has_lost_a_slice: false,
         }
     }
 
@@ -104,7 +119,7 @@ impl World {
         }
         let has_selector = self.service["spec"]["selector"].is_object();
         let spec = match choice {
-            0 => {
+            0 if !self.has_lost_a_slice => {
                 send("DELETE", &service_path, &Value::Null).await;
                 // The API server deletes the Endpoints object too.
                 (self.service, self.endpoints) = (Value::Null, Value::Null);
@@ -180,7 +195,8 @@ impl World {
         format!("{name} {status}")
     }
 
-    /// Whether the slices show the last change. Upstream leaves the slices of pods as they are once the selector is removed.
+    /// Whether the slices show the last change. Once the selector is removed, upstream leaves the slices of pods as they are, and we
+    /// delete those that a mirror replaces.
     fn is_published(&self, slices: &[Value]) -> bool {
         let spec = &self.service["spec"];
         let published = |manager| -> BTreeSet<String> {
@@ -214,7 +230,7 @@ impl World {
                 expected.extend(items(&subset[field]).iter().map(entry));
             }
             return published(MIRROR_MANAGER) == expected
-                && (self.writer_is_upstream || published(SLICE_MANAGER).is_empty());
+                && (self.writer_is_upstream || !slices.iter().any(|slice| is_replaced(slice, slices)));
         }
         let (port, publishes) = (&spec["ports"][0], spec["publishNotReadyAddresses"] == true);
         let number = |pod: &Value| match &port["targetPort"] {
@@ -306,6 +322,9 @@ impl World {
         })
         .await;
         self.snapshot += snapshots.len() - 1;
+        if let [.., before, after] = &snapshots[..] {
+            self.has_lost_a_slice = after.len() < before.len();
+        }
         let verdicts: Vec<Verdict> = snapshots.iter().map(|slices| self.verdict(slices)).collect();
         self.steps.push(Step { change, end: 0, verdicts });
         self.check_explain(&server.namespace, snapshots.last().unwrap());
@@ -378,12 +397,7 @@ impl World {
             let mut changes: Vec<_> = before.into_iter().chain(&step.verdicts).collect();
             changes.dedup();
             let mut changes = changes.into_iter().skip(before.is_some().into());
-            // The slices of a deleted Service can go before the watch of Services delivers the deletion.
-            let is_early_deletion = |outage: &Outage| {
-                present.0 == "deleted" && outage.ending == Ending::Deleted && outage.end <= step.end
-            };
-            let began = outages.iter().filter(|outage| (start..step.end).contains(&outage.start));
-            for outage in began.filter(|outage| !is_early_deletion(outage)) {
+            for outage in outages.iter().filter(|outage| (start..step.end).contains(&outage.start)) {
                 assert!(changes.any(|verdict| lists(outage, verdict)), "invented: {outage:?}\n{context}");
                 let during = self.steps.iter().filter(|later| later.end >= step.end);
                 let count = during.clone().filter(|later| later.end < outage.end).count() + 1;
@@ -467,5 +481,9 @@ async fn the_listed_outages_and_explain_agree_with_a_watch(#[case] is_shadow: bo
         })
         .await;
     }
-    println!("the seeds reached {seen:?}");
+    let reached: BTreeSet<&str> = seen.iter().map(|(state, _)| state.as_str()).collect();
+    // Upstream keeps no endpoints.
+    let expected = STATES.into_iter().filter(|state| !is_shadow || *state != "kept").collect();
+    assert_eq!(reached, expected, "these seeds are too few to reach every state");
+    assert!(seen.iter().any(|(_, family)| family.is_some()), "no outage affected only one IP family");
 }

@@ -98,12 +98,16 @@ fn describe_end(timeline: &Timeline, now: Millis) -> Option<String> {
         Present::Unknown if has_open_end(timeline) => "what happened later is unknown",
         _ => return None,
     };
-    let age = match now - timeline.end {
+    Some(format!("The log ends at {} UTC{}; {later}.", date_and_time(timeline.end), ago(timeline.end, now)))
+}
+
+/// Says how old a time is, as in `, 21 s ago`. The clock of another host may be ahead, and then nothing is said.
+pub(super) fn ago(at: Millis, now: Millis) -> String {
+    match now - at {
         ..0 => String::new(),
         age if age < 2 * DAY => format!(", {} ago", describe_length(age)),
         age => format!(", {} days ago", age / DAY),
-    };
-    Some(format!("The log ends at {} UTC{age}; {later}.", date_and_time(timeline.end)))
+    }
 }
 
 /// Draws the time axis, the number of ready endpoints, a row that marks changes, the endpoints and the legend.
