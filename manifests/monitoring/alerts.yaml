@@ -85,14 +85,23 @@ spec:
           annotations:
             summary: "{{ $value }} Services have only kept endpoints, whose pods may be dead"
             description: "Their kubelets stopped reporting. Check the Nodes; `service-controller-manager check -A --keep-endpoints-during-node-disruption` names the Services."
+        # Not a warning, because a drained Node that is switched off is silent too. A standby's verdicts have no effect.
         - alert: ServiceNodesSilent
-          expr: max(service_controller_silent_nodes{job="service-controller-manager"}) > 0
+          expr: max(service_controller_silent_nodes{job="service-controller-manager"} unless on (job, instance) leader_election_master_status == 0) > 0
           for: 1m
+          labels:
+            severity: info
+          annotations:
+            summary: "{{ $value }} Nodes neither renew their Lease nor answer"
+            description: "They are switched off, dead or partitioned. `kubectl get events -n default --field-selector reason=NodeSilent` names them."
+        - alert: ServiceNodesUnprotected
+          expr: max(service_controller_unprotected_nodes{job="service-controller-manager"}) > 0
+          for: 15m
           labels:
             severity: warning
           annotations:
-            summary: "{{ $value }} Nodes neither renew their Lease nor answer, so their pods are withdrawn"
-            description: "They are dead or partitioned. Run `kubectl get nodes`, and repair or delete them."
+            summary: "--withdraw-unreachable-nodes does not protect {{ $value }} Nodes"
+            description: "A replica cannot connect to their kubelets. Its log names each Node and the error; allow connections to that address."
     - name: service-watches
       rules:
         - alert: ServiceWatchesBreak

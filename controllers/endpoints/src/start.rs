@@ -178,6 +178,12 @@ impl EndpointControllers {
         self.context.state.lock().index.silent_nodes()
     }
 
+    /// Counts the Nodes that renew their Lease but did not accept their last check.
+    #[must_use]
+    pub fn unprotected_nodes(&self) -> usize {
+        self.context.state.lock().index.unprotected_nodes()
+    }
+
     /// Counts anomalies: selected pods that are not published as endpoints, and Services whose slices and Endpoints disagree.
     #[must_use]
     pub fn oddities(&self) -> Oddities {

@@ -376,6 +376,10 @@ impl Measured for Controllers {
         self.endpoints.silent_nodes()
     }
 
+    fn unprotected_nodes(&self) -> usize {
+        self.endpoints.unprotected_nodes()
+    }
+
     fn queue(&self, controller: Controller) -> (usize, u64) {
         self.queues.get(&controller).map_or((0, 0), |queue| queue.depth())
     }

@@ -81,7 +81,10 @@ fn every_rule_parses_and_has_a_summary_a_description_and_a_severity() {
                 "{name}: {text}"
             );
         }
-        assert!(["critical", "warning"].contains(&rule["labels"]["severity"].as_str().unwrap()), "{name}");
+        assert!(
+            ["critical", "warning", "info"].contains(&rule["labels"]["severity"].as_str().unwrap()),
+            "{name}"
+        );
     }
 }
 

@@ -98,8 +98,8 @@ impl Checker {
                 Some((address, result)) = self.check(&node, &before, renew_time.as_deref()) => {
                     silence.checked(Instant::now(), address, connection::answer(&result));
                     // A Node can die just after a renewal, but not twice in a row.
-                    has_warned = silence.unaccepted_renewals > 1
-                        && (has_warned || result.is_err_and(|why| self.warn_of_unprotected(&node, address, &why)));
+                    let is_lasting = silence.unaccepted_renewals > 1;
+                    has_warned = result.is_err_and(|why| has_warned || (is_lasting && self.warn_of_unprotected(&node, address, &why)));
                 }
             }
             let is_deleted = silence.is_silent && !self.context.state.lock().index.nodes.contains_key(&node);

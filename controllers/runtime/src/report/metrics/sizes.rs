@@ -85,8 +85,14 @@ impl Collector for Source {
         encode_gauge(
             &mut encoder,
             "service_controller_silent_nodes",
-            "Nodes that neither renew their Lease nor answer, so that their pods are withdrawn",
+            "Nodes that neither renew their Lease nor answer",
             measured.silent_nodes(),
+        )?;
+        encode_gauge(
+            &mut encoder,
+            "service_controller_unprotected_nodes",
+            "Nodes that renew their Lease but did not accept their last check, so that their loss would go unnoticed",
+            measured.unprotected_nodes(),
         )?;
         encode_services_down(&mut encoder, &measured.services_down())?;
         encode_oddities(&mut encoder, &measured.oddities())
