@@ -61,6 +61,7 @@ const FINDING_STEPS = [
   ["clusterIP", ["AddressOfAnother", "NoClusterIP", "OutOfRange"]],
   ["slices", ["EndpointPortMismatch", "EndpointsDiffer", "HintsWithheld", "NamedPortMissing", "NoEndpoints"]],
   ["slices", ["NoEndpointsOfFamily", "NoPods", "OverCapacity", "SliceLabeledHeadless", "SlicesDiffer"]],
+  ["slices", ["LeftoverEndpoints"]],
   ["pods", ["AllEndpointsUnhealthy", "EndpointUnhealthy", "ListensOnLoopback", "LocalPolicyDrops", "MixedBackends"]],
   ["pods", ["EndpointsKept", "EndpointsOnSilentNode", "NetworkPolicyBlocks", "NoReadyEndpoint"]],
   ["pods", ["NodeNotReady", "NodeUnknown", "NotListening", "PodsRestarting"]],

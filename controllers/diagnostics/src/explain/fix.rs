@@ -32,6 +32,7 @@ pub(crate) enum Fix {
     DeleteAbandonedSlices,
     UnlabelEndpoints,
     UnlabelSlice,
+    KeepOrUndoEdit,
 }
 
 impl Fix {
@@ -110,6 +111,9 @@ impl Fix {
             }
             Self::UnlabelEndpoints => {
                 "Remove the label from the Endpoints object, whose labels the mirrored EndpointSlices inherit."
+            }
+            Self::KeepOrUndoEdit => {
+                "To keep the edit, remove spec.selector. To undo it now, delete the Endpoints object, which is then recreated."
             }
             Self::UnlabelSlice => Code::SliceLabeledHeadless.fix(),
         }

@@ -15,6 +15,8 @@ const POD_A: &str = "10.1.0.1";
 const POD_B: &str = "10.1.0.2";
 /// The address in the slice that the user manages.
 pub(super) const OWN_ADDRESS: &str = "198.51.100.9";
+/// The address that the user adds to the controller's slice.
+pub(super) const ADDED_ADDRESS: &str = "198.51.100.8";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Edit {
@@ -150,7 +152,7 @@ impl Objects {
             return;
         };
         let path = format!("{}/{}", self.slices(), slice["metadata"]["name"].as_str().unwrap());
-        let added = json!({"addresses": ["198.51.100.8"]});
+        let added = json!({"addresses": [ADDED_ADDRESS]});
         let patch = match edit {
             Edit::AddToSlice => {
                 json!({"endpoints": elements(&slice["endpoints"]).chain([&added]).collect::<Vec<_>>()})

@@ -17,7 +17,7 @@ use service_tests::eventually::eventually;
 use service_tests::faults::seeds::seeds_in;
 use service_tests::servers::api_server::ApiServer;
 
-use self::edits::{Edit, OWN_ADDRESS, Objects, PODS};
+use self::edits::{ADDED_ADDRESS, Edit, OWN_ADDRESS, Objects, PODS};
 use self::published::{Address, Published};
 use crate::faults::server;
 use crate::readers::Program;
@@ -66,7 +66,9 @@ fn is_intended(address: &Address, edits: &[Edit], upstream: &Published, ours: &P
         && is_pod
         && ours.mirrored.iter().all(|mirrored| mirrored.ip != address.ip)
         && pod_ports.all(|port| ours.mirrored.iter().any(|mirrored| mirrored.port_name == port.port_name));
-    is_external_name || is_stuck || is_replaced
+    // Row C3 again: the old slice went with its last pod, so the second edit found no slice to write to.
+    let was_never_written = edits == [Edit::MoveToEndpoints, Edit::AddToSlice] && address.ip == ADDED_ADDRESS;
+    is_external_name || is_stuck || is_replaced || was_never_written
 }
 
 /// Waits until neither program changes an address any more. Returns the addresses of upstream's namespaces and of ours.

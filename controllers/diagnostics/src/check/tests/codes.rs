@@ -57,6 +57,34 @@ fn endpoints_are_compared_by_addresses_ports_and_readiness(#[case] edits: &[&str
     }
 }
 
+const OWNED_SLICE: [&str; 2] = [
+    "web-1 => web-1, namespace: default, uid: e, ownerReferences: [{apiVersion: v1, kind: Service, name: web, uid: s, controller: true}]",
+    "[10.1.0.1] => [10.1.0.1], conditions: {ready: true, serving: true, terminating: false}, nodeName: n1, zone: a, \
+     targetRef: {kind: Pod, namespace: default, name: web-5d-x, uid: p}",
+];
+const STORED_ENDPOINTS: &str = "{name: web}, subsets => {name: web, namespace: default, uid: o}, subsets";
+
+#[rstest]
+#[case("Warning NodeUnknown: stay until", &NODE.replace("n1", "n2"), &[])]
+#[case("Warning EndpointsDiffer: edit stays", ENDPOINTS, &[STORED_ENDPOINTS])]
+#[case("Warning EndpointsDiffer: edit stays", ENDPOINTS, &[STORED_ENDPOINTS, "addresses: [{ip: 192.0.2.1}],  => ", "uid: o => uid: o, managedFields: [{manager: kubectl-edit}]"])]
+#[case("Warning LeftoverEndpoints: 1 pod (web-5d-x) in web-1", "", &["selector: {app: web},  => "])]
+fn what_the_controllers_leave_on_purpose_is_one_warning(
+    #[case] expected: &str,
+    #[case] other: &str,
+    #[case] edits: &[&str],
+) {
+    let objects = edited(&[STORED_SERVICE, POD, &edited(&[SLICE], &OWNED_SLICE), other], edits);
+    assert_first(&objects, "", expected);
+    let findings = explain_web(&objects).findings;
+    assert_eq!(
+        findings.iter().filter(|finding| finding.severity.to_string() != "Note").count(),
+        1,
+        "{findings:#?}"
+    );
+    assert!(!format!("{findings:?}").contains("controller"), "{findings:#?}");
+}
+
 #[test]
 fn partial_input_is_not_reported_as_a_fault() {
     assert_first(&cluster(SLICE, &[]), "", "");

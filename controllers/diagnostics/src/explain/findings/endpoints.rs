@@ -1,6 +1,7 @@
 //! Findings about published endpoints, meaning the endpoints in a Service's EndpointSlices and Endpoints object. The findings cover
 //! mistakes in manually managed endpoints, and differences from what the controllers would write.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use service_allocators::pools::Value;
@@ -8,9 +9,11 @@ use service_allocators::pools::Value;
 use super::absence::{Absent, Confidence};
 use super::{Application, Case, selector};
 use crate::cache::{Hinting, Port, SliceManager, TargetPort};
+use crate::endpointslice::plan::unmirrored_pods;
 use crate::explain::code::Code;
 use crate::explain::details::format_port;
 use crate::explain::finding::Finding;
+use crate::explain::fix::Fix;
 use crate::explain::kind::Kind;
 use crate::explain::related::ObjectId;
 use crate::explain::report::{Severity, SliceFacts, SliceState};
@@ -46,6 +49,7 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
         );
         check_published_endpoints(case, findings);
         findings.extend(check_cluster_ip_as_endpoint(case));
+        findings.extend(check_leftovers(case));
     } else if case.snapshot.related.manual_endpoints.contains(case.key)
         && (case.pods.is_empty() || lists_non_pod_address(case))
     {
@@ -172,6 +176,37 @@ fn check_cluster_ip_as_endpoint(case: &Case<'_, '_>) -> Option<Finding> {
         Code::EndpointIsClusterIP
             .warning(format!("The endpoint {ip} is a cluster IP, to which kube-proxy cannot forward.")),
     )
+}
+
+/// Reports the pods that stay in the slices of an earlier selector, because no mirror replaces them.
+fn check_leftovers(case: &Case<'_, '_>) -> Option<Finding> {
+    let objects = case.snapshot.index.namespace(&case.key.0)?;
+    let [slices, mirror] =
+        [SliceManager::Slices, SliceManager::Mirrors].map(|manager| objects.slices_of(manager, &case.key.1));
+    let is_pending =
+        |name: &str| case.explanation.slices.iter().any(|slice| slice.name == name && slice.change.is_some());
+    let mut leftovers = unmirrored_pods(case.service, slices, mirror);
+    // The mirror in the input does not reflect the manifests yet.
+    leftovers.retain(|(slice, _)| !is_pending(&slice.name) && !case.is_changed());
+    let pods: BTreeSet<_> =
+        leftovers.iter().flat_map(|(_, endpoints)| endpoints).filter_map(|endpoint| endpoint.pod()).collect();
+    let slices: BTreeSet<_> = leftovers.iter().map(|(slice, _)| &slice.name).collect();
+    (!pods.is_empty()).then(|| {
+        Code::LeftoverEndpoints.warning(format!(
+            "The Service has no selector, but still has endpoints for {} ({}) in {}. They no longer follow the pods' readiness or deletion.",
+            counted(pods.len(), "pod"),
+            listed(&pods),
+            listed(&slices)
+        ))
+    })
+}
+
+/// Whether another client wrote the Endpoints object last, or the object has an address that no controller would write.
+fn is_edited(case: &Case<'_, '_>) -> bool {
+    let subsets = case.snapshot.subsets.get(case.key).into_iter().flatten();
+    let mut addresses = subsets.flat_map(|subset| subset.ready.iter().chain(&subset.not_ready));
+    case.snapshot.edited_endpoints.contains(case.key)
+        || (addresses.any(|address| address.target.is_none()) && lists_non_pod_address(case))
 }
 
 /// Checks a Service using only its EndpointSlices and Endpoints object.
@@ -368,7 +403,11 @@ fn check_drift(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     }
     if let Some(endpoints) = &case.explanation.endpoints {
         let message = || format!("Endpoints object: {}.", endpoints.message);
-        if matches!(endpoints.state, "ToUpdate" | "ToCreate" | "ToDelete") {
+        if endpoints.state == "ToUpdate" && is_edited(case) {
+            let outlook =
+                " Another client edited it, and the edit stays until the Service or one of its pods changes.";
+            findings.push(Code::EndpointsDiffer.warning(message() + outlook).with_fix(Fix::KeepOrUndoEdit));
+        } else if matches!(endpoints.state, "ToUpdate" | "ToCreate" | "ToDelete") {
             findings.push(if is_unpublished && changes.is_empty() {
                 Code::EndpointsDiffer.problem(message() + effect)
             } else {

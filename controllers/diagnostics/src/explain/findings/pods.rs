@@ -7,19 +7,13 @@ use crate::explain::fix::Fix;
 use crate::explain::reason::Reason;
 use crate::explain::related::ObjectId;
 use crate::explain::report::{PodState, PodVerdict, Severity};
+use crate::verdict::EndpointRules;
 use crate::words::{counted, listed};
 
 pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let pods = &case.explanation.pods;
     findings.extend(check_readiness(case));
-    let on_missing_nodes: Vec<&String> =
-        pods.iter().filter(|pod| pod.reason == Reason::NodeUnknown).map(|pod| &pod.name).collect();
-    if !on_missing_nodes.is_empty() {
-        findings.push(
-            Code::NodeUnknown
-                .warning(format!("Pods are bound to nodes that do not exist: {}.", listed(on_missing_nodes))),
-        );
-    }
+    findings.extend(check_missing_nodes(case));
     let working = pods.iter().filter(|pod| is_working(case, pod));
     for family in &case.explanation.service.families {
         let mut verdicts = working.clone().flat_map(|pod| &pod.families);
@@ -33,6 +27,26 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     findings.extend(check_host_names(case));
     findings.extend(check_restarts(case));
     findings.extend(check_mixed_releases(case));
+}
+
+fn check_missing_nodes(case: &Case<'_, '_>) -> Option<Finding> {
+    let (pods, nodes) = (&case.explanation.pods, &case.snapshot.index.nodes);
+    let rules = EndpointRules::new(&case.snapshot.index, case.service);
+    let still_listed: Vec<&str> = (case.pods.iter())
+        .filter(|pod| !case.service.publish_not_ready && rules.assumed_node(pod).is_some())
+        .filter(|pod| pod.node.as_ref().is_some_and(|node| !nodes.contains_key(node)))
+        .map(|pod| &*pod.name)
+        .collect();
+    let left_out = pods.iter().filter(|pod| pod.reason == Reason::NodeUnknown).map(|pod| pod.name.as_str());
+    let names = listed(still_listed.iter().copied().chain(left_out));
+    let outlook = if still_listed.is_empty() {
+        ""
+    } else {
+        " Their endpoints stay until the Service or one of its pods changes."
+    };
+    (!names.is_empty()).then(|| {
+        Code::NodeUnknown.warning(format!("Pods are bound to nodes that do not exist: {names}.{outlook}"))
+    })
 }
 
 /// Whether a pod is a ready endpoint only because of `publishNotReadyAddresses`.

@@ -141,6 +141,8 @@ pub struct Snapshot {
     /// The slices that a user or another controller manages.
     pub(super) foreign: BTreeMap<(String, String), ForeignSlice>,
     pub(super) subsets: BTreeMap<(String, String), Vec<Subset>>,
+    /// The Endpoints objects whose last writer was not an Endpoints controller.
+    pub(super) edited_endpoints: BTreeSet<Key>,
     /// The change histories. The key is `(explained object, "Kind name" of the changed object)`. The two objects can differ: for example, a
     /// Service's explanation shows the changes of its slices.
     pub(super) histories: BTreeMap<(HistoryKey, String), HistoryWire>,
@@ -443,6 +445,9 @@ impl Snapshot {
             self.listed_in.insert(key.clone(), format!("Endpoints {}", key.1));
         }
         self.health.add_endpoints(&wire);
+        if partial::metadata(json).is_ok_and(|history: HistoryWire| history.was_last_written_by_user()) {
+            self.edited_endpoints.insert(key.clone());
+        }
         if self.keeps_service_details {
             self.record_history((&key.0, &key.1), "Endpoints", &key.1, json)?;
         }
