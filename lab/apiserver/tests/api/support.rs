@@ -118,7 +118,7 @@ impl Client {
         let mut events = Vec::new();
         while events.len() < count {
             let event = tokio::time::timeout(std::time::Duration::from_mins(2), watch.next()).await;
-            events.push(event.expect("the watch delivers too few events").unwrap());
+            events.push(event.unwrap().unwrap());
         }
         events
     }
