@@ -120,6 +120,7 @@ fn other_leader(lines: &[CapturedLine]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
+    use service_controllers_runtime::report::format::{INTERRUPTED, WATCHING};
 
     use super::*;
     use crate::Reconciles;
@@ -205,6 +206,17 @@ mod tests {
         let history = of_service("demo", "web", &buffer.excerpt("demo", "web"), window, 900_000);
         let timeline = history.timeline.unwrap();
         assert_eq!((timeline.start, timeline.end, history.is_zoomed), (198_000, 230_000, true));
+    }
+
+    #[test]
+    fn the_outages_say_when_the_watches_stopped_until_they_resume() {
+        let buffer = Reconciles::default();
+        for (at, message, stopped_at) in
+            [(1000, WATCHING, None), (5000, INTERRUPTED, Some(5000)), (8000, WATCHING, None)]
+        {
+            record(&buffer, at, json!({"controller": "endpointslice-controller", "message": message}));
+            assert_eq!(outages(&buffer.all(), 9000).stopped_at, stopped_at);
+        }
     }
 
     #[test]

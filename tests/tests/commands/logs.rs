@@ -135,6 +135,19 @@ async fn a_recorded_log_of_0_7_0_draws_and_lists_its_outages() {
     has(&output, &["OOMKilled", "not selected"]);
 }
 
+/// Shadow mode wrote this log next to kube-controller-manager. It does not state the deletion of a slice.
+#[tokio::test]
+async fn a_recorded_log_of_0_8_0_is_ranked_alone_and_after_an_earlier_release() {
+    let log = include_str!("released-logs/0.8.0.txt");
+    let (output, _) = logs(&["--outages"], &[log]).await;
+    has(&output, &["1 Service was down, 1 lost its pods, 2 were idle from the start, and 2 were"]);
+    let rows: Vec<&str> = output.lines().filter_map(|line| line.strip_prefix("10:02:")?.get(4..)).collect();
+    let names: Vec<&str> = rows.iter().filter_map(|row| row.split("  ").next()).collect();
+    assert_eq!(names, ["day/web", "day/keda", "2 Services", "pr-1/api", "gone/dual-0"], "{output}");
+    let (output, _) = logs(&["--outages"], &[include_str!("released-logs/0.7.0.txt"), log]).await;
+    has(&output, &["It has a gap of", "default/web", "day/web"]);
+}
+
 #[tokio::test]
 async fn a_timeline_that_cannot_be_drawn_says_why() {
     for (flags, status, expected) in [
