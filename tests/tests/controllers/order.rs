@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use serde_json::{Value, json};
+use service_tests::servers::process::clean_command;
 use service_tests::{
     eventually::eventually,
     servers::{
@@ -137,7 +138,7 @@ async fn after_a_shuffled_restore_a_fresh_process_has_nothing_to_write() {
     let kubeconfig = dir.path().join("kubeconfig");
     std::fs::write(&kubeconfig, cluster.server.kubeconfig()).unwrap();
     eventually("an empty diff", async || {
-        let mut diff = tokio::process::Command::new(BINARY);
+        let mut diff = clean_command(BINARY);
         diff.args(["diff", ALL_CONTROLLERS, "--shadow-grace=1s", "--kubeconfig"]).arg(&kubeconfig);
         let output = diff.output().await.unwrap();
         println!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));

@@ -1,7 +1,7 @@
 //! Replays steps from the terminal session of a training course about Services. These steps check which packets reach which pods, and
 //! which packets are rejected or dropped. The "laptop" is the host on which the test runs.
 
-use service_tests::cli::transcript::Mismatch;
+use service_tests::{cli::transcript::Mismatch, eventually::eventually};
 
 use super::{
     manifests::{EXTERNAL_NAME, MANUAL_SLICE, SELECTORLESS_SERVICE, service},
@@ -58,9 +58,11 @@ client   1/1     Running   0          {age}   {ip}   k8s-node-1   <none>        
     terminal.eventually_shows(Laptop, eight_requests, &HELLO.repeat(8)).await;
     // The choice of pod is random, so each of the three pods responds eventually.
     let mut seen = std::collections::BTreeSet::new();
-    while seen.len() < 3 {
+    eventually("a response from each pod", async || {
         seen.extend(terminal.stdout_of(eight_requests).await.lines().map(str::to_owned));
-    }
+        (seen.len() >= 3).then_some(())
+    })
+    .await;
     assert_eq!(seen.len(), 3, "{seen:?}");
 }
 
