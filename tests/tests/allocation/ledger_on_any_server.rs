@@ -171,7 +171,9 @@ async fn repair_mode_report_emits_events_and_changes_nothing() {
     for record in records {
         assert_eq!(cluster.server.client.get(&record).await.unwrap().0, 404, "{record}");
     }
-    let events = cluster.send("GET", EVENTS, &Value::Null).await.unwrap();
+    // kube-apiserver's repair loop uses the same reason.
+    let own_events = format!("{EVENTS}?fieldSelector=source=node-port-audit-controller");
+    let events = cluster.send("GET", &own_events, &Value::Null).await.unwrap();
     let is_about_first_service =
         |event: &&Value| has_event(&json!({"items": [event]}), "PortNotAllocated", "first");
     assert_eq!(

@@ -172,7 +172,8 @@ async fn check_covers_a_live_cluster_and_proposed_changes_to_it() {
     for (command, manifest, status, expected) in [
         (check_change, ingress(80), 0, "Checked 1 Service: no problems found"),
         (check_change, ingress(81), 1, "Problem IngressPortMissing"),
-        (check_change, client, 0, "Checked 1 Service: 1 warning.\n"),
+        // A note may follow, because kube-apiserver sometimes emits a warning Event about a new Service.
+        (check_change, client, 0, "Checked 1 Service: 1 warning"),
         (check_change, secret, 2, "no Services found that the manifests define or affect"),
         (check_change, pool, 0, &format!("Warning OutsidePool: Service {namespace}/web")),
         ("check", Value::Null, 1, "Checked 2 Services: 1 problem"),

@@ -243,6 +243,21 @@ fn a_service_has_only_its_own_events(#[case] uid: &str, #[case] expected: &str) 
     assert_eq!(explained.events.is_empty(), expected.is_empty());
 }
 
+const IP_ADDRESS: &str = "{apiVersion: networking.k8s.io/v1, kind: IPAddress, metadata: {name: 10.96.0.9}, \
+    spec: {parentRef: {resource: services, namespace: default, name: web}}}";
+const NODE_PORT: &str = "{apiVersion: service-control-plane.io/v1alpha1, kind: NodePort, metadata: {name: '30080'}, \
+    spec: {protocols: [TCP], parentRef: {resource: services, namespace: default, name: web}}}";
+
+#[rstest]
+#[case("ClusterIPNotAllocated", IP_ADDRESS)]
+#[case("PortNotAllocated", NODE_PORT)]
+#[case("ReservationUnused", &pool("nodePorts: [{firstPort: 30080, lastPort: 30099}]", "Allowed"))]
+fn an_event_is_no_finding_once_the_objects_disprove_it(#[case] reason: &str, #[case] proof: &str) {
+    let objects = [&event(reason), STORED_SERVICE, POD].join("\n");
+    assert_first(&objects, "", &format!("Note WarningEvent: {reason}"));
+    assert_first(&format!("{objects}\n{proof}"), "", "");
+}
+
 #[rstest]
 #[case::own("p", 1)]
 #[case::static_pod("f1e2d3c4b5a69788f1e2d3c4b5a69788", 1)]

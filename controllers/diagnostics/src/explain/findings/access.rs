@@ -8,7 +8,9 @@ use crate::explain::code::Code;
 use crate::explain::details::format_port;
 use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
+use crate::explain::kind::Kind;
 use crate::explain::related::{Key, ObjectId, Reference, Related};
+use crate::explain::report::Origin;
 use crate::objects::IntOrText;
 use crate::words::listed;
 
@@ -76,14 +78,24 @@ fn scheduler(case: &Case<'_, '_>) -> Option<Finding> {
     })
 }
 
-/// Whether a warning Event reports an earlier state of a condition that is now true.
+/// Whether the objects show that a warning Event is outdated. For example, kube-apiserver's repair loop can see a new Service before its
+/// IPAddress, and report that as missing.
 fn is_superseded(case: &Case<'_, '_>, reason: &str) -> bool {
-    [(ANNOUNCED_CONDITION, ANNOUNCER_REASONS), (ASSIGNED_CONDITION, ASSIGNMENT_REASONS)].iter().any(
-        |(name, reasons)| {
-            reasons.split(' ').any(|candidate| candidate == reason)
-                && condition(case.object, name).is_some_and(|stored| stored.status == "True")
-        },
-    )
+    let is_recorded = |origin: &Origin| origin.ledger.as_ref().is_some_and(|record| record.agrees);
+    let is_true = |name| condition(case.object, name).is_some_and(|stored| stored.status == "True");
+    let is_one_of = |reasons: &str| reasons.split(' ').any(|candidate| candidate == reason);
+    match reason {
+        "ClusterIPNotAllocated" => {
+            let mut cluster_ips =
+                case.explanation.addresses.iter().filter(|address| address.role == "ClusterIP");
+            cluster_ips.all(|address| is_recorded(&address.origin))
+        }
+        "PortNotAllocated" => case.explanation.ports.iter().flat_map(|port| &port.origin).all(is_recorded),
+        // While it is true, the finding of the same name says so.
+        "ReservationUnused" => case.snapshot.knows(Kind::ServicePool),
+        _ if is_one_of(ANNOUNCER_REASONS) => is_true(ANNOUNCED_CONDITION),
+        _ => is_one_of(ASSIGNMENT_REASONS) && is_true(ASSIGNED_CONDITION),
+    }
 }
 
 /// The finding about a missing external address or the last warning Event. An Event that repeats one of the `earlier` findings is ignored.
