@@ -63,7 +63,7 @@ impl PoolRefusal {
         let remedy = match self {
             Self::Reserved { .. } => "request another value, or remove the reservation",
             Self::Cooling { .. } => {
-                "wait, request another value, or reserve it for this Service in that pool"
+                "wait, request another value, shorten that pool's coolDownSeconds, or reserve it for this Service in that pool"
             }
             Self::Exclusive { .. } => {
                 "request another value, make the pool select this Service, or reserve it for this Service in that pool"

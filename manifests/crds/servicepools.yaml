@@ -274,7 +274,9 @@ spec:
             nullable: true
             properties:
               conditions:
-                description: "Ready: the pool is usable. Filling: it is 80, 90 or 100 percent full. Compliant: no Service violates it."
+                description: |-
+                  Ready: the pool is usable. Filling: it is 80, 90 or 100 percent full. Compliant: no Service violates it. ReservationsHonored: no
+                  Service has missed its reservation.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API

@@ -17,7 +17,7 @@ use service_api::crds::nodeport::port_of;
 use crate::families::ClusterFamilies;
 use crate::ip::references::AddressReferences;
 use crate::plan::Allocations;
-use crate::pools::{PoolFault, Pools, PortUse, Release, Seconds, Value};
+use crate::pools::{PoolFault, Pools, PortUse, Release, Seconds, Value, have_same_rules};
 use crate::port::PortLedger;
 use crate::port::references::PortReferences;
 use crate::prefix::PrefixError;
@@ -239,16 +239,16 @@ impl AllocationTracker {
         self.ledger.ports.remove_range(name);
     }
 
-    /// Adds or updates a ServicePool. Returns the configuration errors of all pools, or an empty slice if this pool's spec is unchanged.
+    /// Adds or updates a ServicePool. Returns the configuration errors of all pools, or an empty slice if this pool's rules are unchanged.
     pub fn set_pool(&mut self, pool: &crds::ServicePool) -> &[PoolFault] {
         let name = pool.metadata.name.clone().unwrap_or_default();
-        let spec_changed = self.pool_objects.get(&name).is_none_or(|cached| cached.spec != pool.spec);
-        if spec_changed {
+        let rules_changed = self.pool_objects.get(&name).is_none_or(|cached| !have_same_rules(cached, pool));
+        if rules_changed {
             self.pool_objects.insert(name, pool.clone());
             self.rebuild_pools();
         }
         self.pools.restore(pool, &self.ledger);
-        if spec_changed { self.pools.faults() } else { &[] }
+        if rules_changed { self.pools.faults() } else { &[] }
     }
 
     /// Removes the ServicePool of this name. Returns the configuration errors of the remaining pools.

@@ -250,6 +250,46 @@ fn set_pools_keeps_the_reservations_and_cool_downs_of_addresses_that_change_thei
     assert_eq!(assigned, ["10.0.0.3", "PoolFull", "10.0.0.2", "10.0.0.1"]);
 }
 
+#[rstest]
+#[case::any_pool(json!({}))]
+#[case::requested_pool(json!({"service-control-plane.io/address-pool": "lan"}))]
+fn a_cooling_address_returns_although_the_pool_of_another_team_covers_it(#[case] fields: Json) {
+    let lan = json!({"addresses": ["10.0.0.1-10.0.0.2"], "coolDownSeconds": 60});
+    let team = json!({"addresses": ["10.0.0.1/32"], "priority": 1, "serviceSelector": {"matchLabels": {"app": "db"}}});
+    let mut allocator = allocator_with(load_balancer_pools(&json!({"lan": lan})));
+    assert_eq!(assign(&mut allocator, "web", &fields), "10.0.0.1");
+    allocator.remove_service(&ServiceKey::new("shop", "web"), 0);
+    allocator.set_pools(load_balancer_pools(&json!({"lan": lan, "team": team})), Vec::new(), 0);
+    for (request, expected) in [
+        (json!({"loadBalancerIP": "10.0.0.1"}), "cooling down in LoadBalancerPool lan"),
+        (
+            json!({"service-control-plane.io/address-pool": "team"}),
+            "the cool-down of LoadBalancerPool lan applies",
+        ),
+    ] {
+        let message = problem_message(&allocator, "db", &request, 0);
+        assert!(message.contains(expected), "{message}");
+    }
+    assert_eq!([0, 100].map(|now| assign_at(&mut allocator, now, "web", &fields)), ["10.0.0.1"; 2]);
+}
+
+#[rstest]
+#[case(0, "10.0.1.1")]
+#[case(60, "PoolFull")]
+fn a_cooling_address_of_another_pool_returns_if_no_address_is_free(
+    #[case] now: Seconds,
+    #[case] expected: &str,
+) {
+    let manual = json!({"addresses": ["10.0.1.1/32"], "coolDownSeconds": 60, "autoAssign": false});
+    let mut allocator = allocator_with(load_balancer_pools(
+        &json!({"lan": {"addresses": ["10.0.0.1/32"]}, "manual": manual}),
+    ));
+    assign(&mut allocator, "db", &json!({}));
+    assign(&mut allocator, "web", &json!({"loadBalancerIP": "10.0.1.1"}));
+    allocator.remove_service(&ServiceKey::new("shop", "web"), 0);
+    assert_eq!(assign_at(&mut allocator, now, "web", &json!({})), expected);
+}
+
 #[test]
 fn plan_counts_the_reserved_and_cooling_addresses_of_a_full_pool() {
     let reservations = json!([{"address": "10.0.0.1", "namespace": "shop", "name": "checkout"}]);

@@ -33,6 +33,8 @@ pub struct Usage {
     pub withheld_v4: Withheld,
     /// The unused IPv6 addresses that a new Service cannot get, because they are reserved or still kept for their last Service.
     pub withheld_v6: Withheld,
+    /// The end of a message about the withheld IPv4 addresses, and the same for IPv6. It names the other pools that withhold them.
+    pub other_causes: [String; 2],
     /// How many addresses the Services of each namespace hold.
     pub namespaces: BTreeMap<String, i64>,
     /// The addresses that are cooling down, which means that they are still kept for their last Service. The latest release comes first.
@@ -51,6 +53,7 @@ impl LoadBalancers {
             v6: self.count_addresses(*id, pool, Family::V6),
             withheld_v4: self.withheld(pool, Family::V4, now),
             withheld_v6: self.withheld(pool, Family::V6, now),
+            other_causes: [Family::V4, Family::V6].map(|family| self.other_causes(pool, family, now)),
             namespaces: self.count_by_namespace(*id),
             cooling_down: self.state.cooling_down(&pool.to_string(), now, MAX_COOLING),
             faults: self.faults(index),
@@ -59,8 +62,15 @@ impl LoadBalancers {
 
     /// The addresses of a pool that no Service holds, but that are reserved or cooling down.
     pub(super) fn withheld(&self, pool: &Pool, family: Family, now: Seconds) -> Withheld {
-        let is_held = |value| matches!(value, Value::Address(address) if self.holders.contains(&address));
-        self.state.withheld(&pool.to_string(), Kind::of(family), now, is_held)
+        self.state.withheld(&pool.to_string(), Kind::of(family), now, |value| self.is_held(value))
+    }
+
+    pub(super) fn other_causes(&self, pool: &Pool, family: Family, now: Seconds) -> String {
+        self.state.other_causes(&pool.to_string(), Kind::of(family), now, |value| self.is_held(value))
+    }
+
+    fn is_held(&self, value: Value) -> bool {
+        matches!(value, Value::Address(address) if self.holders.contains(&address))
     }
 
     /// The used and free addresses of one family, or `None` if the pool lists no such addresses.

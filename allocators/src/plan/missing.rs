@@ -161,9 +161,16 @@ impl<S: Source> Source for Reusing<'_, S> {
     ) -> Result<u16, PortError> {
         let candidates = if target.is_some() { &self.reusable.ports } else { &self.reusable.health_checks };
         let reused = candidates.iter().copied().find(|&port| {
-            except.binary_search(&port).is_err() && ledger.is_dynamic(port) && self.admit_port(port).is_ok()
+            except.binary_search(&port).is_err()
+                && ledger.is_dynamic(port)
+                && self.admit_port(port).is_ok()
+                && self.suits_port(target, port)
         });
         reused.map_or_else(|| self.fallback.choose_port_for(target, ledger, except), Ok)
+    }
+
+    fn suits_port(&self, port: Option<&ServicePort>, node_port: u16) -> bool {
+        self.fallback.suits_port(port, node_port)
     }
 
     fn failure(&self) -> Option<String> {

@@ -146,7 +146,7 @@ impl<'a, S: Source> PortClaims<'a, S> {
 
     fn choose_free_port(&mut self, target: Option<&ServicePort>) -> Result<u16, PortError> {
         let port = match self.source.choose_port_for(target, self.ledger, &self.in_use) {
-            Err(PortError::Full) => self.released_port().ok_or(PortError::Full)?,
+            Err(PortError::Full) => self.released_port(target).ok_or(PortError::Full)?,
             chosen => chosen?,
         };
         if let Err(position) = self.in_use.binary_search(&port) {
@@ -160,11 +160,14 @@ impl<'a, S: Source> PortClaims<'a, S> {
     ///
     /// The result may move a node port between `spec.ports` and the health check, which kube-apiserver rejects. That does no harm, because
     /// with a full range the update would fail anyway.
-    fn released_port(&self) -> Option<u16> {
+    fn released_port(&self, target: Option<&ServicePort>) -> Option<u16> {
         let is_unshared =
             |port: u16| self.ledger.holders(port).iter().all(|holder| Some(&holder.owner) == self.owner);
-        let is_allowed =
-            |port: u16| self.ledger.check_range(port.into()).is_ok() && self.source.admit_port(port).is_ok();
+        let is_allowed = |port: u16| {
+            self.ledger.check_range(port.into()).is_ok()
+                && self.source.admit_port(port).is_ok()
+                && self.source.suits_port(target, port)
+        };
         self.previous
             .iter()
             .copied()

@@ -45,6 +45,13 @@ pub trait Source {
         self.choose_port(ledger, except)
     }
 
+    /// Whether the planner may reuse a node port of the Service for `port`, or for the health check if `port` is `None`, instead of
+    /// getting one from [`Self::choose_port_for`].
+    fn suits_port(&self, port: Option<&ServicePort>, node_port: u16) -> bool {
+        let _ = (port, node_port);
+        true
+    }
+
     /// Why the last choice failed, if the source has more details than the error that it returned.
     fn failure(&self) -> Option<String> {
         None

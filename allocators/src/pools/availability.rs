@@ -2,13 +2,13 @@
 //!
 //! A value is *withheld* if it is reserved for a Service, or if it is *cooling down*: kept for a while for the Service that released it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use k8s_openapi::jiff::Timestamp;
 
 use super::segments::Ranges as _;
-use super::{Band, Key, Kind, PoolId, Pools, Seconds, Value, entries_of_kind};
+use super::{Band, Key, Kind, MAX_NAMED_POOLS, PoolId, Pools, Seconds, Value, entries_of_kind};
 use crate::plan::Allocations;
 
 /// The values of one kind that no Service holds, but that a new Service cannot get.
@@ -25,7 +25,7 @@ pub struct Withheld {
 
 impl Withheld {
     fn of(restrictions: impl Iterator<Item = Restriction>) -> Self {
-        restrictions.fold(Self::default(), |sum, Restriction { is_reserved, until }| Self {
+        restrictions.fold(Self::default(), |sum, Restriction { is_reserved, until, .. }| Self {
             reserved: sum.reserved + u64::from(is_reserved),
             cooling: sum.cooling + u64::from(!is_reserved),
             first_available: sum.first_available.into_iter().chain(until).min(),
@@ -85,9 +85,38 @@ impl Availability {
 struct Restriction {
     is_reserved: bool,
     until: Option<Seconds>,
+    /// The pool that imposes the restriction.
+    pool: PoolId,
 }
 
 impl Pools {
+    /// The end of a message about the withheld values of the pool `name`. It names the other pools that withhold them, and the way out. It
+    /// is empty if the pool's own spec explains them.
+    pub fn other_causes(
+        &self,
+        name: &str,
+        kind: Kind,
+        now: Seconds,
+        is_allocated: impl Fn(Value) -> bool,
+    ) -> String {
+        let causes: BTreeSet<_> = self
+            .unallocated_restrictions(name, kind, now, is_allocated)
+            .filter(|restriction| self.name(restriction.pool) != name)
+            .map(|restriction| (restriction.is_reserved, restriction.pool))
+            .collect();
+        let describe = |(is_reserved, id)| {
+            let pool = self.title(id);
+            if is_reserved {
+                format!("; {pool} reserves values of this pool, and removing its reservations frees them")
+            } else {
+                format!(
+                    "; the cool-down of {pool} applies, and shortening its coolDownSeconds frees the values"
+                )
+            }
+        };
+        causes.into_iter().take(MAX_NAMED_POOLS).map(describe).collect()
+    }
+
     /// The availability in the pool `name` at `now`, for each kind of value in that pool.
     pub fn availability(
         &self,
@@ -138,30 +167,40 @@ impl Pools {
         now: Seconds,
         is_allocated: impl Fn(Value) -> bool,
     ) -> Withheld {
-        let all = self.id_of(name).into_iter().flat_map(|id| self.restrictions(id, kind, now));
+        Withheld::of(self.unallocated_restrictions(name, kind, now, is_allocated))
+    }
+
+    fn unallocated_restrictions(
+        &self,
+        name: &str,
+        kind: Kind,
+        now: Seconds,
+        is_allocated: impl Fn(Value) -> bool,
+    ) -> impl Iterator<Item = Restriction> {
+        let all = self.id_of(name).into_iter().flat_map(move |id| self.restrictions(id, kind, now));
         let unallocated =
-            all.filter(|(key, _)| Value::from_key(kind, *key).is_some_and(|value| !is_allocated(value)));
-        Withheld::of(unallocated.map(|(_, restriction)| restriction))
+            all.filter(move |(key, _)| Value::from_key(kind, *key).is_some_and(|value| !is_allocated(value)));
+        unallocated.map(|(_, restriction)| restriction)
     }
 
     /// The values that belong to a pool and are reserved or cooling down at `now`, whichever pool imposes that. If both apply to a value,
     /// the value counts as reserved.
     fn restrictions(&self, id: PoolId, kind: Kind, now: Seconds) -> BTreeMap<Key, Restriction> {
         let mut restrictions: BTreeMap<Key, Restriction> = BTreeMap::new();
-        let mut add = |key, is_reserved, until: Option<Seconds>| {
-            let restriction = restrictions.entry(key).or_insert(Restriction { is_reserved, until });
+        let mut add = |key, is_reserved, until: Option<Seconds>, pool: PoolId| {
+            let restriction = restrictions.entry(key).or_insert(Restriction { is_reserved, until, pool });
             restriction.until = restriction.until.zip(until).map(|(a, b)| a.max(b));
         };
         for (key, all) in
             entries_of_kind(&self.reserved, kind).filter(|(key, _)| self.pool_at(kind, *key) == Some(id))
         {
             for reserved in all.iter().filter(|reserved| !reserved.has_expired(now)) {
-                add(key, true, reserved.until);
+                add(key, true, reserved.until, reserved.pool);
             }
         }
-        for cooling in self.cooling_in(id) {
+        for ((_, keeper), cooling) in self.cooling.range((id, PoolId(0))..=(id, PoolId(usize::MAX))) {
             for (_, key, release) in cooling.cooling_at(now).filter(|(entry_kind, ..)| *entry_kind == kind) {
-                add(key, false, Some(cooling.end_of(release)));
+                add(key, false, Some(cooling.end_of(release)), *keeper);
             }
         }
         restrictions

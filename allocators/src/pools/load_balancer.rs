@@ -71,6 +71,11 @@ impl Pools {
         unused.chain(cooled).filter_map(move |key| address(kind, key))
     }
 
+    /// The name of the pool that reserves a value.
+    pub(crate) fn reserver_of(&self, value: Value) -> Option<&str> {
+        self.reserved.get(&value.kind_and_key())?.first().map(|reserved| self.name(reserved.pool))
+    }
+
     /// The addresses that are reserved for a Service.
     pub(crate) fn reserved_addresses(&self, service: &ServiceKey) -> impl Iterator<Item = IpAddr> {
         self.reserved_by_service
@@ -80,14 +85,9 @@ impl Pools {
             .filter_map(|(kind, key)| address(*kind, *key))
     }
 
-    /// The addresses that were released to a pool by a Service of this name, latest first.
-    pub(crate) fn released_by(
-        &self,
-        id: PoolId,
-        service: &ServiceKey,
-        kind: Kind,
-    ) -> impl Iterator<Item = IpAddr> {
-        let released = self.cooling_in(id).flat_map(move |cooling| cooling.released_by(service, kind));
+    /// The addresses that were released by a Service of this name, in the order of their pools and then latest first.
+    pub(crate) fn released_by(&self, service: &ServiceKey, kind: Kind) -> impl Iterator<Item = IpAddr> {
+        let released = self.cooling.values().flat_map(move |cooling| cooling.released_by(service, kind));
         released.filter_map(move |key| address(kind, key))
     }
 

@@ -15,7 +15,7 @@
 //!
 //! | To | Use | Modules |
 //! | --- | --- | --- |
-//! | Read ServicePools and find their errors | [`Pools::new`], [`Pools::outside`] | `define`, `reservations`, `coverage`, `overlap` |
+//! | Read ServicePools and find their errors | [`Pools::new`], [`Pools::outside`] | `define`, `reservations`, `tied`, `coverage`, `overlap` |
 //! | Record allocations, releases and holds | [`Pools::mark_allocated`], [`Pools::mark_released`] | `state`, `parts`, `cooling` |
 //! | Choose the values of a Service | [`Chooser`] | `chooser`, `ports`, `share` |
 //! | Check the values that a Service has or requests | [`Policy`] | `policy` |
@@ -41,6 +41,7 @@ mod share;
 mod single_pool;
 mod state;
 mod status;
+mod tied;
 mod usage;
 mod users;
 
@@ -74,8 +75,12 @@ pub use share::{Share, ShareError};
 pub use single_pool::SinglePoolChooser;
 /// An earlier name of [`SinglePoolChooser`], kept for compatibility.
 pub use single_pool::SinglePoolChooser as Steered;
+pub use tied::have_same_rules;
 pub use usage::{Level, PoolUsage};
 pub use users::PoolUsers;
+
+/// The maximum number of other pools that a message names.
+const MAX_NAMED_POOLS: usize = 3;
 
 /// Identifies one pool of [`Pools`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -160,6 +165,7 @@ impl Pools {
         }
         self.definitions.push(definition);
         self.reserve(id, &object.spec.reservations);
+        self.tie_ports(id, object);
     }
 
     /// Whether there is no pool.
@@ -233,6 +239,12 @@ impl Pools {
 
     fn name(&self, id: PoolId) -> &str {
         &self.definition(id).name
+    }
+
+    /// The kind and the name of a pool. The names of load balancer pools, which alone have `exclusions`, already include their kind.
+    fn title(&self, id: PoolId) -> String {
+        let kind = if self.exclusions.is_some() { "" } else { "ServicePool " };
+        format!("{kind}{}", self.name(id))
     }
 
     /// Whether the spec of a pool has the value, even if the value belongs to another pool.

@@ -1,6 +1,7 @@
 //! Finds the values that a pool lists, but that belong to a pool that takes precedence.
 
-use super::{Kind, PoolId, Pools, Value};
+use super::define::PoolRange;
+use super::{Key, Kind, PoolId, Pools, Value};
 
 /// A run of values that a pool has lost.
 struct Overlap {
@@ -12,28 +13,33 @@ struct Overlap {
 
 impl Pools {
     /// Describes the values that the pool `name` loses to a pool of equal priority. Only the names decide between such pools, so the overlap is
-    /// probably a mistake. It is not one of the [faults](Self::faults), because the pool still works.
+    /// probably a mistake. It is not one of the [faults](Self::faults), because the pool still works. A range that is lost entirely
+    /// is a fault, and is left out here.
     pub fn ties(&self, name: &str) -> Vec<String> {
         let Some(id) = self.id_of(name) else { return Vec::new() };
         let is_tie =
             |overlap: &Overlap| self.definition(overlap.winner).priority == self.definition(id).priority;
-        self.overlaps(id).filter(is_tie).map(|overlap| self.describe_overlap(id, &overlap)).collect()
+        let ranges = self.definition(id).ranges.iter();
+        let usable = ranges.filter(|range| self.runs(range).any(|(winner, ..)| winner == id));
+        let overlaps = usable.flat_map(|range| self.overlaps(id, range));
+        overlaps.filter(is_tie).map(|overlap| self.describe_overlap(id, &overlap)).collect()
     }
 
-    fn overlaps(&self, id: PoolId) -> impl Iterator<Item = Overlap> {
-        self.definition(id).ranges.iter().flat_map(move |range| {
-            let runs =
-                self.parts.get(&range.kind).into_iter().flat_map(|parts| parts.runs(range.first, range.end));
-            runs.filter(move |(winner, ..)| *winner != id).filter_map(|(winner, first, end)| {
-                let value = |key| Value::from_key(range.kind, key);
-                Some(Overlap { first: value(first)?, last: value(end - 1)?, winner })
-            })
+    fn runs(&self, range: &PoolRange) -> impl Iterator<Item = (PoolId, Key, Key)> {
+        self.parts.get(&range.kind).into_iter().flat_map(|parts| parts.runs(range.first, range.end))
+    }
+
+    fn overlaps(&self, id: PoolId, range: &PoolRange) -> impl Iterator<Item = Overlap> {
+        self.runs(range).filter(move |(winner, ..)| *winner != id).filter_map(|(winner, first, end)| {
+            let value = |key| Value::from_key(range.kind, key);
+            Some(Overlap { first: value(first)?, last: value(end - 1)?, winner })
         })
     }
 
     /// Describes the values of one kind that a pool has lost.
     pub(super) fn describe_losses(&self, id: PoolId, kind: Kind) -> impl Iterator<Item = String> {
-        let lost = self.overlaps(id).filter(move |overlap| overlap.first.kind() == kind);
+        let ranges = self.definition(id).ranges.iter().filter(move |range| range.kind == kind);
+        let lost = ranges.flat_map(move |range| self.overlaps(id, range));
         lost.map(move |overlap| self.describe_overlap(id, &overlap))
     }
 

@@ -110,9 +110,8 @@ impl Pools {
         // Another pool that lists the value and selects the Service has promised it the value if that pool is exclusive too, or if the
         // value is cooling down for this Service.
         let is_promised = |id: &PoolId| {
-            let is_last_owner =
-                || self.cool_down_of(value, now).is_some_and(|(_, owner)| owner == Some(service));
-            self.lists(*id, value) && (self.definition(*id).exclusive || is_last_owner())
+            self.lists(*id, value)
+                && (self.definition(*id).exclusive || self.is_cooling_for(value, service, now))
         };
         if let Some(id) = self.pool_at(kind, key)
             && self.definition(id).exclusive

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort};
+use k8s_openapi::jiff::Timestamp;
 use service_api::crds::Reservation;
 use service_api::names::dns_label;
 use service_api::service::{ports, spec_of};
@@ -13,6 +14,7 @@ use super::cooling::PortUse;
 use super::coverage::{is_usable, unusable_reservation_message};
 use super::field::port_name;
 use super::ports::assigned_node_port;
+use super::tied::{RESERVED_PORTS, TiedPort, node_ports_of};
 use super::{Key, Kind, Policy, PoolFault, PoolId, Pools, Seconds, Value, values_of};
 use crate::service_key::ServiceKey;
 use crate::spec;
@@ -23,6 +25,7 @@ pub(super) struct Reserved {
     pub(super) pool: PoolId,
     pub(super) owner: ServiceKey,
     pub(super) until: Option<Seconds>,
+    pub(super) port: Option<TiedPort>,
 }
 
 impl Reserved {
@@ -46,6 +49,10 @@ pub(super) struct DeclaredReservation {
 pub struct UnusedReservation {
     /// Why the Service does not have the value.
     pub cause: UnusedCause,
+    /// The name of the pool that has the reservation.
+    pub pool: String,
+    /// The reserved value, unless it is malformed.
+    pub value: Option<Value>,
     /// The pool, the value and the cause, for the user.
     pub message: String,
 }
@@ -60,7 +67,7 @@ pub enum UnusedCause {
     Expired,
     /// The value is excluded, or outside the usable ranges.
     OutOfRange,
-    /// The reservation applies, but the Service requested or kept an unreserved value.
+    /// The reservation applies, but the Service requested or kept another value.
     OtherValue,
 }
 
@@ -74,6 +81,11 @@ fn value_of(reservation: &Reservation) -> Option<Value> {
 }
 
 impl Pools {
+    /// Whether any value is reserved for the Service.
+    pub fn has_reservations(&self, service: &ServiceKey) -> bool {
+        self.reserved_by_service.contains_key(service)
+    }
+
     /// The Service that the value is reserved for.
     pub fn reserved_for(&self, value: Value) -> Option<&ServiceKey> {
         self.reserved.get(&value.kind_and_key())?.first().map(|reserved| &reserved.owner)
@@ -82,6 +94,19 @@ impl Pools {
     /// The Service that the value is reserved for at `now`, and the expiry time of that reservation.
     pub fn reservation_of(&self, value: Value, now: Seconds) -> Option<(&ServiceKey, Option<Seconds>)> {
         self.active_reservation(value, now).map(|reserved| (&reserved.owner, reserved.until))
+    }
+
+    /// Describes the reservation of a value at `now`, as in `reserved for Service shop/till (port https)`. The pool is named if the value
+    /// belongs to another pool.
+    pub fn describe_reservation(&self, value: Value, now: Seconds) -> Option<String> {
+        let Reserved { pool, owner, until, .. } = self.active_reservation(value, now)?;
+        let until = until.and_then(|second| Timestamp::from_second(second).ok());
+        let details = [
+            self.tied_port(value, now).map(|port| format!(" ({port})")),
+            (self.pool_containing(value) != Some(*pool)).then(|| format!(" by {}", self.title(*pool))),
+            until.map(|until| format!(" until {until}")),
+        ];
+        Some(format!("reserved for Service {owner}{}", details.map(Option::unwrap_or_default).concat()))
     }
 
     /// The values that are reserved for a Service, in the order in which the pools list them.
@@ -107,7 +132,7 @@ impl Pools {
             let owner = ServiceKey::new(&*reservation.namespace, &*reservation.name);
             let until = reservation.until.as_ref().map(|time| time.0.as_second());
             let value = self.validate(id, &owner, reservation).and_then(|value| {
-                self.add_reservation(value, Reserved { pool: id, owner: owner.clone(), until })
+                self.add_reservation(value, Reserved { pool: id, owner: owner.clone(), until, port: None })
             });
             if let Err(text) = &value {
                 self.faults.push(PoolFault { pool: self.name(id).to_owned(), text: text.clone() });
@@ -176,7 +201,8 @@ impl Pools {
 
 impl Policy<'_> {
     /// Reports the reservations that a Service does not use. Call it after the Service's values have been chosen. If a reservation is
-    /// valid, unexpired and in range, it is reported only when the Service has an unreserved value of the same kind instead.
+    /// valid, unexpired and in range, it is reported only when the Service has an unreserved value of the same kind instead, or when the
+    /// port that it is tied to has another node port.
     ///
     /// For an update, `old` is the stored Service. Nothing is reported if the spec is unchanged, and the cause
     /// [`UnusedCause::OtherValue`] is reported only if the Service's values have changed.
@@ -188,18 +214,20 @@ impl Policy<'_> {
         }
         let values = values_of(service);
         let keeps_values = old.is_some_and(|old| values_of(old) == values);
+        let is_used = |value| match self.pools.tied_port(value, self.now) {
+            Some(port) => port.values_in(service).contains(&value),
+            None => values.contains(&value),
+        };
         declared
             .iter()
-            .filter(|declared| value_of(&declared.reservation).is_none_or(|value| !values.contains(&value)))
-            .filter_map(|declared| self.explain_unused(declared, &owner, &values))
+            .filter(|declared| !value_of(&declared.reservation).is_some_and(is_used))
+            .filter_map(|declared| self.explain_unused(declared, service, &values))
             .filter(|unused| unused.cause != UnusedCause::OtherValue || !keeps_values)
             .collect()
     }
 
-    /// A warning for each reserved node port whose assignment depended only on the order of `spec.ports`.
-    ///
-    /// A reservation names no port, so if a Service's ports are reordered or extended, a different port can get the reserved node port.
-    /// A firewall rule for that node port then exposes the wrong port.
+    /// A warning for each reserved node port that may have gone to the wrong port, because it is tied to none. A firewall rule for that
+    /// node port would then expose the wrong port.
     ///
     /// `service` has been filled in by a plan that is not committed yet. `requested` are the values that the client specified.
     pub fn ambiguous_reservations(
@@ -209,61 +237,85 @@ impl Policy<'_> {
         requested: &[Value],
     ) -> Vec<String> {
         let owner = spec::key(service);
-        if !self.pools.reserved_by_service.contains_key(&owner) {
+        if !self.pools.has_reservations(&owner) {
             return Vec::new();
         }
+        let reserving_pool = |value| self.pools.reserving_pool(&owner, value, self.now);
+        // Ports that differ only in their protocol share a node port, and count as one.
         let mut seen = BTreeSet::new();
-        let mut chosen: Vec<(&ServicePort, Value)> = ports(spec_of(service))
-            .iter()
-            .filter_map(|port| Some((port, Value::Port(assigned_node_port(port.node_port)?))))
-            .filter(|(port, value)| !requested.contains(value) && !self.had_before(&owner, old, port, *value))
-            .collect();
-        // Ports that differ only in their protocol share a node port, so their order does not matter.
-        chosen.retain(|(_, value)| seen.insert(*value));
-        if chosen.len() < 2 {
+        let mut node_ports: Vec<_> =
+            node_ports_of(service).filter(|(_, value)| seen.insert(*value)).collect();
+        // A port that is created with a request for an unreserved value is not meant to get a reserved one.
+        node_ports.retain(|(_, value)| {
+            old.is_some() || !requested.contains(value) || reserving_pool(*value).is_some()
+        });
+        // The only port of a Service is the right one, unless it replaces another.
+        if let [(Some(only), _)] = node_ports[..]
+            && old.is_none_or(|old| {
+                ports(spec_of(old)).iter().all(|stored| is_same_port(only, stored.name.as_ref(), stored.port))
+            })
+        {
             return Vec::new();
         }
-        let warning = |(port, value): (&ServicePort, Value)| {
-            let pool = self.pools.name(self.pools.reserving_pool(&owner, value, self.now)?);
+        node_ports.retain(|(port, value)| {
+            !requested.contains(value)
+                && self.pools.tied_port(*value, self.now).is_none()
+                && !self.had_before(&owner, old, *port, *value)
+        });
+        let warning = |(port, value): (Option<&ServicePort>, Value)| {
+            let pool = self.pools.name(reserving_pool(value)?);
+            let port = port.map_or(TiedPort::HealthCheck, |port| TiedPort::Name(port_name(port)));
             Some(format!(
-                "ServicePool {pool}: port {} got the reserved node port {value} because of its position in spec.ports; \
-                 to give the node port to a specific port, set that port's nodePort",
-                port_name(port)
+                "ServicePool {pool}: {port} got the reserved node port {value}, which is tied to no port; \
+                 to say which port it is for, add \"{value}=PORT\" to the pool's annotation {RESERVED_PORTS}"
             ))
         };
-        chosen.into_iter().filter_map(warning).collect()
+        node_ports.into_iter().filter_map(warning).collect()
     }
 
-    /// Whether a port of the same name or number had this node port, either in the stored Service or when the node port was last released.
+    /// Whether the same port had this node port, either in the stored Service or when the node port was last released. If `port` is `None`,
+    /// it stands for the health check.
     fn had_before(
         &self,
         owner: &ServiceKey,
         old: Option<&Service>,
-        port: &ServicePort,
+        port: Option<&ServicePort>,
         value: Value,
     ) -> bool {
-        let is_same_port = |name: &Option<String>, number: i32| *name == port.name || number == port.port;
-        let mut stored = old.map(spec_of).map(ports).unwrap_or_default().iter();
-        if stored.any(|stored| stored.node_port == port.node_port && is_same_port(&stored.name, stored.port))
-        {
+        let is_same = |stored: Option<&ServicePort>| match (port, stored) {
+            (Some(port), Some(stored)) => is_same_port(port, stored.name.as_ref(), stored.port),
+            _ => port.is_none() && stored.is_none(),
+        };
+        if old.into_iter().flat_map(node_ports_of).any(|(stored, held)| held == value && is_same(stored)) {
             return true;
         }
-        self.pools.release_by(owner, value).is_some_and(
-            |release| matches!(&release.port_use, PortUse::Port { name, port, .. } if is_same_port(name, *port)),
-        )
+        match (self.pools.release_by(owner, value).map(|release| &release.port_use), port) {
+            (Some(PortUse::Port { name, port: number, .. }), Some(port)) => {
+                is_same_port(port, name.as_ref(), *number)
+            }
+            (Some(PortUse::HealthCheck), None) => true,
+            _ => false,
+        }
     }
 
     /// Explains why the Service does not use a reservation. `values` are the values that the Service has. Returns `None` if the Service
-    /// needs no further value of the reserved kind.
+    /// has no use for the value.
     fn explain_unused(
         &self,
         declared: &DeclaredReservation,
-        owner: &ServiceKey,
+        service: &Service,
         values: &[Value],
     ) -> Option<UnusedReservation> {
+        let owner = &spec::key(service);
         let pool = self.pools.name(declared.pool);
         let unused = |cause, text: &str| {
-            Some(UnusedReservation { cause, message: format!("ServicePool {pool}: {text}") })
+            let message = format!("ServicePool {pool}: {text}");
+            Some(UnusedReservation {
+                cause,
+                pool: pool.to_owned(),
+                value: value_of(&declared.reservation),
+                message,
+            })
         };
         let value = match &declared.value {
             Ok(value) => *value,
@@ -278,17 +330,30 @@ impl Policy<'_> {
         if !is_usable(value, self.ledger) {
             return unused(UnusedCause::OutOfRange, &unusable_reservation_message(value, owner));
         }
-        let other = values
-            .iter()
-            .find(|other| other.kind() == value.kind() && self.pools.reserved_for(**other) != Some(owner))?;
-        let remedy = if value.kind() == Kind::Port {
-            "set it as a port's nodePort"
-        } else {
-            "recreate the Service with that address as its clusterIP"
+        let tied = self.pools.tied_port(value, self.now);
+        let is_unreserved = |other: &&Value| {
+            other.kind() == value.kind() && self.pools.reserving_pool(owner, **other, self.now).is_none()
+        };
+        let instead = match tied {
+            Some(port) => format!("{port} has {}", port.values_in(service).first()?),
+            None => format!("the Service has {}", values.iter().find(is_unreserved)?),
+        };
+        // Each remedy names the field, because the webhook chooses no values for a system Service.
+        let remedy = match tied {
+            Some(TiedPort::HealthCheck) => "recreate the Service with it as its healthCheckNodePort",
+            Some(_) if values.contains(&value) => "recreate the Service with it as that port's nodePort",
+            Some(_) => "set it as that port's nodePort",
+            None if value.kind() == Kind::Port => "set it as a port's nodePort",
+            None => "recreate the Service with that address as its clusterIP",
         };
         unused(
             UnusedCause::OtherValue,
-            &format!("{subject} is unused, and the Service has {other}; to use {value}, {remedy}"),
+            &format!("{subject} is unused, and {instead}; to use {value}, {remedy}"),
         )
     }
+}
+
+/// Whether `port` has the name or the number of an earlier port.
+fn is_same_port(port: &ServicePort, name: Option<&String>, number: i32) -> bool {
+    port.name.as_ref() == name || port.port == number
 }

@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use k8s_openapi::api::core::v1::ServicePort;
 use rand::Rng;
 
 use super::{Chooser, PoolId, Pools, Seconds, Selection, Share, Value};
@@ -49,6 +50,15 @@ impl<R: Rng> Source for SinglePoolChooser<'_, R> {
 
     fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError> {
         self.chooser().choose_port(ledger, except)
+    }
+
+    fn choose_port_for(
+        &mut self,
+        port: Option<&ServicePort>,
+        ledger: &PortLedger,
+        except: &[u16],
+    ) -> Result<u16, PortError> {
+        self.chooser().choose_port_for(port, ledger, except)
     }
 
     fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {

@@ -64,6 +64,17 @@ impl Pools {
         self.cooling_of(kind, key)?.remaining(kind, key, now)
     }
 
+    /// Whether `service` released the value, and its cool-down has not ended at `now`.
+    pub(crate) fn is_cooling_for(&self, value: Value, service: &ServiceKey, now: Seconds) -> bool {
+        self.cool_down_of(value, now).is_some_and(|(_, owner)| owner == Some(service))
+    }
+
+    /// The kind and the name of the pool whose cool-down applies to the value.
+    pub fn keeper_of(&self, value: Value) -> Option<String> {
+        let (kind, key) = value.kind_and_key();
+        self.pool_and_keeper(kind, key).map(|(_, keeper)| self.title(keeper))
+    }
+
     /// The Service that released the value. This is known only if the value has a cool-down, and only until the value is allocated
     /// again.
     pub fn last_owner(&self, value: Value) -> Option<&ServiceKey> {

@@ -13,7 +13,7 @@ use service_api::service::spec_of;
 use super::output::Namespaced;
 use super::{
     BandUsage, CidrReport, Holder, Objects, OutOfRangeValue, PoolReport, PortRangeReport, RangePreview,
-    Report, ReportOptions, TruncatedList, overlap,
+    Report, ReportOptions, ReservedPort, TruncatedList, overlap,
 };
 use crate::families::ClusterFamilies;
 use crate::ip::RangeState;
@@ -111,6 +111,11 @@ impl<'a> Inventory<'a> {
             .names()
             .map(|(_, name)| (name.to_owned(), pools.availability(name, &self.allocations, now)))
             .collect()
+    }
+
+    /// The reserved node ports that are tied to a port at `now`.
+    pub fn reserved_ports(&self, now: Seconds) -> TruncatedList<ReservedPort> {
+        self.truncated_list(Pools::new(&self.objects.pools).reserved_ports(now))
     }
 
     pub(super) fn report_with(&self, previews: Vec<RangePreview>) -> Report {

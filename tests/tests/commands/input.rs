@@ -1,7 +1,5 @@
 //! Tests the commands on incomplete, unusual and hostile files.
 
-use std::process::Command;
-
 use serde_json::{Value, json};
 use service_tests::cli::user::has;
 
@@ -20,7 +18,13 @@ fn run(line: &str, content: impl AsRef<[u8]>) -> (bool, String, String) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, content).unwrap();
     let capped = ["-c", "ulimit -d 1000000; exec \"$@\"", "sh", BINARY];
-    let output = Command::new("sh").args(capped).args(line.split(' ')).arg(file.path()).output().unwrap();
+    let output = service_tests::servers::process::clean_command("sh")
+        .into_std()
+        .args(capped)
+        .args(line.split(' '))
+        .arg(file.path())
+        .output()
+        .unwrap();
     (
         output.status.success(),
         String::from_utf8(output.stdout).unwrap(),
@@ -142,7 +146,7 @@ fn logs_reads_utf16_takes_short_names_and_escapes_control_characters() {
 const POOL: &str = "---
 apiVersion: service-control-plane.io/v1alpha1
 kind: ServicePool
-metadata: {name: gold, uid: gold, resourceVersion: '1'}
+metadata: {name: gold, uid: gold, resourceVersion: '1', annotations: {service-control-plane.io/reserved-ports: 32000=https}}
 spec:
   serviceSelector: {matchLabels: {tier: gold}}
   addresses: [10.96.0.128/31]
@@ -175,6 +179,14 @@ gold         nodePorts  0/0         0/4         1         0        3";
     );
 }
 
+const TIED: &str = "for Service shop/till (port https).";
+
+#[test]
+fn ranges_and_explain_show_the_port_of_a_reservation() {
+    has(&stdout_of("ranges -f", dump_with_pool()), &[&format!("ServicePool gold reserves 32000 {TIED}")]);
+    has(&run("explain 32000 -f", dump_with_pool()).1, &["reserved for Service shop/till (port https)"]);
+}
+
 #[test]
 fn ranges_names_the_pools_and_reservations_outside_a_proposed_range() {
     has(
@@ -191,7 +203,8 @@ fn ranges_names_the_pools_and_reservations_outside_a_proposed_range() {
         dump_with_pool(),
     );
     // Even with wider ranges, the pool is reported as full, because each of its addresses is reserved or cooling down.
-    let about_pool: Vec<_> = wider.lines().filter(|line| line.contains("ServicePool gold")).collect();
+    let about_pool: Vec<_> =
+        wider.lines().filter(|line| line.contains("ServicePool gold") && !line.ends_with(TIED)).collect();
     assert!(matches!(about_pool[..], [line] if line.starts_with("ServicePool gold is full")), "{wider}");
 }
 

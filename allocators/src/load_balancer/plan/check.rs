@@ -16,7 +16,7 @@ impl Planner<'_> {
         for holder in self.allocator.holders(address).filter(|holder| **holder != self.key) {
             self.check_sharing(address, holder)?;
         }
-        let pool = self.allocator.pool_of(address).ok_or_else(|| {
+        let pool = self.pool_for(address).ok_or_else(|| {
             Problem::new(
                 Reason::OutsideOfPools,
                 format!("{address} is in no pool; add the address to a pool"),
@@ -25,6 +25,21 @@ impl Planner<'_> {
         })?;
         self.check_access(address, pool)?;
         Ok(pool)
+    }
+
+    /// The pool whose rules apply to the Service's use of an address. Normally that is the pool to which the address belongs. However, a pool
+    /// that takes precedence does not take an address from the Service that has it, or for which it is cooling down.
+    fn pool_for(&self, address: IpAddr) -> Option<&Pool> {
+        let is_own =
+            self.allocator.addresses(&self.key).contains(&address) || self.is_cooling_for_service(address);
+        let admits = |pool: &&Pool| {
+            pool.contains(address) && self.request.accepts_pool(pool) && self.is_selected_by(pool)
+        };
+        self.allocator.pools().find(|pool| is_own && admits(pool)).or_else(|| self.allocator.pool_of(address))
+    }
+
+    pub(super) fn is_cooling_for_service(&self, address: IpAddr) -> bool {
+        self.allocator.state.is_cooling_for(Value::Address(address), &self.key, self.now)
     }
 
     /// Checks an address that the Service does not have yet. This applies the rules of [`Self::check`], and three rules for new addresses.
@@ -40,7 +55,10 @@ impl Planner<'_> {
         }
         let is_reserved_for_service = self.reserved_for(address) == Some(&self.key);
         if !is_reserved_for_service && self.allocator.state.is_cooling(address, &self.key, self.now) {
-            let message = format!("{address} was released recently, and is cooling down in {pool}");
+            let keeper = self.allocator.state.keeper_of(Value::Address(address)).unwrap_or_default();
+            let message = format!(
+                "{address} was released recently, and is cooling down in {keeper}; wait, or shorten that pool's coolDownSeconds"
+            );
             return Err(Problem::new(Reason::AddressReserved, message));
         }
         Ok(())
@@ -89,6 +107,8 @@ impl Planner<'_> {
             }
             // Other Services may share a reserved address, but only after the owner of the reservation has been assigned that address.
             if self.allocator.holders(address).all(|holder| holder != owner) {
+                let state = &self.allocator.state;
+                let pool = state.reserver_of(Value::Address(address)).unwrap_or_default();
                 let message = format!("{address} is reserved for Service {owner} in {pool}");
                 return Err(Problem::new(Reason::AddressReserved, message));
             }

@@ -21,7 +21,8 @@ impl Planner<'_> {
     /// 1. An address that the Service had before.
     /// 2. An address that the Service can share with another Service.
     /// 3. The lowest free address.
-    /// 4. An address that is normally avoided, because it was seen on a host outside the cluster.
+    /// 4. An address of any other pool that is cooling down for the Service.
+    /// 5. An address that is normally avoided, because it was seen on a host outside the cluster.
     pub(super) fn choose(&self, family: Family) -> Result<IpAddr, Problem> {
         if let Some(reserved) = self.reserved_address(family) {
             return self.check_new(reserved).map(|()| reserved);
@@ -32,12 +33,12 @@ impl Planner<'_> {
         };
         let is_not_avoided = |address: &IpAddr| !self.allocator.is_avoided(*address, self.now);
 
-        let previous =
-            pools.iter().flat_map(|(id, _)| self.allocator.state.released_by(*id, &self.key, kind));
-        previous
-            .filter(is_not_avoided)
+        let previous = || self.allocator.state.released_by(&self.key, kind).filter(is_not_avoided);
+        previous()
+            .filter(is_in_pools)
             .chain(self.shareable_addresses().filter(is_in_pools))
             .chain(self.free_addresses(&pools, kind).filter(is_not_avoided))
+            .chain(previous().filter(|address| self.is_cooling_for_service(*address)))
             .chain(self.allocator.avoided.keys().copied().filter(is_in_pools))
             .find(|address| self.check_new(*address).is_ok())
             .ok_or_else(|| self.pool_full_problem(&pools, family))
@@ -115,7 +116,8 @@ impl Planner<'_> {
         let pools: Vec<&Pool> = pools.iter().map(|(_, pool)| *pool).collect();
         let describe = |pool: &&Pool| {
             let withheld = self.allocator.withheld(pool, family, self.now);
-            if withheld.count() == 0 { pool.to_string() } else { format!("{pool} ({withheld})") }
+            let causes = self.allocator.other_causes(pool, family, self.now);
+            if withheld.count() == 0 { pool.to_string() } else { format!("{pool} ({withheld}{causes})") }
         };
         let names = pools.iter().take(MAX_LISTED_POOLS).map(describe).collect::<Vec<_>>().join(" or ");
         let remedy = self.remedy_for_full_pools(&pools, family);

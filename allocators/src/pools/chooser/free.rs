@@ -70,6 +70,8 @@ impl<R: Rng> Chooser<'_, R> {
             .chain(no_longer_reserved)
             .filter(|key| parts.is_in_share(*key, self.share) && skip.binary_search(key).is_err())
             .filter_map(|key| Value::from_key(kind, key))
-            .find(|value| !self.pools.is_held(*value) && wanted.is_free(*value) && self.is_permitted(*value))
+            .find(|value| {
+                !self.pools.is_held(*value) && wanted.is_free(*value) && self.is_permitted(wanted, *value)
+            })
     }
 }

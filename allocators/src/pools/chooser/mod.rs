@@ -5,7 +5,8 @@
 //! | A value that is reserved for the Service | `reserved` |
 //! | A value from the Service's pool, if the Service had that value before or it was already chosen for this request | `reuse` |
 //! | A free value of its pool: the upper band, the lower band, and then a value whose cool-down has ended | `free` |
-//! | A free value of the shared ranges, if the Service has no pool or its pool allows fallback | `free` |
+//! | If the Service has no pool or its pool allows fallback, any value that is cooling down for it | `reuse` |
+//! | On the same condition, a free value of the shared ranges | `free` |
 //! | A value that the API server has probably *leaked*: allocated for a failed request and not freed | `reuse` |
 //!
 //! If no value is available, `shortage` explains why.
@@ -176,8 +177,8 @@ impl<'a, R: Rng> Chooser<'a, R> {
         skip_lists: &[Vec<Key>],
     ) -> Option<Value> {
         // A value that the Service had before comes first if it suits this port (see `Fit`), and last otherwise.
-        self.inherited_value(wanted, pool)
-            .or_else(|| self.previous_value(wanted, pool, Fit::SamePosition))
+        self.inherited_value(wanted, Some(pool))
+            .or_else(|| self.previous_value(wanted, Some(pool), Fit::SamePosition))
             .or_else(|| {
                 self.first_suitable(&self.hints.preferred, wanted, |value_pool| value_pool == Some(pool))
             })
@@ -188,7 +189,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
                 })
             })
             .or_else(|| self.vacated_node_port(wanted, pool))
-            .or_else(|| self.previous_value(wanted, pool, Fit::Unrelated))
+            .or_else(|| self.previous_value(wanted, Some(pool), Fit::Unrelated))
     }
 
     /// Handles a full pool that forbids fallback. Trying a value that has probably leaked is better than a certain rejection.
@@ -207,13 +208,15 @@ impl<'a, R: Rng> Chooser<'a, R> {
         Err(PoolRefusal::Full { pool: self.pools.name(pool).to_owned() })
     }
 
-    /// Chooses among the values that are in no pool, or in another pool that is not exclusive.
+    /// Chooses among the values that are cooling down for the Service, in no pool, or in another pool that is not exclusive.
     fn choose_from_shared_ranges(&mut self, wanted: Wanted<'_>, skip_lists: &[Vec<Key>]) -> Option<Value> {
         let (pools, hints) = (self.pools, self.hints);
         let own_pool = self.membership().pool(wanted.kind());
         let is_shared_pool = |pool: PoolId| Some(pool) != own_pool && !pools.definition(pool).exclusive;
         let is_shared = |value_pool: Option<PoolId>| value_pool.is_none_or(is_shared_pool);
-        self.first_suitable(&hints.preferred, wanted, is_shared)
+        self.inherited_value(wanted, None)
+            .or_else(|| self.previous_value(wanted, None, Fit::SamePosition))
+            .or_else(|| self.first_suitable(&hints.preferred, wanted, is_shared))
             .or_else(|| {
                 skip_lists.iter().find_map(|skip| {
                     let mut shared_pools = pools.ids().filter(|pool| is_shared_pool(*pool));
@@ -222,14 +225,16 @@ impl<'a, R: Rng> Chooser<'a, R> {
                         .or_else(|| self.first_suitable(&hints.rolled_back, wanted, is_shared))
                 })
             })
+            .or_else(|| self.previous_value(wanted, None, Fit::Unrelated))
             .or_else(|| {
                 self.leaked_value(wanted, |value_pool| value_pool == own_pool || is_shared(value_pool))
             })
     }
 
-    /// Whether the rules of all pools let the Service have the value.
-    fn is_permitted(&self, value: Value) -> bool {
+    /// Whether the rules of all pools let the value be chosen for `wanted`.
+    fn is_permitted(&self, wanted: Wanted<'_>, value: Value) -> bool {
         self.pools.check(&self.service, Some(&self.selection), value, self.now).is_ok()
+            && !self.is_for_another_port(wanted.target(), value)
     }
 
     /// Whether values can be chosen directly from the ranges, because there is only one replica, no pool, and no request in flight to
@@ -273,13 +278,19 @@ impl<R: Rng> Source for Chooser<'_, R> {
             Some(Value::Port(port)) => {
                 // Recording a choice scans all ports of the Service. It is skipped for a Service without reservations, because only the
                 // choice of a reserved value depends on earlier choices.
-                if self.pools.reserved_by_service.contains_key(&self.service) {
+                if self.pools.has_reservations(&self.service) {
                     self.ports.assign(target, port);
                 }
                 Ok(port)
             }
             _ => Err(PortError::Full),
         }
+    }
+
+    fn suits_port(&self, target: Option<&ServicePort>, node_port: u16) -> bool {
+        let value = Value::Port(node_port);
+        let tied = self.tied_values(target);
+        tied.first().map_or_else(|| !self.is_for_another_port(target, value), |first| *first == value)
     }
 
     fn failure(&self) -> Option<String> {

@@ -1,8 +1,9 @@
 //! Chooses a value that a pool reserves for the Service.
 //!
-//! A reservation names a Service, but does not say which of the Service's ports gets the value. A reserved node port therefore goes to the
-//! port that had it before. If no such port is known, it goes to the first port that needs a node port.
+//! A reserved node port that is *tied* to a port goes only to that port. Any other goes to the port that had it before, or else to the
+//! first port that needs a node port.
 
+use k8s_openapi::api::core::v1::ServicePort;
 use rand::Rng;
 
 use super::wanted::Reuse;
@@ -26,8 +27,14 @@ impl<R: Rng> Chooser<'_, R> {
     /// The reserved value that suits `wanted` best. If that value is allocated to another object, the Service is rejected instead of
     /// getting another value.
     pub(super) fn reserved_value(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, PoolRefusal> {
-        if !self.pools.reserved_by_service.contains_key(&self.service) {
+        if !self.pools.has_reservations(&self.service) {
             return Ok(None);
+        }
+        if let Some(tied) = self.tied_candidate(wanted) {
+            if tied.is_available {
+                return Ok(Some(tied.value));
+            }
+            return if is_system_service(&self.service) { Ok(None) } else { Err(self.reject(&tied)) };
         }
         let (available, in_use): (Vec<_>, Vec<_>) = self
             .pools
@@ -45,9 +52,40 @@ impl<R: Rng> Chooser<'_, R> {
         }
     }
 
+    /// The reserved node ports that are tied to `target`, followed by those that it may share with another protocol.
+    pub(super) fn tied_values(&self, target: Option<&ServicePort>) -> Vec<Value> {
+        let mut values: Vec<_> = self
+            .pools
+            .reserved_values(&self.service)
+            .filter(|value| self.pools.reserving_pool(&self.service, *value, self.now).is_some())
+            .filter(|value| !self.is_for_another_port(target, *value))
+            .filter_map(|value| Some((value, self.pools.tied_port(value, self.now)?)))
+            .collect();
+        values.sort_by_key(|(_, tied)| !tied.matches(target));
+        values.into_iter().map(|(value, _)| value).collect()
+    }
+
+    /// Whether the value is tied to a port other than `target`.
+    pub(super) fn is_for_another_port(&self, target: Option<&ServicePort>, value: Value) -> bool {
+        let Value::Port(node_port) = value else { return false };
+        self.pools.tied_port(value, self.now).is_some_and(|tied| !self.ports.may_get(target, node_port, tied))
+    }
+
+    fn tied_candidate(&self, wanted: Wanted<'_>) -> Option<Candidate> {
+        let Wanted::Port { ledger, target, .. } = wanted else { return None };
+        self.tied_values(target).into_iter().find_map(|value| {
+            let mut shareable = target.into_iter().flat_map(|target| self.ports.shareable_node_ports(target));
+            let is_shared = shareable.any(|node_port| Value::Port(node_port) == value);
+            self.candidate(
+                if is_shared { Wanted::Port { ledger, target, except: &[] } } else { wanted },
+                value,
+            )
+        })
+    }
+
     /// Rates a reserved value for `wanted`. Returns `None` if the reservation has expired or does not apply.
     fn candidate(&self, wanted: Wanted<'_>, value: Value) -> Option<Candidate> {
-        if value.kind() != wanted.kind() {
+        if value.kind() != wanted.kind() || self.is_for_another_port(wanted.target(), value) {
             return None;
         }
         let pool = self.pools.reserving_pool(&self.service, value, self.now)?;

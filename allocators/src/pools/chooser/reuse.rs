@@ -14,21 +14,32 @@ use crate::pools::ports::Fit;
 use crate::pools::{PoolId, Value};
 
 impl<R: Rng> Chooser<'_, R> {
-    /// An address of the pool that a deleted Service of the same name has not released yet.
-    pub(super) fn inherited_value(&self, wanted: Wanted<'_>, pool: PoolId) -> Option<Value> {
+    /// Whether a value that the Service had before can return to it. The value must be listed by `pool`. If `pool` is `None`, because the
+    /// Service has no pool or a full one, the value must still be cooling down for the Service.
+    fn can_return(&self, wanted: Wanted<'_>, pool: Option<PoolId>, value: Value) -> bool {
+        let is_cooling = || self.pools.is_cooling_for(value, &self.service, self.now);
+        pool.map_or_else(is_cooling, |pool| self.pools.lists(pool, value)) && self.is_permitted(wanted, value)
+    }
+
+    /// An address that a deleted Service of the same name has not released yet.
+    pub(super) fn inherited_value(&self, wanted: Wanted<'_>, pool: Option<PoolId>) -> Option<Value> {
         self.hints.inherited.iter().copied().find(|value| {
             value.kind() == wanted.kind()
-                && self.pools.lists(pool, *value)
                 && wanted.reusability_of(*value, &self.service) != Reuse::NotApplicable
-                && self.is_permitted(*value)
+                && self.can_return(wanted, pool, *value)
         })
     }
 
-    /// Searches the values that the pool lists for one that was released by a Service of the same name.
+    /// Searches for a value that was released by a Service of the same name, and that [can return](Self::can_return).
     ///
     /// [`Fit`] rates how well a value's earlier use matches the port that needs a node port now. The best fit wins, and the most recent
     /// release breaks a tie. Returns `None` if no value fits at least as well as `worst_fit`.
-    pub(super) fn previous_value(&self, wanted: Wanted<'_>, pool: PoolId, worst_fit: Fit) -> Option<Value> {
+    pub(super) fn previous_value(
+        &self,
+        wanted: Wanted<'_>,
+        pool: Option<PoolId>,
+        worst_fit: Fit,
+    ) -> Option<Value> {
         let kind = wanted.kind();
         let all = self.pools.cooling.values();
         let released =
@@ -39,10 +50,9 @@ impl<R: Rng> Chooser<'_, R> {
             // it is held for this Service.
             let is_held_for_another = !cooling.is_cooling(release, self.now) && self.pools.is_held(value);
             let is_usable = !is_held_for_another
-                && self.pools.lists(pool, value)
                 && !self.hints.leaked.contains(&value)
                 && wanted.reusability_of(value, &self.service) == Reuse::Available
-                && self.is_permitted(value);
+                && self.can_return(wanted, pool, value);
             is_usable.then(|| {
                 let fit = self.ports.fit_of_released(wanted.target(), &release.port_use);
                 (fit, Reverse(release.at), release.position, value)
@@ -60,7 +70,7 @@ impl<R: Rng> Chooser<'_, R> {
                 && self.pools.pool_containing(value) == Some(pool)
                 && !self.ports.changes_purpose(wanted.target(), *node_port)
                 && self.pools.reserving_pool(&self.service, value, self.now).is_none()
-                && self.is_permitted(value)
+                && self.is_permitted(wanted, value)
         };
         self.ports.stored().find(is_vacated).map(Value::Port)
     }
@@ -97,6 +107,6 @@ impl<R: Rng> Chooser<'_, R> {
         value.kind() == wanted.kind()
             && accepts_pool(self.pools.pool_containing(value))
             && wanted.is_free(value)
-            && self.is_permitted(value)
+            && self.is_permitted(wanted, value)
     }
 }

@@ -5,10 +5,7 @@ use std::collections::BTreeSet;
 use rand::Rng;
 
 use super::{Chooser, Wanted};
-use crate::pools::{Key, PoolId, Value, keys_of_kind};
-
-/// The maximum number of other pools that a message names.
-const MAX_NAMED_POOLS: usize = 3;
+use crate::pools::{Key, MAX_NAMED_POOLS, PoolId, Value, keys_of_kind};
 
 /// Why a Service did not get a value from its reservation, its pool or the ranges.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,12 +78,17 @@ impl<R: Rng> Chooser<'_, R> {
             |value: &Value| value.kind() == kind && self.pools.pool_containing(*value) == Some(pool);
         Shortage {
             message: format!(
-                "ServicePool {name} has no free {noun} ({total} in total: {}{losses})",
-                counts.join(", ")
+                "ServicePool {name} has no free {noun} ({total} in total: {}{losses}){}",
+                counts.join(", "),
+                self.other_causes(wanted, name)
             ),
             pending: held > 0 || self.hints.unconfirmed.iter().any(is_in_pool),
             pools: vec![name.to_owned()],
         }
+    }
+
+    fn other_causes(&self, wanted: Wanted<'_>, pool: &str) -> String {
+        self.pools.other_causes(pool, wanted.kind(), self.now, |value| !wanted.is_free(value))
     }
 
     fn count_withheld(&self, wanted: Wanted<'_>, pool: PoolId) -> WithheldCounts {
@@ -131,7 +133,12 @@ impl<R: Rng> Chooser<'_, R> {
         let remedy = if names.is_empty() {
             String::new()
         } else {
-            format!("; add a range, or change ServicePool {}", names.join(" or "))
+            let causes: BTreeSet<String> = names.iter().map(|name| self.other_causes(wanted, name)).collect();
+            format!(
+                "; add a range, or change ServicePool {}{}",
+                names.join(" or "),
+                causes.into_iter().collect::<String>()
+            )
         };
         Some(Shortage {
             message: format!(

@@ -138,6 +138,43 @@ fn a_rejection_names_the_pool_that_took_the_values() {
 }
 
 #[rstest]
+#[case(json!({"coolDownSeconds": 60}), "the cool-down of ServicePool cluster applies, and shortening")]
+#[case(json!({"reservations": [{"nodePort": 30010, "namespace": "shop", "name": "first"}]}), "ServicePool cluster reserves")]
+fn a_rejection_names_the_pool_that_withholds_the_values(#[case] mut outer: Json, #[case] expected: &str) {
+    outer["priority"] = json!(-1);
+    let mut cluster = tracker_with(&[
+        ports_pool("cluster", 30000..=30063, outer),
+        ports_pool("ci", 30010..=30010, json!({"fallback": "Forbidden"})),
+    ]);
+    let first = create(&mut cluster, member("first", "gold", 0)).unwrap();
+    delete(&mut cluster, &first);
+    let error = create(&mut cluster, member("second", "gold", 0)).unwrap_err();
+    assert!(error.contains(expected), "{error}");
+}
+
+#[test]
+fn a_range_that_is_a_fault_is_not_also_a_tie() {
+    let pools = Pools::new(&["bank", "treasury"].map(|name| ports_pool(name, 30000..=30009, json!({}))));
+    assert_eq!((pools.faults().len(), pools.ties("treasury")), (1, vec![]));
+}
+
+#[rstest]
+#[case::full_pool("gold")]
+#[case::no_pool("silver")]
+fn values_from_outside_the_pool_return_after_a_recreation(#[case] tier: &str) {
+    let outer = json!({"addresses": ["10.96.0.0/24"], "priority": -1, "coolDownSeconds": 60, "serviceSelector": selecting("none")});
+    let inner = json!({"addresses": ["10.96.0.50/32"], "serviceSelector": selecting("gold")});
+    let mut cluster = tracker_with(&[
+        ports_pool("cluster", 30000..=30063, outer),
+        ports_pool("shop", 30010..=30010, inner),
+    ]);
+    create(&mut cluster, member("first", "gold", 0)).unwrap();
+    let second = create(&mut cluster, member("second", tier, 0)).unwrap();
+    delete(&mut cluster, &second);
+    assert_eq!(create(&mut cluster, member("second", tier, 0)).unwrap(), second);
+}
+
+#[rstest]
 fn leftover_node_ports_return_to_the_ports_that_had_them(#[values(false, true)] restart: bool) {
     let mut objects = [ports_pool("gold", 30000..=30019, json!({"coolDownSeconds": 60}))];
     let mut cluster = tracker_with(&objects);
@@ -353,7 +390,8 @@ impl Model {
         let plan = self.tracker.ledger.plan_create_from(&mut new, &mut chooser, PlanOptions::default());
         let chosen = plan.ok().map(|plan| plan.take_ports[0].port);
 
-        // The ports that the Service must choose from: reserved ones, else previous ones, else the free ones of its pool.
+        // The ports that the Service must choose from: reserved ones, else previous ones, else the free ones of its pool, else any
+        // that is cooling down for it.
         let reserved: Vec<u16> = PORTS.filter(|port| self.reserved_for(*port) == Some(name)).collect();
         let own_pool = self.own_pool(tier);
         let is_previous = |port: &u16| {
@@ -363,7 +401,12 @@ impl Model {
                 && self.verdict((name, tier), *port).is_none()
         };
         let free = own_pool.map(|pool| self.free_ports(pool)).unwrap_or_default();
-        let choices = [reserved, PORTS.filter(is_previous).collect(), free];
+        let is_cooling = |port: &u16| {
+            self.cooling_for(*port) == Some(name)
+                && matches!(self.verdict((name, tier), *port), None | Some("PoolFallback"))
+        };
+        let choices =
+            [reserved, PORTS.filter(is_previous).collect(), free, PORTS.filter(is_cooling).collect()];
         if let Some(mut expected) = choices.into_iter().find(|ports| !ports.is_empty()) {
             expected.retain(|port| !self.is_allocated(*port));
             let is_expected = chosen.map_or(expected.is_empty(), |port| expected.contains(&port));

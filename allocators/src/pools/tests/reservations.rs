@@ -1,5 +1,8 @@
 //! Reservations across updates of a Service, and the reports of reservations that the Service does not use.
 
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::ServicePort;
 use proptest::prelude::*;
 use rstest::rstest;
 use serde_json::Value as Json;
@@ -8,14 +11,29 @@ use service_api::service::{ports, prepare_update, spec_of};
 use super::policy::{create, delete, node_ports, tracker_with};
 use super::*;
 use crate::AllocationTracker;
+use crate::plan::PriorAllocations;
 
 /// A pool of `size` node ports from 30010 on, which forbids fallback and has reservations for `shop/web`.
-fn tracker_with_reservations(size: i32, reserved: &[i32], cool_down: i64) -> AllocationTracker {
+fn pool_with_reservations(size: i32, reserved: &[i32], cool_down: i64) -> ServicePool {
     let reservations: Vec<Json> =
         reserved.iter().map(|port| json!({"nodePort": port, "namespace": "shop", "name": "web"})).collect();
     let spec = json!({"nodePorts": [{"firstPort": 30010, "lastPort": 30009 + size}], "fallback": "Forbidden",
         "coolDownSeconds": cool_down, "reservations": reservations});
-    tracker_with(&[pool("gold", spec)])
+    pool("gold", spec)
+}
+
+fn tracker_with_reservations(size: i32, reserved: &[i32], cool_down: i64) -> AllocationTracker {
+    tracker_with(&[pool_with_reservations(size, reserved, cool_down)])
+}
+
+fn annotated(mut pool: ServicePool, ties: &str) -> ServicePool {
+    pool.metadata.annotations = Some([(tied::RESERVED_PORTS.to_owned(), ties.to_owned())].into());
+    pool
+}
+
+/// The pool has 30010 to 30012, and reserves the first two.
+fn tracker_with_ties(ties: &str, cool_down: i64) -> AllocationTracker {
+    tracker_with(&[annotated(pool_with_reservations(3, &[30010, 30011], cool_down), ties)])
 }
 
 /// A NodePort Service whose ports are written as `name/number/protocol`, optionally followed by `/nodePort`.
@@ -136,6 +154,130 @@ proptest! {
             old = new;
         }
     }
+
+    #[test]
+    fn a_tied_node_port_goes_to_its_port_and_no_other_through_edits_and_recreations(
+        steps in prop::collection::vec((any_service(), prop::bool::weighted(0.2)), 1..12),
+        cool_down in prop::sample::select(vec![0, 60]),
+        is_in_two_steps in any::<bool>(),
+    ) {
+        let pool = pool_with_reservations(50, &[30010, 30011, 30012, 30013], cool_down);
+        let mut tracker = tracker_with(&[annotated(pool, "30010=a,30011=53,30012=healthCheckNodePort")]);
+        let mut old = create(&mut tracker, web_service("a/80/TCP")).unwrap();
+        for (mut edit, is_recreated) in steps {
+            let new = if is_recreated {
+                delete(&mut tracker, &old);
+                create(&mut tracker, edit.clone()).unwrap()
+            } else {
+                prepare_update(&mut edit, &old);
+                if is_in_two_steps { fill_in(&mut tracker, &old, edit.clone()) } else { update(&mut tracker, &old, edit.clone()).unwrap() }
+            };
+            let (kept, all) = (node_ports(&edit), ports(spec_of(&new)));
+            let is_tied = |port: &ServicePort, value| (value == 30010 && port.name.as_deref() == Some("a")) || (value == 30011 && port.port == 53);
+            for (asked, port) in ports(spec_of(&edit)).iter().zip(all) {
+                let (None, Some(value)) = (asked.node_port, port.node_port) else { continue };
+                let protocols = || all.iter().filter(|other| other.port == port.port && other.node_port == Some(value));
+                // In two steps, a port always shares the node port of another protocol.
+                if is_in_two_steps && kept.contains(&value) {
+                    continue;
+                }
+                let is_due = [30010, 30011].iter().any(|tied| is_tied(port, *tied) && !kept.contains(tied));
+                if is_due || (30010..=30012).contains(&value) {
+                    prop_assert!(protocols().any(|other| is_tied(other, value)), "{:?} in {:?}", port, all);
+                }
+            }
+            prop_assert!(spec_of(&new).health_check_node_port.is_none_or(|port| port == 30012));
+            let uses: BTreeSet<_> = all.iter().filter_map(|port| Some((port.node_port?, &port.protocol))).collect();
+            prop_assert_eq!(uses.len(), node_ports(&new).len(), "a node port was given twice");
+            let held: BTreeSet<_> = tracker.ledger.ports.held().map(|(port, _)| Value::Port(port)).collect();
+            prop_assert_eq!(held, values_of(&new).into_iter().filter(|value| value.kind() == Kind::Port).collect());
+            old = new;
+        }
+    }
+}
+
+/// Updates a Service as the allocation controller does, which may reuse every node port of `old`.
+fn fill_in(tracker: &mut AllocationTracker, old: &Service, mut new: Service) -> Service {
+    let ports = node_ports(old).into_iter().map(|port| port.try_into().unwrap()).collect();
+    let mut rng = StdRng::seed_from_u64(3);
+    let mut chooser = Chooser::new(&tracker.pools, &new, &BTreeMap::new(), 0, &mut rng);
+    tracker
+        .ledger
+        .plan_missing(&mut new, &PriorAllocations { ports, ..Default::default() }, &mut chooser)
+        .unwrap();
+    tracker.set_service(Some(old), Some(&new), 0);
+    new
+}
+
+#[rstest]
+#[case::reordered("30010=a,30011=443", "c/90/TCP", "b/443/TCP c/90/TCP a/80/TCP", &[30011, 30012, 30010])]
+#[case::replaced("30010=a,30011=b", "a/80/TCP", "c/90/TCP", &[30012])]
+#[case::renamed("30010=a,30011=b", "a/80/TCP", "c/80/TCP", &[30010])]
+#[case::requested("30010=a,30011=b", "a/80/TCP", "a/80/TCP/30011 c/90/TCP/30010", &[30011, 30010])]
+#[case::untied("30010=b", "b/81/TCP", "a/80/TCP b/81/TCP", &[30011, 30010])]
+#[case::either_protocol("30010=b,30011=x", "c/90/TCP", "a/53/TCP b/53/UDP", &[30010, 30010])]
+#[case::protocol_added("30010=b,30011=x", "b/53/UDP", "a/53/TCP b/53/UDP", &[30010, 30010])]
+#[case::one_for_each_protocol("30010=b,30011=a", "b/53/UDP", "a/53/TCP b/53/UDP", &[30011, 30010])]
+fn update_follows_the_ties(
+    #[case] ties: &str,
+    #[case] before: &str,
+    #[case] after: &str,
+    #[case] expected: &[i32],
+    #[values(0, 60)] cool_down: i64,
+) {
+    let mut tracker = tracker_with_ties(ties, cool_down);
+    let old = create(&mut tracker, web_service(before)).unwrap();
+    assert_eq!(node_ports(&update(&mut tracker, &old, web_service(after)).unwrap()), expected);
+}
+
+#[test]
+fn a_full_range_does_not_move_a_tied_node_port() {
+    let mut pool = annotated(pool_with_reservations(1, &[30010], 0), "30010=a");
+    pool.spec.fallback = Fallback::Allowed;
+    let mut tracker = tracker_with(&[pool]);
+    let old = create(&mut tracker, web_service("a/80/TCP")).unwrap();
+    for number in 0..63 {
+        create(&mut tracker, service(&format!("s{number}"), json!({}))).unwrap();
+    }
+    let error = update(&mut tracker, &old, web_service("b/81/TCP")).unwrap_err().to_string();
+    assert!(error.contains("range is full"), "{error}");
+}
+
+#[rstest]
+#[case(" 30010=a , 30011 = 80,", None)]
+#[case("30010", Some("\"30010\" of the annotation service-control-plane.io/reserved-ports is malformed"))]
+#[case("a=30010", Some("is malformed"))]
+#[case("30010=", Some("is malformed"))]
+#[case("30010=HTTPS", Some("is malformed"))]
+#[case("30010=0", Some("is malformed"))]
+#[case("30010=65536", Some("is malformed"))]
+#[case("30010=a;30011=b", Some("is malformed"))]
+#[case("30010=a,30012=b", Some("has no reservation"))]
+#[case("30010=a,30010=b", Some("repeats"))]
+fn an_invalid_entry_is_a_fault(#[case] ties: &str, #[case] expected: Option<&str>) {
+    let tracker = tracker_with_ties(ties, 0);
+    match (tracker.pools.faults(), expected) {
+        ([], None) => assert_eq!(tracker.pools.reserved_ports(0).count(), 2),
+        ([fault], Some(text)) => {
+            assert!(fault.text.contains(text) && fault.text.contains("30443=https"), "{fault:?}");
+        }
+        (faults, _) => panic!("{faults:?}"),
+    }
+}
+
+#[rstest]
+#[case::absent("c/90/TCP", &[])]
+#[case::other_value("a/80/TCP/30012", &["port a has 30012; to use 30010, set it"])]
+#[case::swapped("a/80/TCP/30011 b/81/TCP/30010", &["port a has 30011", "port 81 has 30010; to use 30011, recreate"])]
+fn a_tied_reservation_is_unused_only_if_its_port_has_another_value(
+    #[case] ports: &str,
+    #[case] expected: &[&str],
+) {
+    let mut tracker = tracker_with_ties("30010=a,30011=81", 0);
+    let web = create(&mut tracker, web_service(ports)).unwrap();
+    let found = find_unused(&tracker, &web, None);
+    let is_expected = found.iter().zip(expected).all(|(unused, text)| unused.message.contains(text));
+    assert!(is_expected && found.len() == expected.len(), "{found:?}");
 }
 
 #[rstest]
@@ -182,10 +324,10 @@ fn ambiguous_ports(
 ) -> Vec<String> {
     let policy = Policy { pools: &before.pools, ledger: &before.ledger, now: 0 };
     let warnings = policy.ambiguous_reservations(result, old, &values_of(request));
-    // In a warning, word 3 is the name of the port, and word 9 is its node port.
     let subject = |warning: &String| {
-        let words: Vec<&str> = warning.split(' ').collect();
-        format!("{}={}", words[3], words[9])
+        assert!(warning.contains(tied::RESERVED_PORTS), "{warning}");
+        let (before, after) = warning.split_once(" got the reserved node port ").unwrap();
+        format!("{}={}", before.rsplit(' ').next().unwrap(), &after[..5])
     };
     warnings.iter().map(subject).collect()
 }
@@ -196,6 +338,7 @@ fn ambiguous_ports(
 #[case::one_reservation_for_each_port(&[30010, 30011], "b/81/TCP a/80/TCP", &["b=30010", "a=30011"])]
 #[case::requested(&[30010], "admin/8443/TCP https/443/TCP/30010 c/90/TCP", &[])]
 #[case::the_other_port_is_requested(&[30010], "admin/8443/TCP/30012 https/443/TCP", &[])]
+#[case::the_other_reservation_is_requested(&[30010, 30011], "status/90/TCP http/80/TCP/30010", &["status=30011"])]
 #[case::two_protocols(&[30010], "a/53/TCP b/53/UDP", &[])]
 #[case::no_reservation(&[], "a/80/TCP b/81/TCP", &[])]
 fn create_warns_if_the_order_of_ports_decides_a_reservation(
@@ -223,10 +366,34 @@ fn recreate_warns_if_a_reservation_moves_to_another_port(#[case] cool_down: i64,
 #[rstest]
 #[case::ports_added("admin/8443/TCP c/90/TCP https/443/TCP", &[])]
 #[case::port_renamed("tls/443/TCP admin/8443/TCP", &[])]
+#[case::only_port_replaced("db/5432/TCP", &["db=30010"])]
 #[case::port_replaced("admin/8443/TCP tls/444/TCP", &["admin=30010"])]
 fn update_warns_if_a_reservation_moves_to_another_port(#[case] ports: &str, #[case] expected: &[&str]) {
     let mut before = tracker_with_reservations(4, &[30010], 0);
     let old = create(&mut before, web_service("https/443/TCP")).unwrap();
     let updated = update(&mut before.clone(), &old, web_service(ports)).unwrap();
     assert_eq!(ambiguous_ports(&before, &web_service(ports), &updated, Some(&old)), expected);
+}
+
+#[rstest]
+#[case::untied("", &["b=30011"])]
+#[case::tied("30011=b", &[])]
+fn update_warns_if_one_added_port_gets_a_reservation(#[case] ties: &str, #[case] expected: &[&str]) {
+    let mut before = tracker_with_ties(ties, 0);
+    let old = create(&mut before, web_service("a/80/TCP")).unwrap();
+    let request = web_service("a/80/TCP/30010 b/81/TCP");
+    let updated = update(&mut before.clone(), &old, request.clone()).unwrap();
+    assert_eq!(ambiguous_ports(&before, &request, &updated, Some(&old)), expected);
+}
+
+#[test]
+fn the_health_check_warns_when_it_gets_a_reservation_but_not_when_it_keeps_it() {
+    let before = tracker_with_ties("30010=80", 0);
+    let request = service(
+        "web",
+        json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "allocateLoadBalancerNodePorts": true}),
+    );
+    let created = create(&mut before.clone(), request.clone()).unwrap();
+    assert_eq!(ambiguous_ports(&before, &request, &created, None), ["healthCheckNodePort=30011"]);
+    assert_eq!(ambiguous_ports(&before, &request, &created, Some(&created)), [""; 0]);
 }

@@ -296,7 +296,9 @@ fn pool_usage(object: &ServicePool, pools: &Pools, allocations: &Allocations, no
     let usage = usable.map(|(values, availability)| {
         let (noun, size, free) = (values.noun(), availability.total_size(), availability.total_free());
         let withheld = availability.withheld;
-        let withheld = if withheld.count() > 0 { format!(", with {withheld}") } else { String::new() };
+        let causes = pools.other_causes(&name, values, now, |value| allocations.contains(value));
+        let withheld =
+            if withheld.count() > 0 { format!(", with {withheld}{causes}") } else { String::new() };
         let message = if free > 0 {
             format!("ServicePool {name} has {free} of {size} {noun} free{withheld}.")
         } else {

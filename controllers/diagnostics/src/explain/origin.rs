@@ -6,10 +6,9 @@
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::jiff::Timestamp;
 use service_allocators::load_balancer::ingress;
 use service_allocators::pools::{Band, Origin as Placement, Policy, Pools, Scope, Value};
-use service_allocators::{Allocations, NodePortRange, ServiceKey, ServicePrefix};
+use service_allocators::{Allocations, NodePortRange, ServicePrefix};
 use service_api::crds::{Role, nodeport};
 use service_api::service::{cluster_ips, ports, spec_of};
 
@@ -188,8 +187,8 @@ impl<'a> Origins<'a> {
         };
         // If no Service has the value, its reservation is reported as the main result instead of being appended here.
         let reservation = owner
-            .and(self.pools.reservation_of(value, self.snapshot.now))
-            .map(|reservation| format!("; {}", describe_reservation(reservation)));
+            .and(self.pools.describe_reservation(value, self.snapshot.now))
+            .map(|reservation| format!("; {reservation}"));
         let message =
             position_text + &reservation.unwrap_or_default() + &self.describe_record(ledger.as_ref(), value);
         Origin { band, pool, ledger, message, ..Origin::default() }
@@ -310,13 +309,4 @@ impl<'a> Origins<'a> {
 fn band_name(placement: &Placement) -> &'static str {
     let is_lower = placement.band == Some(Band::Lower) || matches!(placement.scope, Scope::StaticPorts(_));
     if is_lower { "Lower" } else { "Upper" }
-}
-
-/// Describes a reservation, as in `reserved for Service shop/till`. The expiry time is appended if the reservation expires.
-pub(super) fn describe_reservation((owner, until): (&ServiceKey, Option<i64>)) -> String {
-    let until = until.and_then(|second| Timestamp::from_second(second).ok());
-    format!(
-        "reserved for Service {owner}{}",
-        until.map(|until| format!(" until {until}")).unwrap_or_default()
-    )
 }

@@ -18,7 +18,7 @@ use super::capacity::{Capacity, Usage};
 use super::claims;
 use super::findings::balancers::Balancers;
 use super::kind::Kind;
-use super::origin::{Origins, describe_reservation};
+use super::origin::Origins;
 use super::report::others::{
     AddressExplanation, CidrExplanation, CidrPart, Holding, NodePortExplanation, PORT_RANGE,
 };
@@ -102,7 +102,8 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
         && let Some((message, pool_verdict)) = load_balancer_pool_verdict(snapshot, ip)
         && (pool_verdict.0 != Holding::Free || snapshot.listed_in.is_empty())
     {
-        (origin, verdict) = (Origin { message, ..Origin::default() }, pool_verdict);
+        origin = Origin { message, ..Origin::default() };
+        verdict = pool_verdict;
         unknown.retain(|gap| gap.kind != Kind::ServiceCidr.name());
     }
     let (state, message, how_to_free) = verdict;
@@ -150,20 +151,26 @@ fn pool_restriction(
     origin: &Origin,
     value: Value,
 ) -> Option<(Holding, String, String)> {
-    let unavailable = |why: String, owner: Option<&ServiceKey>| {
+    let unavailable = |why: String, owner: Option<&ServiceKey>, remedy: &str| {
         let advice = owner.map_or_else(|| "No Service".to_owned(), |owner| format!("Only Service {owner}"));
         Some((
             Holding::Unavailable,
             format!("{why}; {}", origin.message),
-            format!("{advice} can request it now."),
+            format!("{advice} can request it now.{remedy}"),
         ))
     };
     let pools = Pools::restored(&snapshot.pools, &origins.ledger);
-    if let Some(reservation) = pools.reservation_of(value, snapshot.now) {
-        return unavailable(describe_reservation(reservation), Some(reservation.0));
+    if let Some((owner, _)) = pools.reservation_of(value, snapshot.now) {
+        return unavailable(pools.describe_reservation(value, snapshot.now)?, Some(owner), "");
     }
     if let Some((seconds_left, owner)) = pools.cool_down_of(value, snapshot.now) {
-        return unavailable(format!("cooling down for another {seconds_left} s"), owner);
+        let keeper = pools.keeper_of(value)?;
+        let remedy = format!(" To free it sooner, shorten the coolDownSeconds of {keeper}.");
+        return unavailable(
+            format!("cooling down for another {seconds_left} s because of {keeper}"),
+            owner,
+            &remedy,
+        );
     }
     let pool =
         snapshot.pools.iter().find(|pool| origin.pool.is_some() && pool.metadata.name == origin.pool)?;

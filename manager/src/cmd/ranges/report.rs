@@ -5,7 +5,7 @@
 
 use jiff::Timestamp;
 use serde::Serialize;
-use service_allocators::ranges::{BandUsage, Inventory, Report, ReportOptions, TruncatedList};
+use service_allocators::ranges::{BandUsage, Inventory, Report, ReportOptions, ReservedPort, TruncatedList};
 use service_controllers::explain::capacity::{self, Usage};
 use service_controllers::explain::pools::PoolReport;
 
@@ -17,6 +17,8 @@ pub(super) struct FullReport {
     pub(super) ranges: Report,
     #[serde(rename = "poolValues")]
     pub(super) pool_values: Vec<PoolValues>,
+    #[serde(rename = "reservedPorts")]
+    pub(super) reserved_ports: TruncatedList<ReservedPort>,
     /// The ranges and ServicePools that have run out of addresses or ports.
     pub(super) full: Vec<Usage>,
     pub(super) violations: TruncatedList<Violation>,
@@ -101,6 +103,7 @@ impl FullReport {
         Self {
             ranges: report,
             pool_values,
+            reserved_ports: inventory.reserved_ports(now.as_second()),
             full,
             violations: TruncatedList { count: found.len(), first: first.collect() },
             load_balancer_pools: pools.report_in(

@@ -2,7 +2,7 @@
 //!
 //! Each range has two bands. Automatic allocation uses the upper band first, which leaves the lower band for explicit requests.
 
-use service_allocators::ranges::{BandUsage, ListDisplay, RangePreview};
+use service_allocators::ranges::{BandUsage, ListDisplay, RangePreview, ReservedPort};
 use service_api::crds::Fill as PoolUsage;
 
 use super::report::FullReport;
@@ -123,6 +123,12 @@ fn sentences(full_report: &FullReport) -> Vec<String> {
         lines.extend(
             pool.faults.iter().map(|fault| punctuated(format!("ServicePool {}: {fault}", pool.name))),
         );
+    }
+    for ReservedPort { pool, node_port, service, port, .. } in &full_report.reserved_ports.first {
+        lines.push(format!("ServicePool {pool} reserves {node_port} for Service {service} ({port})."));
+    }
+    if let hidden @ 1.. = full_report.reserved_ports.count - full_report.reserved_ports.first.len() {
+        lines.push(format!("Reserved ports not shown: {hidden}; raise --show to list them."));
     }
     for pool in &full_report.load_balancer_pools {
         lines.extend(

@@ -9,6 +9,7 @@ mod interop;
 mod lease;
 mod load;
 mod other_webhooks;
+mod reserved_ports;
 mod restore;
 mod rules;
 mod stale;

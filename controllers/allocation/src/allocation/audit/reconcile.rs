@@ -113,7 +113,7 @@ impl Audit {
             let plan = self.plan(cache, service);
             let has_work =
                 !plan.is_clean() || plan.recheck_after.is_some() || with_findings.contains(service);
-            has_work || self.policy.has_or_had_violations(self.controller, cache, service)
+            has_work || self.policy.has_or_had_reports(self.controller, cache, service)
         });
     }
 

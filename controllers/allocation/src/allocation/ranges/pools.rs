@@ -2,17 +2,19 @@
 //!
 //! A *cool-down* is the time for which a pool withholds a released value before it allocates the value again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::json;
+use service_allocators::ServiceKey;
 use service_allocators::pools::{Availability, Kind, Level, Seconds};
 use service_api::crds::cooling::{self, CoolingPort};
 use service_api::crds::servicepool::{MAX_COOLING, User};
 use service_api::crds::{BandFill, Fill, ServicePool, ServicePoolStatus};
 
 use super::plan::{PlannedPatch, RangeDecision, WantedCondition, compliance, with_condition};
+use crate::allocation::audit::policy::RESERVATION_UNUSED;
 use crate::ledger::LedgerCache;
 use crate::report::words::few;
 
@@ -28,7 +30,10 @@ type Usage = BTreeMap<Kind, Availability>;
 pub(crate) fn next_change(cache: &LedgerCache, name: &str, now: Seconds) -> Option<Seconds> {
     let usage = cache.pool_state().availability(name, cache.allocations(), now);
     let releases = usage.into_values().filter_map(|values| values.withheld.first_available);
-    cache.violations().filter_map(|(_, violation)| violation.until).chain(releases).min()
+    let reservations = cache.pools().get(name).into_iter().flat_map(|pool| &pool.spec.reservations);
+    let expiries = reservations.filter_map(|reservation| Some(reservation.until.as_ref()?.0.as_second()));
+    let violations = cache.violations().filter_map(|(_, violation)| violation.until);
+    violations.chain(releases).chain(expiries.filter(|until| *until > now)).min()
 }
 
 /// Decides the status patch and the Event for one pool.
@@ -38,7 +43,9 @@ pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) ->
     let before = pool.status.clone().unwrap_or_default();
     let ready = ready_condition(cache, name, &usage);
     let users = |kind| cache.largest_users(name, kind, MAX_NAMED_USERS).map(user).collect::<Vec<User>>();
-    let fullness = fullness(&usage, recorded_usage_level(&before.conditions));
+    let is_allocated = |value| cache.allocations().contains(value);
+    let other_causes = |kind| cache.pool_state().other_causes(name, kind, now.as_second(), is_allocated);
+    let fullness = fullness(&usage, recorded_usage_level(&before.conditions), other_causes);
     let generation = pool.metadata.generation;
     let has_risen = fullness.level > recorded_usage_level(&before.conditions);
     let event =
@@ -57,10 +64,16 @@ pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) ->
     let summary = format!("{}{used}", ready.summary());
     let conditions = with_condition(&before.conditions, ready, generation, now);
     let conditions = with_condition(&conditions, filling_condition, generation, now);
+    let conditions = with_condition(&conditions, compliant_condition(cache, name), generation, now);
     let fill = |kind| usage.get(&kind).map(band_usage);
     let mut status = ServicePoolStatus {
         observed_generation: generation,
-        conditions: with_condition(&conditions, compliant_condition(cache, name), generation, now),
+        conditions: with_condition(
+            &conditions,
+            reservations_condition(cache, pool, now.as_second()),
+            generation,
+            now,
+        ),
         v4: fill(Kind::V4),
         v6: fill(Kind::V6),
         node_ports: fill(Kind::Port),
@@ -109,6 +122,26 @@ fn compliant_condition(cache: &LedgerCache, name: &str) -> WantedCondition {
         cache.violations().filter(|(_, violation)| violation.pool() == Some(name)).collect();
     found.sort_by_key(|(_, violation)| violation.is_fallback());
     compliance(&found)
+}
+
+/// Whether every stored Service has the values that the pool reserves for it, as far as it needs them.
+fn reservations_condition(cache: &LedgerCache, pool: &ServicePool, now: Seconds) -> WantedCondition {
+    let reservations = pool.spec.reservations.iter();
+    let owners: BTreeSet<_> = reservations
+        .map(|reservation| ServiceKey::new(&*reservation.namespace, &*reservation.name))
+        .collect();
+    let missed = owners.iter().flat_map(|owner| cache.missed_reservations(owner, now));
+    let messages: Vec<String> = missed
+        .filter(|unused| Some(&unused.pool) == pool.metadata.name.as_ref())
+        .map(|unused| unused.message)
+        .collect();
+    let is_true = messages.is_empty();
+    let (reason, message) = if is_true {
+        ("NoneMissed", "no Service has missed its reservation".to_owned())
+    } else {
+        (RESERVATION_UNUSED, few(messages.into_iter()))
+    };
+    WantedCondition { kind: "ReservationsHonored", is_true, reason: reason.to_owned(), message }
 }
 
 /// The end of the Ready message, which names the parts of a pool that are outside all ranges.
@@ -160,11 +193,14 @@ struct Fullness {
 }
 
 /// Finds the pool's fullest kind of value. `before` is the level of usage in the pool's current status.
-fn fullness(usage: &Usage, before: Level) -> Fullness {
+fn fullness(usage: &Usage, before: Level, other_causes: impl Fn(Kind) -> String) -> Fullness {
     let levels = usage.iter().filter(|(_, values)| values.total_size() > 0).map(|(kind, values)| {
         let (used, withheld) = (values.total_used(), values.withheld);
-        let withheld_suffix =
-            if withheld.count() == 0 { String::new() } else { format!(", with {withheld}") };
+        let withheld_suffix = if withheld.count() == 0 {
+            String::new()
+        } else {
+            format!(", with {withheld}{}", other_causes(*kind))
+        };
         Fullness {
             level: before.next(used + withheld.count(), values.total_free()),
             kind: Some(*kind),

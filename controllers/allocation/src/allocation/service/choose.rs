@@ -151,6 +151,10 @@ impl<S: Source> Source for ReasonTracker<S> {
         chosen
     }
 
+    fn suits_port(&self, port: Option<&ServicePort>, node_port: u16) -> bool {
+        self.source.suits_port(port, node_port)
+    }
+
     fn failure(&self) -> Option<String> {
         self.source.failure()
     }

@@ -133,8 +133,9 @@ impl Planner<'_> {
         let chosen: Vec<Value> = patched.values().filter(|value| !self.service.has_value(*value)).collect();
         self.plan.chosen = self.describe(&complete, &chosen, &[]);
         self.plan.patch = spec_patch(pending, &complete);
+        // The controller cannot tell a create from an update, and an update gets more warnings.
         self.plan.ambiguous_reservations =
-            self.cache.policy(self.now).ambiguous_reservations(&complete, None, &values_of(pending));
+            self.cache.policy(self.now).ambiguous_reservations(&complete, Some(pending), &values_of(pending));
         Some(patched)
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::networking::v1::ServiceCIDR;
+use service_allocators::pools::have_same_rules;
 use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::{ClusterFamilies, Family, NodePortRange};
 use service_api::crds::{self, Role, ServicePool};
@@ -109,8 +110,7 @@ impl LedgerCache {
             tracing::warn!(servicepool = fault.pool, "{}", fault.text);
         }
         let name = pool.metadata.name.clone().unwrap_or_default();
-        let same_spec = |old: &ServicePool| old.spec == pool.spec;
-        let is_status_only = self.ranges.pools.get(&name).is_some_and(same_spec);
+        let is_status_only = self.ranges.pools.get(&name).is_some_and(|old| have_same_rules(old, &pool));
         if !is_status_only {
             self.users.invalidate();
         }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use service_allocators::ServiceKey;
-use service_allocators::pools::{Policy, Seconds, Violation};
+use service_allocators::pools::{Policy, Seconds, UnusedCause, UnusedReservation, Violation};
 
 use super::LedgerCache;
 use crate::ledger::labels::PackedLabels;
@@ -28,6 +28,17 @@ impl LedgerCache {
         let Some(cached) = may_violate else { return Vec::new() };
         let labels = cached.labels.as_ref().map(PackedLabels::unpack).unwrap_or_default();
         self.policy(now).check(key, &labels, self.namespaces.labels.get(key.namespace()), cached.values())
+    }
+
+    /// The valid and unexpired reservations of a Service that has other values instead. They are not violations, and are not indexed,
+    /// because a pool lists its reservations itself.
+    pub(crate) fn missed_reservations(&self, key: &ServiceKey, now: Seconds) -> Vec<UnusedReservation> {
+        let cached = self.pool_state().has_reservations(key).then(|| self.service(key)).flatten();
+        // A pending Service may still get its reserved values.
+        let Some(cached) = cached.filter(|cached| cached.pending().is_none()) else { return Vec::new() };
+        let mut unused = self.policy(now).unused_reservations(&cached.to_service(), None);
+        unused.retain(|reservation| reservation.cause == UnusedCause::OtherValue);
+        unused
     }
 
     /// Builds the index if it is missing or a violated reservation has expired.

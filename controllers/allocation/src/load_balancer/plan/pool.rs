@@ -38,15 +38,18 @@ pub(crate) fn conditions<'a>(
         None => wanted("Ready", true, "InUse", "the pool is in use".to_owned()),
     };
     let families = [("IPv4", usage.v4, usage.withheld_v4), ("IPv6", usage.v6, usage.withheld_v6)];
-    let levels = families.into_iter().filter_map(|(family, fill, withheld)| {
-        let Fill { used, free } = fill?;
-        let withheld_suffix =
-            if withheld.count() == 0 { String::new() } else { format!(", with {withheld}") };
-        let text =
-            format!("{used} of {} {family} addresses are used{withheld_suffix}", used.saturating_add(free));
-        let available = free.unsigned_abs().saturating_sub(withheld.count());
-        Some((before.next(used.unsigned_abs() + withheld.count(), available), text))
-    });
+    let levels =
+        families.into_iter().zip(&usage.other_causes).filter_map(|((family, fill, withheld), causes)| {
+            let Fill { used, free } = fill?;
+            let withheld_suffix =
+                if withheld.count() == 0 { String::new() } else { format!(", with {withheld}{causes}") };
+            let text = format!(
+                "{used} of {} {family} addresses are used{withheld_suffix}",
+                used.saturating_add(free)
+            );
+            let available = free.unsigned_abs().saturating_sub(withheld.count());
+            Some((before.next(used.unsigned_abs() + withheld.count(), available), text))
+        });
     let empty = || (Level::Full, "the pool has no addresses".to_owned());
     let (level, text) = levels.rev().max_by_key(|(level, _)| *level).unwrap_or_else(empty);
     let members = services.filter(|service| recorded_pools(service).any(|recorded| recorded == name));

@@ -152,7 +152,7 @@ impl Input<'_> {
     fn admit(&self, choice: &Choice, shortage: Option<&Shortage>) -> Decision {
         let chosen = self.chosen_values(choice);
         let patch = self.patch_for(choice, &chosen);
-        let added = self.change.added(&choice.service);
+        let added = self.allocatable(&choice.service);
         let is_claimed = |value: &Value| {
             !self.change.dry_run
                 && (chosen.contains(value) || self.restricts(choice.membership, value.kind()))
@@ -177,6 +177,13 @@ impl Input<'_> {
             reasons,
             descriptions,
         }
+    }
+
+    /// The values that the API server will allocate for `service`. A mistyped node port needs neither a claim nor a warning.
+    fn allocatable(&self, service: &Service) -> Vec<Value> {
+        let mut added = self.change.added(service);
+        added.retain(|value| !self.is_outside_port_range(*value));
+        added
     }
 
     /// The values that the response sets.
@@ -210,7 +217,7 @@ impl Input<'_> {
 
     fn warnings_for(&self, choice: &Choice, shortage: Option<&Shortage>) -> Vec<String> {
         let mut warnings = Vec::from_iter(shortage.map(|shortage| shortage.message.clone()));
-        let added = self.change.added(&choice.service);
+        let added = self.allocatable(&choice.service);
         warnings.extend(self.check(&added).warnings);
         warnings.extend(added.iter().filter_map(|value| self.hints.leak_notice(*value)));
         let (policy, old) = (self.cache.policy(self.now), self.change.old.as_ref());

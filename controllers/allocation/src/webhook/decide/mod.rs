@@ -190,6 +190,12 @@ impl Input<'_> {
         self.change.added(&self.change.new)
     }
 
+    /// Whether the value is a node port that the API server rejects as out of range.
+    fn is_outside_port_range(&self, value: Value) -> bool {
+        let range = self.cache.allocations().ports.limit();
+        matches!(value, Value::Port(port) if range.is_some_and(|range| !range.contains(port)))
+    }
+
     /// Whether the cluster IPs must be left to the API server. In a dry run, kube-apiserver checks a cluster IP against one of its ranges
     /// at random, so with several ranges it could reject the address that the webhook chose.
     fn leaves_addresses_to_server(&self) -> bool {

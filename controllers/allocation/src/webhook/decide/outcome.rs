@@ -18,7 +18,10 @@ impl Input<'_> {
     pub(in crate::webhook) fn is_expected_to_fail(&self) -> bool {
         // `disposable` is set if another write has already superseded the request.
         self.hints.disposable
-            || self.requested().into_iter().any(|value| self.cache.is_stored(value))
+            || self
+                .requested()
+                .into_iter()
+                .any(|value| self.cache.is_stored(value) || self.is_outside_port_range(value))
             || self.is_invalid()
     }
 

@@ -58,6 +58,10 @@ impl<S: Source> Source for LeastRecentlyUsed<'_, S> {
         self.best_candidate(Value::Port, |source| source.choose_port_for(port, ledger, except))
     }
 
+    fn suits_port(&self, port: Option<&ServicePort>, node_port: u16) -> bool {
+        self.source.suits_port(port, node_port)
+    }
+
     fn failure(&self) -> Option<String> {
         self.source.failure()
     }

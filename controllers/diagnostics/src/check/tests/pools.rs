@@ -232,7 +232,7 @@ const RESERVATIONS_AND_COOL_DOWNS: &str = "exclusive: true, coolDownSeconds: 600
 #[case("10.96.16.5", Holding::Unavailable, "reserved for Service shop/till")]
 #[case("31005", Holding::Unavailable, "reserved for Service shop/till")]
 #[case("10.96.16.7", Holding::Unavailable, "another 500 s")]
-#[case("31007", Holding::Unavailable, "cooling down")]
+#[case("31007", Holding::Unavailable, "shorten the coolDownSeconds of ServicePool")]
 #[case("10.96.16.6", Holding::Free, "is exclusive")]
 #[case("10.96.16.8", Holding::Free, "is exclusive")]
 #[case("10.96.17.1", Holding::Free, "Request it")]

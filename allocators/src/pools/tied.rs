@@ -1,0 +1,144 @@
+//! Reads the annotation that *ties* a reserved node port to one port of its Service. No other port is given that node port.
+
+use std::fmt;
+
+use k8s_openapi::api::core::v1::{Service, ServicePort};
+use service_api::crds::ServicePool;
+use service_api::names::dns_label;
+use service_api::service::{ports, spec_of};
+
+use super::ports::assigned_node_port;
+use super::{Key, Kind, PoolFault, PoolId, Pools, Seconds, Value, keys_of_kind};
+use crate::ranges::ReservedPort;
+
+pub(super) const RESERVED_PORTS: &str = "service-control-plane.io/reserved-ports";
+/// No port has this name, because the names of ports are lower case.
+const HEALTH_CHECK: &str = "healthCheckNodePort";
+
+// The API server does not validate the annotation, and all its faults must fit into the message of one condition.
+const MAX_FAULTS: usize = 16;
+const MAX_QUOTED_CHARS: usize = 100;
+
+/// Identifies a port of a Service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum TiedPort {
+    Name(String),
+    Number(u16),
+    HealthCheck,
+}
+
+impl TiedPort {
+    fn parse(text: &str) -> Option<Self> {
+        if text == HEALTH_CHECK {
+            Some(Self::HealthCheck)
+        } else if text.bytes().all(|byte| byte.is_ascii_digit()) {
+            text.parse().ok().filter(|number| *number != 0).map(Self::Number)
+        } else {
+            dns_label(text).is_empty().then(|| Self::Name(text.to_owned()))
+        }
+    }
+
+    /// Whether this identifies `port`. `None` stands for the health check.
+    pub(super) fn matches(&self, port: Option<&ServicePort>) -> bool {
+        match self {
+            Self::Name(name) => port.is_some_and(|port| port.name.as_ref() == Some(name)),
+            Self::Number(number) => port.is_some_and(|port| port.port == i32::from(*number)),
+            Self::HealthCheck => port.is_none(),
+        }
+    }
+
+    /// The node ports that this port has in `service`.
+    pub(super) fn values_in(&self, service: &Service) -> Vec<Value> {
+        node_ports_of(service).filter(|(port, _)| self.matches(*port)).map(|(_, value)| value).collect()
+    }
+}
+
+impl fmt::Display for TiedPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Name(name) => write!(f, "port {name}"),
+            Self::Number(number) => write!(f, "port {number}"),
+            Self::HealthCheck => f.write_str(HEALTH_CHECK),
+        }
+    }
+}
+
+/// The node ports of a Service, each with the port that has it, or with `None` for the health check.
+pub(super) fn node_ports_of(service: &Service) -> impl Iterator<Item = (Option<&ServicePort>, Value)> {
+    let spec = spec_of(service);
+    let fields = ports(spec).iter().map(|port| (Some(port), port.node_port));
+    fields
+        .chain([(None, spec.health_check_node_port)])
+        .filter_map(|(port, field)| Some((port, Value::Port(assigned_node_port(field)?))))
+}
+
+/// Whether two versions of a pool have the same rules. An annotation can be a rule too, so the spec alone does not show that.
+pub fn have_same_rules(a: &ServicePool, b: &ServicePool) -> bool {
+    a.spec == b.spec && annotation(a) == annotation(b)
+}
+
+fn annotation(pool: &ServicePool) -> &str {
+    pool.metadata.annotations.as_ref().and_then(|all| all.get(RESERVED_PORTS)).map_or("", String::as_str)
+}
+
+/// Why an entry of the annotation is ignored.
+#[derive(Debug, thiserror::Error)]
+enum EntryError {
+    #[error("is malformed")]
+    Malformed,
+    #[error("has no reservation in this pool")]
+    NotReserved,
+    #[error("repeats a node port")]
+    Repeated,
+}
+
+impl Pools {
+    /// Applies the annotation of a pool to the pool's reservations. Invalid entries are reported in `faults`.
+    pub(super) fn tie_ports(&mut self, id: PoolId, object: &ServicePool) {
+        let entries = annotation(object).split(',').map(str::trim).filter(|entry| !entry.is_empty());
+        let errors: Vec<_> = entries.filter_map(|entry| Some((entry, self.tie(id, entry).err()?))).collect();
+        for (entry, error) in errors.into_iter().take(MAX_FAULTS) {
+            let entry: String = entry.chars().take(MAX_QUOTED_CHARS).collect();
+            let text = format!(
+                "the entry {entry:?} of the annotation {RESERVED_PORTS} {error}; write a node port from spec.reservations and its \
+                 port, as in \"30080=80,30443=https,30999={HEALTH_CHECK}\""
+            );
+            self.faults.push(PoolFault { pool: self.name(id).to_owned(), text });
+        }
+    }
+
+    fn tie(&mut self, id: PoolId, entry: &str) -> Result<(), EntryError> {
+        let (node_port, port) = entry.split_once('=').ok_or(EntryError::Malformed)?;
+        let node_port: u16 = node_port.trim().parse().map_err(|_| EntryError::Malformed)?;
+        let port = TiedPort::parse(port.trim()).ok_or(EntryError::Malformed)?;
+        let all = self.reserved.get_mut(&(Kind::Port, Key::from(node_port))).into_iter().flatten();
+        let mut result = Err(EntryError::NotReserved);
+        for reserved in all.filter(|reserved| reserved.pool == id) {
+            let is_same = *reserved.port.get_or_insert_with(|| port.clone()) == port;
+            result = if is_same { Ok(()) } else { Err(EntryError::Repeated) };
+        }
+        result
+    }
+
+    /// The port that a reserved value is tied to at `now`. If several pools reserve the value for one Service, any of them can tie it.
+    pub(super) fn tied_port(&self, value: Value, now: Seconds) -> Option<&TiedPort> {
+        let owner = &self.active_reservation(value, now)?.owner;
+        let all = self.reserved.get(&value.kind_and_key())?.iter();
+        all.filter(|reserved| reserved.owner == *owner && !reserved.has_expired(now))
+            .find_map(|reserved| reserved.port.as_ref())
+    }
+
+    /// All node ports that are tied to a port at `now`, in ascending order.
+    pub(crate) fn reserved_ports(&self, now: Seconds) -> impl Iterator<Item = ReservedPort> {
+        keys_of_kind(&self.reserved, Kind::Port).filter_map(move |key| {
+            let node_port = u16::try_from(key).ok()?;
+            let reserved = self.active_reservation(Value::Port(node_port), now)?;
+            Some(ReservedPort {
+                port: self.tied_port(Value::Port(node_port), now)?.to_string(),
+                pool: self.name(reserved.pool).to_owned(),
+                service: reserved.owner.to_string(),
+                node_port,
+            })
+        })
+    }
+}
