@@ -278,6 +278,8 @@ fn a_service_is_broken_if_no_working_backend_gets_its_traffic(
 #[case::failover("role: master", "role: replica", "election")]
 #[case::no_replica("role: replica", "role: primary", "election")]
 #[case::flag("vault-active: 'true'", "vault-active: 'false'", "election")]
+#[case::starting("spilo-role: master", "spilo-role: uninitialized", "election")]
+#[case::branch("version: master", "version: main", "spec.selector")]
 #[case::renamed_role("role: master", "role: primary", "spec.selector")]
 #[case::typo("role: master", "role: mastr", "spec.selector")]
 #[case::other_label("tier: a", "", "spec.selector")]
@@ -295,6 +297,24 @@ fn removing_a_role_from_a_selector_is_not_advised(
         assert!(found.fix.contains(fix), "{found:?}");
         assert_eq!(found.message.contains("at run time"), fix == "election", "{found:?}");
     }
+}
+
+#[rstest]
+fn a_role_alone_does_not_make_a_pod_a_candidate(#[values("app: web", "app: replica")] label: &str) {
+    let objects = [STORED_SERVICE.replace("app: web", "app: primary"), POD.replace("app: web", label)];
+    let found = report(&objects.join("\n"), "").findings.remove(0);
+    assert!(found.fix.contains("spec.selector"), "{found:?}");
+}
+
+#[rstest]
+#[case("Ingress", "No pods or workloads were found")]
+#[case("Deployment", "No pods were found")]
+fn unreadable_workloads_are_not_called_absent(#[case] unreadable: &'static str, #[case] expected: &str) {
+    let mut input = input(Subject::All, STORED_SERVICE, "");
+    input.snapshot().know(explain::Kind::Pod);
+    input.miss_related(unreadable, "forbidden".to_owned());
+    let report = check(&input.finish(0), &Scope::default(), &Settings::default());
+    assert!(report.findings[0].message.contains(expected), "{report:?}");
 }
 
 #[test]

@@ -205,6 +205,13 @@ fn no_match_finding(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labe
         Some((_, other)) => {
             format!("The closest is {}, which {}.", describe(other), differences(selector, other.labels))
         }
+        None if related
+            .unreadable
+            .iter()
+            .any(|(kind, _)| ["Deployment", "StatefulSet", "DaemonSet"].contains(kind)) =>
+        {
+            format!("No pods were found in namespace {namespace}.")
+        }
         None => format!("No pods or workloads were found in namespace {namespace}."),
     };
     let unverified_note = |cause: String| Some(Code::NoPods.note(cause).with_fix(Fix::CheckOnCluster));
@@ -337,13 +344,21 @@ fn may_set_labels_at_run_time(
     let is_role = |key: &str, value: &str| {
         ROLES.into_iter().flatten().any(|role| value == *role || key.to_lowercase().ends_with(role))
     };
+    let has_matching_label = selector.iter().any(|(key, wanted)| other.labels.get(key) == Some(wanted));
     selector.iter().all(|(key, wanted)| match other.labels.get(key) {
         None => runs_kubectl || (selector.iter().len() > 1 && is_role(key, wanted)),
         Some(value) if value == wanted => true,
         Some(value) => {
             let is_synonym =
                 ROLES.iter().any(|words| words.contains(&&**value) && words.contains(&&**wanted));
-            is_live && is_role(key, wanted) && !is_synonym && !is_misspelled(value, wanted)
+            // `version=master` names a branch, so the key or the pod's own value must suggest a role too.
+            let has_other_role = is_role(key, value) || key.to_lowercase().ends_with("role");
+            is_live
+                && has_matching_label
+                && is_role(key, wanted)
+                && has_other_role
+                && !is_synonym
+                && !is_misspelled(value, wanted)
         }
     })
 }
