@@ -189,6 +189,7 @@ for stage; do
         step guest guest::
         READER_SEEDS=50 step run --tests -- --ignored --skip=admission::control:: "${extended[@]}"
         step run --test=allocation -- --ignored simulation::
+        EDIT_SEEDS=1000 step run --test=controllers -- --ignored differential::
         TIMELINE_SEEDS=1000 step run --test=controllers -- timeline::
         CONTROL_SEEDS=100 step run --test=allocation -- --ignored --nocapture --test-threads=1 control::
         ANNOUNCER_SEEDS=100 step run --test=network -- --ignored announce::experiment::
