@@ -59,7 +59,7 @@ spec:
             severity: warning
           annotations:
             summary: "{{ $value }} Services have Endpoints that differ from their EndpointSlices"
-            description: "Another client writes them, or writes are rejected. Check the log and `kubectl get --show-managed-fields`."
+            description: "Another client edited them, or writes are rejected. An edit of Endpoints stays until the Service or its pods change. Check the log and `kubectl get --show-managed-fields`."
         - alert: PodsLeftOutForTheirNode
           expr: max(service_controller_pods_left_out{job="service-controller-manager", reason=~"NodeUnknown|NoNode"}) > 0
           for: 10m
