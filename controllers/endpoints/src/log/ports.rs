@@ -81,7 +81,7 @@ impl Logger<'_> {
                 let lacking = pod.filter(|pod| !objects.declares_port(pod, target.0, target.1));
                 match (logged.ports.iter_mut().find(|port| port.target == target), lacking) {
                     (None, None) if pod.is_some() => {
-                        logged.ports.push(ExpectedPort { target, suspicion: None })
+                        logged.ports.push(ExpectedPort { target, suspicion: None });
                     }
                     (Some(port), Some(pod)) if is_logging => {
                         if *has_moved || is_recreated {
