@@ -112,8 +112,9 @@ fn a_lost_zone_takes_no_pod_from_the_live_zones(
     web.spec.publish_not_ready_addresses = is_exempt;
     web.metadata.annotations.0 = vec![("service.kubernetes.io/topology-mode".into(), "Auto".into())];
     sim.service(web);
-    let existing = Vec::from_iter(sim.nodes.keys().cloned());
-    existing.iter().for_each(|name| sim.node_deleted(name));
+    for name in sim.nodes.keys() {
+        sim.node_deleted(name);
+    }
     for number in 0..3 * zones {
         set(&mut sim, number, Ready, false);
         sim.node(node(&format!("host-{number}"), Some(&(number / 3).to_string())));
@@ -125,9 +126,9 @@ fn a_lost_zone_takes_no_pod_from_the_live_zones(
     }
     let endpoints = sim.slices_of("web").flat_map(|slice| &slice.endpoints);
     let ready = endpoints.filter(|endpoint| endpoint.conditions.ready == Some(true));
-    let mut hints = Vec::from_iter(
-        ready.map(|endpoint| endpoint.hints.as_ref().map_or("-", |hints| &*hints.for_zones[0].name)),
-    );
+    let mut hints: Vec<&str> = ready
+        .map(|endpoint| endpoint.hints.as_ref().map_or("-", |hints| &*hints.for_zones[0].name))
+        .collect();
     hints.sort_unstable();
     assert_eq!(hints.concat(), expected);
 }
