@@ -55,20 +55,20 @@ fn namespace(trial: usize) -> String {
 /// Whether `docs/differences.md` says that we do not list `address` after these edits.
 fn is_intended(address: &Address, edits: &[Edit], upstream: &Published, ours: &Published) -> bool {
     let is_pod = PODS.iter().any(|(_, _, ip, _)| *ip == address.ip);
-    // Row C4: an ExternalName loses the objects that the controllers wrote.
-    let is_external_name = edits.contains(&Edit::ExternalName) && address.ip != OWN_ADDRESS;
-    // Rows C7 and C14: upstream's EndpointSlice controller is stuck, so it misses the second edit.
-    let is_stuck =
-        address.is_in_slice && matches!(edits, [Edit::DeleteSliceWithFinalizer | Edit::TakeOverSlice, _]);
+    // Row C4: an ExternalName loses the slices that it owns, and Endpoints that still have the controller's label.
+    let is_external_name = edits.ends_with(&[Edit::ExternalName])
+        && address.ip != OWN_ADDRESS
+        && (address.is_in_slice || edits[0] != Edit::ReplaceEndpoints);
     // Row C3: the mirror replaces the pod on each of its ports.
     let mut pod_ports = upstream.ready.iter().filter(|other| other.is_in_slice && other.ip == address.ip);
     let is_replaced = address.is_in_slice
         && is_pod
         && ours.mirrored.iter().all(|mirrored| mirrored.ip != address.ip)
         && pod_ports.all(|port| ours.mirrored.iter().any(|mirrored| mirrored.port_name == port.port_name));
-    // Row C3 again: the old slice went with its last pod, so the second edit found no slice to write to.
-    let was_never_written = edits == [Edit::MoveToEndpoints, Edit::AddToSlice] && address.ip == ADDED_ADDRESS;
-    is_external_name || is_stuck || is_replaced || was_never_written
+    // Either row has deleted the old slice, so the second edit found none to write to.
+    let was_never_written = address.ip == ADDED_ADDRESS
+        && matches!(edits, [Edit::MoveToEndpoints | Edit::ExternalName, Edit::AddToSlice]);
+    is_external_name || is_replaced || was_never_written
 }
 
 /// Waits until neither program changes an address any more. Returns the addresses of upstream's namespaces and of ours.
@@ -97,6 +97,10 @@ async fn losses(
         let upstream = upstream.remove(&namespace(trial)).unwrap_or_default();
         let ours = ours.remove(&namespace(trial)).unwrap_or_default();
         let missing = &upstream.ready - &ours.ready;
+        // The pods must return when the Service is no longer an ExternalName.
+        if edits == [Edit::ExternalName, Edit::NodePort] {
+            intended.clear();
+        }
         intended
             .extend(missing.iter().filter(|address| is_intended(address, edits, &upstream, &ours)).cloned());
         let lost = &missing - intended;
