@@ -180,7 +180,9 @@ impl<'a> Classifier<'a> {
         let managers = live["metadata"]["managedFields"].as_array();
         let is_edited_by_others = managers.into_iter().flatten().any(|manager| {
             let is_controller = CONTROLLER_MANAGERS.iter().any(|name| manager["manager"] == **name);
-            !is_controller && !manager["fieldsV1"]["f:subsets"].is_null()
+            let fields = &manager["fieldsV1"];
+            !is_controller
+                && (fields["f:subsets"].is_object() || fields["f:metadata"]["f:labels"].is_object())
         });
         Ok(is_edited_by_others.then_some(EDITED))
     }
@@ -340,6 +342,19 @@ mod tests {
         assert_eq!(explain_change(&json!({"zone": "a"}), &hinted("a")), Some(ZONE_SET_LATE));
         assert_eq!(explain_change(&hinted("b"), &hinted("a")), None);
         assert_eq!(explain_change(&hinted("a"), &json!({"zone": "a"})), None);
+    }
+
+    #[test]
+    fn a_label_that_another_client_added_to_endpoints_is_an_edit() {
+        for (manager, expected) in
+            [("kubectl-label", Named::Known(EDITED)), (CONTROLLER_MANAGERS[0], Named::New)]
+        {
+            let entry = json!({"manager": manager, "fieldsV1": {"f:metadata": {"f:labels": {"f:a": {}}}}});
+            let live = json!({"metadata": {"labels": {"a": "b"}, "managedFields": [entry]}});
+            let path = "/api/v1/namespaces/shop/endpoints/web";
+            let difference = Difference { method: "PUT", path, body: &json!({}), live: Some(&live) };
+            assert_eq!(name(&difference, &RelatedObjects::new()), expected);
+        }
     }
 
     #[test]
