@@ -36,7 +36,7 @@ pub struct ServiceInfo {
     pub affinity: Option<u32>,
     /// The health check node port, on which load balancers check whether the node has endpoints.
     pub health_port: Option<u16>,
-    /// When the Service was created, in seconds since 1970. If two Services claim the same address and port, the older one gets it.
+    /// When the Service was created, in seconds since 1970. If two Services with endpoints claim one address and port, the older one gets it.
     pub created: i64,
 }
 

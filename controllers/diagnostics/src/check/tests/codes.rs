@@ -85,6 +85,19 @@ fn what_the_controllers_leave_on_purpose_is_one_warning(
     assert!(!format!("{findings:?}").contains("controller"), "{findings:#?}");
 }
 
+/// `kubectl edit endpoints` leaves the `targetRef` of an address that the user overwrites.
+#[test]
+fn an_old_address_is_a_leftover_even_if_the_mirror_names_its_pod() {
+    let old = edited(&[SLICE], &OWNED_SLICE);
+    let mirror =
+        edited(&[&old], &["web-1 => web-2", "endpointslice-controller => endpointslicemirroring-controller"]);
+    for (address, is_leftover) in [("192.0.2.1", true), ("10.1.0.1", false)] {
+        let objects = [STORED_SERVICE, POD, &old, &mirror.replace("10.1.0.1", address)];
+        let findings = explain_web(&edited(&objects, &["selector: {app: web},  => "])).findings;
+        assert_eq!(format!("{findings:?}").contains("LeftoverEndpoints"), is_leftover, "{findings:#?}");
+    }
+}
+
 #[test]
 fn partial_input_is_not_reported_as_a_fault() {
     assert_first(&cluster(SLICE, &[]), "", "");

@@ -22,8 +22,14 @@ pub fn without_selector(service: &Service, slices: &[Arc<Slice>], mirror: &[Arc<
         return without_pods(service, slices);
     }
     let mut plan = SlicePlan::default();
-    for (old, unmirrored) in unmirrored_pods(service, slices, mirror) {
-        if !can_replace(mirror, old) {
+    if slices.is_empty() {
+        return plan;
+    }
+    // A pod that the mirror lists with another address stays too, because an Endpoints object usually has only one IP family.
+    let pods: HashSet<_> = endpoints_of(mirror).filter_map(Endpoint::pod).collect();
+    for (old, mut unmirrored) in unmirrored_pods(service, slices, mirror) {
+        unmirrored.retain(|endpoint| endpoint.pod().is_some_and(|pod| !pods.contains(pod)));
+        if unmirrored.is_empty() || !can_replace(mirror, old) {
             continue;
         }
         plan.removed += unmirrored.len();
@@ -51,27 +57,24 @@ pub fn without_pods(service: &Service, slices: &[Arc<Slice>]) -> SlicePlan {
     plan
 }
 
-/// The endpoints that name a pod, and whose pod and address the `mirror` does not list, by slice. Slices without any are omitted.
+/// The endpoints that name a pod, and whose address the `mirror` does not list, by slice. Slices without any are omitted.
 #[must_use]
 pub fn unmirrored_pods<'a>(
     service: &Service,
     slices: &'a [Arc<Slice>],
     mirror: &[Arc<Slice>],
 ) -> Vec<(&'a Arc<Slice>, Vec<&'a Endpoint>)> {
-    if slices.is_empty() {
-        return Vec::new();
-    }
-    let mirrored = mirror.iter().filter(|slice| !slice.deleting).flat_map(|slice| slice.endpoints.iter());
-    let addresses: HashSet<_> = mirrored.clone().map(|endpoint| &endpoint.addresses).collect();
-    // An Endpoints object has only one IP family, so a pod's endpoint in the other family is matched by the pod's name.
-    let pods: HashSet<_> = mirrored.filter_map(Endpoint::pod).collect();
-    let is_unmirrored = |endpoint: &&Endpoint| {
-        endpoint.pod().is_some_and(|pod| !pods.contains(pod)) && !addresses.contains(&endpoint.addresses)
-    };
+    let addresses: HashSet<_> = endpoints_of(mirror).map(|endpoint| &endpoint.addresses).collect();
+    let is_unmirrored =
+        |endpoint: &&Endpoint| endpoint.pod().is_some() && !addresses.contains(&endpoint.addresses);
     owned(service, slices)
         .map(|slice| (slice, slice.endpoints.iter().filter(is_unmirrored).collect::<Vec<_>>()))
         .filter(|(_, endpoints)| !endpoints.is_empty())
         .collect()
+}
+
+fn endpoints_of(slices: &[Arc<Slice>]) -> impl Iterator<Item = &Endpoint> {
+    slices.iter().filter(|slice| !slice.deleting).flat_map(|slice| slice.endpoints.iter())
 }
 
 /// If the Service does not own a slice, a user created that slice.
