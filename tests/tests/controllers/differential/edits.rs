@@ -94,26 +94,26 @@ impl Objects {
             }
             Edit::NodePort => set_spec(json!({"type": "NodePort", "externalName": null})).await,
             Edit::ExternalName => {
-                set_spec(json!({"type": "ExternalName", "externalName": "db.example"})).await
+                set_spec(json!({"type": "ExternalName", "externalName": "db.example"})).await;
             }
             Edit::PublishNotReady => set_spec(json!({"publishNotReadyAddresses": true})).await,
             Edit::TargetPort => set_spec(json!({"ports": [port("http", 80, 8081)]})).await,
             Edit::SecondPort => {
-                set_spec(json!({"ports": [port("http", 80, 8080), port("metrics", 81, 9090)]})).await
+                set_spec(json!({"ports": [port("http", 80, 8080), port("metrics", 81, 9090)]})).await;
             }
             Edit::RenamePort => set_spec(json!({"ports": [port("web", 80, 8080)]})).await,
             Edit::ReplaceAddresses => self.write_endpoints("PATCH", "http", &["198.51.100.7"]).await,
             Edit::AddAddress => self.write_endpoints("PATCH", "http", &[POD_A, POD_B, "198.51.100.7"]).await,
             Edit::ReplaceEndpoints => self.write_endpoints("PUT", "sql", &["198.51.100.7"]).await,
             Edit::DeleteEndpoints => {
-                _ = self.send_if_exists("DELETE", &self.core("endpoints/web"), &Value::Null).await
+                _ = self.send_if_exists("DELETE", &self.core("endpoints/web"), &Value::Null).await;
             }
             Edit::MoveToEndpoints => {
                 self.write_endpoints("PATCH", "http", &["198.51.100.7"]).await;
                 set_spec(json!({"selector": null})).await;
             }
             Edit::AddToSlice | Edit::DeleteSlice | Edit::TakeOverSlice | Edit::DeleteSliceWithFinalizer => {
-                self.edit_slice(edit).await
+                self.edit_slice(edit).await;
             }
             Edit::CreateOwnSlice => {
                 let labels = json!({"kubernetes.io/service-name": "web", MANAGED_BY: "user"});
