@@ -1,7 +1,7 @@
 //! Reduces the [`Cause`] of an outage to what a list needs: a few words, and the class that ranks it.
 
-use service_controllers_runtime::report::format::ServiceState;
 use service_controllers_runtime::report::format::reason::{self, Kind, Reason};
+use service_controllers_runtime::report::format::{Entry, ServiceState};
 
 use super::model::{Class, Ending, Millis};
 use super::outages::{
@@ -62,14 +62,18 @@ impl Evidence<'_> {
 
     /// Whether no pod failed or was slow, and neither the Service nor the labels of its pods changed.
     pub(super) fn is_faultless(&self) -> bool {
-        // The pod of a Job is unready for a moment before it has completed.
-        let is_fault = |why: &str| {
-            (Kind::of(why) != Kind::Routine || why == reason::NOT_SELECTED)
-                && !reason::shorten(why).eq_ignore_ascii_case(reason::COMPLETED)
+        // The pod of a Job is unready for a moment before it has completed. Its probe can fail even before the kubelet notices the exit.
+        let is_completed = |why: &str| reason::shorten(why).eq_ignore_ascii_case(reason::COMPLETED);
+        let completed_soon = |pod: &Entry| {
+            let mut soon = self.cause.waiting.iter().filter(|(at, _)| at - self.stretch.start < QUICK_START);
+            soon.any(|(_, later)| later.name == pod.name && is_completed(reason_of(later)))
         };
+        let left = self.cause.left.iter().filter(|pod| kind_of(pod) != Kind::Probe || !completed_soon(pod));
+        let is_fault =
+            |why: &str| (Kind::of(why) != Kind::Routine || why == reason::NOT_SELECTED) && !is_completed(why);
         matches!(self.stretch.verdict.state, ServiceState::Down | ServiceState::NoneServing)
             && self.cause.service_change.is_none()
-            && !self.cause.left.iter().map(reason_of).chain(self.failed_start()).any(is_fault)
+            && !left.map(reason_of).chain(self.failed_start()).any(is_fault)
             && self.slow_start().is_none()
             && !self.is_stale()
     }
@@ -100,10 +104,18 @@ impl Evidence<'_> {
         }
     }
 
+    /// The last pods to leave. If the log began later, these are the pods that its first line found waiting.
+    fn last_pods(&self) -> impl Iterator<Item = &Entry> {
+        let Cause { left, waiting, .. } = self.cause;
+        let first_line = waiting.first().map(|(at, _)| *at).filter(|_| left.is_empty());
+        let found = waiting.iter().take_while(move |(at, _)| Some(*at) == first_line);
+        left.iter().chain(found.map(|(_, entry)| entry))
+    }
+
     /// The Node whose failure took the last endpoints away, if they were all on it.
     pub(super) fn failed_node(&self) -> Option<&str> {
-        let node = failed_node(self.cause.left.first()?)?;
-        self.cause.left.iter().all(|entry| failed_node(entry) == Some(node)).then_some(node)
+        let node = failed_node(self.last_pods().next()?)?;
+        self.last_pods().all(|entry| failed_node(entry) == Some(node)).then_some(node)
     }
 
     /// The Node from which all of the last pods were evicted.
@@ -148,7 +160,8 @@ impl Evidence<'_> {
             _ if self.is_stale() => "slices are out of date",
             (ServiceState::PortMismatch, ..) => "port mismatch",
             (_, Some(node), _) => {
-                let state = left.and_then(|reason| reason.split(':').next()).unwrap_or_default();
+                let reason = self.last_pods().next().map(reason_of).unwrap_or_default();
+                let state = reason.split(':').next().unwrap_or_default();
                 return state.replacen("its Node", &format!("Node {node}"), 1);
             }
             (.., Some(node)) => return format!("evicted from Node {node}"),

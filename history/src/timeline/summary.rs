@@ -93,7 +93,8 @@ pub struct OutageSummary {
     /// The latest outage of each Service, if it had no fault. It joins the Service's deletion if that follows.
     faultless: BTreeMap<String, (Group, Tally)>,
     node_members: usize,
-    routine: usize,
+    /// The Services that had a routine start.
+    routine: BTreeSet<String>,
 }
 
 /// The result of an [`OutageSummary`].
@@ -136,8 +137,9 @@ pub struct OutageRow {
 impl OutageSummary {
     /// Adds an outage. Each Service's outages should come in order of time. Returns false for a routine start that has ended, which is only counted.
     pub fn add(&mut self, ServiceOutage { namespace, service, outage, .. }: &ServiceOutage) -> bool {
+        let name = format!("{namespace}/{service}");
         if outage.is_routine && outage.ending != Ending::Ongoing {
-            self.routine += 1;
+            self.routine.insert(name);
             return false;
         }
         let has_room = self.node_members < MAX_NODE_MEMBERS;
@@ -150,7 +152,6 @@ impl OutageSummary {
             _ => Shared::Nothing,
         };
         let group = (outage.class, shared);
-        let name = format!("{namespace}/{service}");
         let mut tally = Tally::of(outage);
         if outage.class != Class::Suspicion
             && let Some((earlier_group, earlier)) = self.faultless.remove(&name)
@@ -207,7 +208,7 @@ impl OutageSummary {
         OutageList {
             down,
             deleted,
-            routine: self.routine,
+            routine: self.routine.len(),
             headline,
             rows: rows.into_iter().map(|(_, row)| row).collect(),
         }

@@ -7,7 +7,7 @@
 
 use service_controllers_runtime::report::format::{ServiceState, Verdict};
 
-use super::model::{Ending, Millis};
+use super::model::{Ending, Millis, Present};
 use super::older;
 use super::outages::{Past, Stretch};
 use super::record::Staleness;
@@ -167,8 +167,16 @@ impl Verdicts {
         if report.is_creation() {
             self.past = self.past.max(Past::Created);
         }
-        self.current =
-            Some(Stretch { is_first, ..Stretch::begin(at, previous, verdict, report, transitions) });
+        let mut next = Stretch { is_first, ..Stretch::begin(at, previous, verdict, report, transitions) };
+        // With `publishNotReadyAddresses`, a routine start has a second step, in which the published pod waits for its probe.
+        if verdict.state == ServiceState::NoneServing
+            && let Some((earlier, cause)) = self.ended.last().zip(next.cause.as_mut())
+            && earlier.describe(&[], Present::Unknown).is_some_and(|outage| outage.is_routine)
+        {
+            cause.is_new_service = true;
+            cause.event = earlier.cause.as_ref().and_then(|cause| cause.event.clone());
+        }
+        self.current = Some(next);
     }
 
     /// Applies the line about the Service's deletion.

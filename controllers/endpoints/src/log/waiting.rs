@@ -54,9 +54,20 @@ impl Waiting {
             Some(_) => Reason::NoIpv6.print(None),
             None => index.why_waiting(service, pod).or_else(|| awaits_probe.then(|| NOT_READY.to_owned()))?,
         };
+        self.entry(pod, &reason)
+    }
+
+    /// Describes a pod that stays terminating on a failed Node, if the Service has no other kind of pod. A StatefulSet does not replace it.
+    fn describe_stuck_pod(&mut self, index: &Index, key: &Key) -> Option<String> {
+        let is_stuck = |pod: &Pod| pod.terminating && index.is_failing_to_run(&key.namespace, pod);
+        let pod = unfinished_pods(index, key).next().filter(|_| unfinished_pods(index, key).all(is_stuck))?;
+        self.entry(pod, &Reason::NodeNotReady.print(None))
+    }
+
+    fn entry(&mut self, pod: &Pod, reason: &str) -> Option<String> {
         let address = pod.ips.first().map(ToString::to_string);
-        let entry = Entry::new(&pod.name, Some(&reason), address.as_deref(), pod.node.as_deref());
-        self.add_reason(&reason).then(|| entry.to_string())
+        let entry = Entry::new(&pod.name, Some(reason), address.as_deref(), pod.node.as_deref());
+        self.add_reason(reason).then(|| entry.to_string())
     }
 }
 
@@ -104,8 +115,9 @@ impl Logger<'_> {
             waiting.selector.clone_from(&service.selector);
             pods.collect()
         };
+        let stuck = waiting.describe_stuck_pod(index, key);
         let entries = pods.into_iter().filter_map(|pod| waiting.describe(index, service, pod));
-        let entries: Vec<String> = line.waiting.take().into_iter().chain(entries).collect();
+        let entries: Vec<String> = line.waiting.take().into_iter().chain(stuck).chain(entries).collect();
         let entries: Vec<&str> = entries.iter().map(String::as_str).collect();
         line.waiting = (!entries.is_empty()).then(|| print_entries(&entries, 0));
     }

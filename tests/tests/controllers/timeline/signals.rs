@@ -108,6 +108,14 @@ async fn the_gauge_names_only_services_whose_pods_are_meant_to_run(#[values(fals
     rig.set_status("crashing", &running(1, true)).await;
     rig.until_down(&["pending", "published", "stuck"]).await;
 
+    // The list must name the Node even if the log never saw the pod before its deletion, as after a restart.
+    rig.add_service("late", &json!({"selector": {"app": "stuck"}})).await;
+    rig.until(|log| {
+        let node = log.outages().remove("late").and_then(|mut outages| outages.pop()?.node);
+        (node.as_deref() != Some("dead")).then(|| log.about("late"))
+    })
+    .await;
+
     // The process loses its connection, because its proxy is dropped.
     rig.controllers.proxy = Proxy::start(rig.controllers.server.target.clone()).await.unwrap();
     rig.until_down(&[]).await;
