@@ -173,7 +173,8 @@ impl Relists {
     /// Records that a list is complete. If the list began before a relist was requested, the cache still awaits that relist.
     pub(crate) fn finish_list(&mut self, kind: ObjectKind) {
         let lists = self.lists.entry(kind).or_default();
-        (lists.progress, lists.has_completed) = (Progress::Idle, true);
+        lists.progress = Progress::Idle;
+        lists.has_completed = true;
         self.awaited.retain(|other, awaited| *other != kind || awaited.stage == Stage::Requested);
     }
 

@@ -55,7 +55,8 @@ impl<T: Copy + PartialEq> Track<T> {
                     add(start, gap.start, value);
                 }
                 add(start.max(gap.start), gap.end.min(end), unknown);
-                (start, ends_in_gap) = (gap.end, gap.end >= end);
+                start = gap.end;
+                ends_in_gap = gap.end >= end;
             }
             if !ends_in_gap {
                 add(start, end, value);

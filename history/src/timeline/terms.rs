@@ -141,7 +141,8 @@ impl Terms {
         let source = self.sources.entry(line.source).or_insert(new_source);
         source.last_line = line.at;
         if STARTUP_MESSAGES.contains(&line.message) {
-            (source.other_process_start, source.has_startup_message) = (Some(line.at), true);
+            source.other_process_start = Some(line.at);
+            source.has_startup_message = true;
         }
         let controller = line.field("controller");
         if !CONTROLLERS.into_iter().any(|candidate| controller == Some(candidate.name())) {
@@ -222,7 +223,8 @@ impl Terms {
         if line.message == INTERRUPTED {
             let length =
                 line.field("unconfirmed_ms").and_then(|text| text.parse::<u64>().ok()?.try_into().ok());
-            (term.end, term.is_interrupted) = (at.saturating_sub(length.unwrap_or(0)).max(term.start), true);
+            term.end = at.saturating_sub(length.unwrap_or(0)).max(term.start);
+            term.is_interrupted = true;
         }
         let found_version = line.field("newest").map_or(0, |versions| parse_versions(versions).1);
         let version = version_at_start.unwrap_or(written_version.max(found_version));

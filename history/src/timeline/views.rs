@@ -40,7 +40,8 @@ impl Timeline {
         self.rows.retain(|row| !row.spans.is_empty());
         self.changes.retain(|change| (from..=until).contains(&change.at));
         self.unknown.retain_mut(|period| {
-            (period.start, period.end) = (period.start.max(from), period.end.min(until));
+            period.start = period.start.max(from);
+            period.end = period.end.min(until);
             period.start < period.end
         });
         self
@@ -102,7 +103,8 @@ impl Timeline {
 fn clip<T>(spans: &mut Vec<Span<T>>, from: Millis, until: Millis) {
     spans.retain_mut(|span| {
         let is_instant = span.start == span.end;
-        (span.start, span.end) = (span.start.max(from), span.end.min(until));
+        span.start = span.start.max(from);
+        span.end = span.end.min(until);
         span.start < span.end || (is_instant && span.start == span.end)
     });
 }

@@ -66,8 +66,8 @@ pub(super) fn describe(
             describe_generated(&mut summary, service, desired, cached, subsets.map_or(&[], Vec::as_slice));
         }
         None if service.selects_pods() => {
-            (summary.state, summary.message) =
-                ("Unknown", "not compared, because the pods or their addresses are unknown".to_owned());
+            summary.state = "Unknown";
+            summary.message = "not compared, because the pods or their addresses are unknown".to_owned();
         }
         None => describe_manual(&mut summary, snapshot, service, cached),
     }
@@ -174,7 +174,8 @@ fn describe_manual(
     cached: Option<&EndpointsObject>,
 ) {
     let Some(object) = cached else {
-        (summary.state, summary.message) = ("None", "does not exist".to_owned());
+        summary.state = "None";
+        summary.message = "does not exist".to_owned();
         return;
     };
     if service.external_name {
@@ -189,7 +190,8 @@ fn describe_manual(
     if !mirroring_plan::is_mirrored(object) {
         let cause =
             if object.is_lock() { "it is a leader election lock" } else { "it has the skip-mirror label" };
-        (summary.state, summary.message) = ("NotMirrored", format!("not mirrored: {cause}"));
+        summary.state = "NotMirrored";
+        summary.message = format!("not mirrored: {cause}");
         return;
     }
     let subsets = object.subsets.as_deref().map(Vec::as_slice).unwrap_or_default();

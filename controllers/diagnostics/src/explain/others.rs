@@ -193,7 +193,8 @@ fn explain_managed_slice(
         let is_this_slice =
             |pair: &&super::planned::Pair| pair.old.as_ref().is_some_and(|old| old.name == slice.name);
         if let Some(pair) = planned.pairs.iter().find(is_this_slice) {
-            (summary.state, summary.change) = (pair.state(), pair.change());
+            summary.state = pair.state();
+            summary.change = pair.change();
         }
         if let Some(change) = &summary.change {
             findings

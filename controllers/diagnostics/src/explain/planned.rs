@@ -69,10 +69,12 @@ impl Pair {
             match old_by_address.get(&endpoint.addresses) {
                 None => added += 1,
                 Some(before) if !before.equals_ignoring_hints(endpoint) => {
-                    (changed, kept) = (changed + 1, kept + 1);
+                    changed += 1;
+                    kept += 1;
                 }
                 Some(before) => {
-                    (hints, kept) = (hints + usize::from(before.hints != endpoint.hints), kept + 1);
+                    hints += usize::from(before.hints != endpoint.hints);
+                    kept += 1;
                 }
             }
         }

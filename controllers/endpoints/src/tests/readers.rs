@@ -118,7 +118,8 @@ fn the_slices_that_0_7_0_gave_each_revision_are_kept_and_refilled() {
     // The old revision's slices are draining, and the new revision is filling its second one.
     for (index, size) in [4, 3, 10, 2].into_iter().enumerate() {
         let mut slice = SliceWire { endpoints: endpoints.drain(..size).collect(), ..slices[0].clone() };
-        (slice.metadata.name, slice.metadata.uid) = (format!("web-{index}"), format!("uid-{index}"));
+        slice.metadata.name = format!("web-{index}");
+        slice.metadata.uid = format!("uid-{index}");
         sim.put_slice_as_other_client(slice);
     }
     let mut expected: Vec<_> = sim.slices_of("web").map(ready_pods).collect();

@@ -82,7 +82,9 @@ impl ModelController {
         let published = pods.iter().filter(|(_, p)| p.selected && p.has_address).map(|(i, p)| (*i, p.ready));
         let content = (label + 1, published.collect::<Vec<_>>());
         if self.content != content || self.edited {
-            (self.content, self.trigger, self.edited) = (content, trigger, false);
+            self.content = content;
+            self.trigger = trigger;
+            self.edited = false;
         }
     }
 }
@@ -123,7 +125,8 @@ fn apply(op: &Op, sim: &mut Sim, model: &mut Model) {
         Op::Add(i) if !model.pods.contains_key(&i) => {
             let mut fresh = pod(&format!("p{i}"), "web", "");
             fresh.metadata.uid = format!("uid-{i}-{}", model.slice.seen.len());
-            (fresh.status.pod_ip, fresh.status.pod_ips) = (String::new(), Vec::new());
+            fresh.status.pod_ip = String::new();
+            fresh.status.pod_ips = Vec::new();
             fresh.status.conditions[0].status = "False".into();
             fresh.status.conditions[0].last_transition_time = None;
             sim.pod(fresh);

@@ -115,7 +115,8 @@ impl Cluster {
         if self.run.faults.contains(&Fault::Mutate) {
             let mut state = self.run.server.state();
             state.trace("fault Mutate");
-            (state.adds_metadata, state.protects_annotation) = (true, self.run.rng.random());
+            state.adds_metadata = true;
+            state.protects_annotation = self.run.rng.random();
         }
         self.add_node(NODE);
         self.add_node(SPARE_NODE);

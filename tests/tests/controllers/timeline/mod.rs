@@ -387,7 +387,8 @@ async fn a_timeline_of_any_part_of_the_log_agrees_with_a_watch() {
         for workload in &mut workloads {
             let snapshots = &watched[&workload.service];
             let (known_here, instants_here) = check_parts(workload, &log, snapshots, &server.namespace);
-            (known, instants) = (known + known_here, instants + instants_here);
+            known += known_here;
+            instants += instants_here;
         }
         server.stop().await.unwrap();
     }

@@ -122,7 +122,8 @@ impl World {
             0 if !self.has_lost_a_slice => {
                 send("DELETE", &service_path, &Value::Null).await;
                 // The API server deletes the Endpoints object too.
-                (self.service, self.endpoints) = (Value::Null, Value::Null);
+                self.service = Value::Null;
+                self.endpoints = Value::Null;
                 return "delete".to_owned();
             }
             1 | 2 => json!({"selector": group}),
@@ -185,8 +186,9 @@ impl World {
             let metadata = json!({"name": name, "labels": labels, "finalizers": ["example.test/hold"]});
             let spec = json!({"nodeName": "n", "containers": [{"name": "c", "image": "i", "ports": [port]}]});
             server.send("POST", PODS, &json!({"metadata": metadata, "spec": spec})).await.unwrap();
-            (status["phase"], status["podIP"], status["podIPs"]) =
-                ("Running".into(), ips[0]["ip"].clone(), ips.into());
+            status["phase"] = "Running".into();
+            status["podIP"] = ips[0]["ip"].clone();
+            status["podIPs"] = ips.into();
         }
         self.pods.insert(
             number,
@@ -407,7 +409,8 @@ impl World {
                     "wrong family: {outage:?}\n{context}"
                 );
             }
-            (start, before) = (step.end, Some(present));
+            start = step.end;
+            before = Some(present);
         }
     }
 

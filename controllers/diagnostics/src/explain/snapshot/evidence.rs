@@ -145,7 +145,8 @@ impl Snapshot {
             let (mut first, mut last) = (default.first(), default.last());
             for value in self.accepted_services().flat_map(|(_, service)| claims::values(service)) {
                 if let Value::Port(port) = value {
-                    (first, last) = (first.min(port), last.max(port));
+                    first = first.min(port);
+                    last = last.max(port);
                 }
             }
             NodePortRange::new(first, last)
