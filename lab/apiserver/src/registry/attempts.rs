@@ -157,6 +157,10 @@ impl<S: Source> Source for TrackingSource<S> {
         chosen
     }
 
+    fn suits_port(&self, port: Option<&k8s_openapi::api::core::v1::ServicePort>, node_port: u16) -> bool {
+        self.source.suits_port(port, node_port)
+    }
+
     fn failure(&self) -> Option<String> {
         self.source.failure()
     }
