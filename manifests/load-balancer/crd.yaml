@@ -250,7 +250,9 @@ spec:
             nullable: true
             properties:
               conditions:
-                description: "Ready: all of the pool is usable. Filling: it is 80, 90 or 100 percent full. Compliant: no Service violates it."
+                description: |-
+                  Ready: all of the pool is usable. Filling: it is 80, 90 or 100 percent full. Compliant: no Service violates it.
+                  ReservationsHonored: no Service has missed its reservation.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API

@@ -3,13 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use service_api::crds::Fill;
+use k8s_openapi::api::core::v1::Service;
 use service_api::crds::servicepool::{CoolingValue, MAX_COOLING};
+use service_api::crds::{Fill, Reservation};
 
 use super::LoadBalancers;
 use super::pool::{Pool, PoolKind};
+use super::request::ADDRESS_ANNOTATIONS;
 use crate::pools::{Kind, PoolId, Seconds, Value, Withheld};
 use crate::prefix::{Family, number};
+use crate::service_key::ServiceKey;
+use crate::spec;
 
 /// An error or overlap that makes a part of a pool unusable. The rest of the pool still applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +43,8 @@ pub struct Usage {
     pub namespaces: BTreeMap<String, i64>,
     /// The addresses that are cooling down, which means that they are still kept for their last Service. The latest release comes first.
     pub cooling_down: Vec<CoolingValue>,
+    /// Describes each reservation of the pool whose Service has another address instead.
+    pub missed_reservations: Vec<String>,
     /// The configuration errors of the pool.
     pub faults: Vec<Fault>,
 }
@@ -56,7 +62,38 @@ impl LoadBalancers {
             other_causes: [Family::V4, Family::V6].map(|family| self.other_causes(pool, family, now)),
             namespaces: self.count_by_namespace(*id),
             cooling_down: self.state.cooling_down(&pool.to_string(), now, MAX_COOLING),
+            missed_reservations: self.missed_in(pool),
             faults: self.faults(index),
+        })
+    }
+
+    /// Describes each address that is reserved for a Service, if its `addresses` include an unreserved one of that family instead.
+    pub fn missed_reservations(&self, service: &Service, addresses: &[IpAddr]) -> Vec<String> {
+        let key = spec::key(service);
+        let reserved = self.state.reserved_addresses(&key);
+        reserved.filter_map(|reserved| self.explain_missed(reserved, addresses)).collect()
+    }
+
+    fn missed_in(&self, pool: &Pool) -> Vec<String> {
+        let explain = |reservation: &Reservation| {
+            let service = ServiceKey::new(&*reservation.namespace, &*reservation.name);
+            let address: IpAddr = reservation.address.as_ref()?.parse().ok()?;
+            let reserved = self.state.reserved_addresses(&service).find(|valid| *valid == address)?;
+            self.explain_missed(reserved, self.addresses(&service))
+        };
+        pool.reservations.iter().filter_map(explain).collect()
+    }
+
+    fn explain_missed(&self, reserved: IpAddr, addresses: &[IpAddr]) -> Option<String> {
+        let owner = self.state.reserved_for(Value::Address(reserved))?;
+        let pool = self.state.reserver_of(Value::Address(reserved))?;
+        let held = *addresses.iter().find(|held| Family::of(**held) == Family::of(reserved))?;
+        (self.state.reserved_for(Value::Address(held)) != Some(owner)).then(|| {
+            format!(
+                "{pool}: the reservation of {reserved} for Service {owner} is unused, and the Service has {held}; to use {reserved}, \
+                 request it in the annotation {}",
+                ADDRESS_ANNOTATIONS[0]
+            )
         })
     }
 

@@ -12,7 +12,6 @@ use service_api::service::{ports, spec_of};
 
 use super::cooling::PortUse;
 use super::coverage::{is_usable, unusable_reservation_message};
-use super::field::port_name;
 use super::ports::assigned_node_port;
 use super::tied::{RESERVED_PORTS, TiedPort, node_ports_of};
 use super::{Key, Kind, Policy, PoolFault, PoolId, Pools, Seconds, Value, values_of};
@@ -201,8 +200,8 @@ impl Pools {
 
 impl Policy<'_> {
     /// Reports the reservations that a Service does not use. Call it after the Service's values have been chosen. If a reservation is
-    /// valid, unexpired and in range, it is reported only when the Service has an unreserved value of the same kind instead, or when the
-    /// port that it is tied to has another node port.
+    /// valid, unexpired and in range, it is reported only when the Service has an unreserved value of the same kind instead. A tied one
+    /// is reported when its port has another node port, or when another port has the value.
     ///
     /// For an update, `old` is the stored Service. Nothing is reported if the spec is unchanged, and the cause
     /// [`UnusedCause::OtherValue`] is reported only if the Service's values have changed.
@@ -215,13 +214,13 @@ impl Policy<'_> {
         let values = values_of(service);
         let keeps_values = old.is_some_and(|old| values_of(old) == values);
         let is_used = |value| match self.pools.tied_port(value, self.now) {
-            Some(port) => port.values_in(service).contains(&value),
+            Some(tied) => node_ports_of(service).any(|(port, held)| held == value && tied.matches(port)),
             None => values.contains(&value),
         };
         declared
             .iter()
             .filter(|declared| !value_of(&declared.reservation).is_some_and(is_used))
-            .filter_map(|declared| self.explain_unused(declared, service, &values))
+            .filter_map(|declared| self.explain_unused(declared, service))
             .filter(|unused| unused.cause != UnusedCause::OtherValue || !keeps_values)
             .collect()
     }
@@ -264,7 +263,7 @@ impl Policy<'_> {
         });
         let warning = |(port, value): (Option<&ServicePort>, Value)| {
             let pool = self.pools.name(reserving_pool(value)?);
-            let port = port.map_or(TiedPort::HealthCheck, |port| TiedPort::Name(port_name(port)));
+            let port = TiedPort::of(port);
             Some(format!(
                 "ServicePool {pool}: {port} got the reserved node port {value}, which is tied to no port; \
                  to say which port it is for, add \"{value}=PORT\" to the pool's annotation {RESERVED_PORTS}"
@@ -298,14 +297,8 @@ impl Policy<'_> {
         }
     }
 
-    /// Explains why the Service does not use a reservation. `values` are the values that the Service has. Returns `None` if the Service
-    /// has no use for the value.
-    fn explain_unused(
-        &self,
-        declared: &DeclaredReservation,
-        service: &Service,
-        values: &[Value],
-    ) -> Option<UnusedReservation> {
+    /// Explains why the Service does not use a reservation. Returns `None` if the Service has no use for the value.
+    fn explain_unused(&self, declared: &DeclaredReservation, service: &Service) -> Option<UnusedReservation> {
         let owner = &spec::key(service);
         let pool = self.pools.name(declared.pool);
         let unused = |cause, text: &str| {
@@ -330,26 +323,49 @@ impl Policy<'_> {
         if !is_usable(value, self.ledger) {
             return unused(UnusedCause::OutOfRange, &unusable_reservation_message(value, owner));
         }
-        let tied = self.pools.tied_port(value, self.now);
-        let is_unreserved = |other: &&Value| {
-            other.kind() == value.kind() && self.pools.reserving_pool(owner, **other, self.now).is_none()
+        let text = match self.pools.tied_port(value, self.now) {
+            Some(tied) => self.explain_broken_tie(service, value, tied)?,
+            None => self.explain_other_value(service, value)?,
         };
-        let instead = match tied {
-            Some(port) => format!("{port} has {}", port.values_in(service).first()?),
-            None => format!("the Service has {}", values.iter().find(is_unreserved)?),
+        unused(UnusedCause::OtherValue, &format!("{subject} {text}"))
+    }
+
+    // Each remedy below names the field, because the webhook chooses no values for a system Service.
+
+    /// Names an unreserved value that the Service has instead of `value`.
+    fn explain_other_value(&self, service: &Service, value: Value) -> Option<String> {
+        let owner = spec::key(service);
+        let other = values_of(service).into_iter().find(|other| {
+            other.kind() == value.kind() && self.pools.reserving_pool(&owner, *other, self.now).is_none()
+        })?;
+        let remedy = if value.kind() == Kind::Port {
+            "set it as a port's nodePort"
+        } else {
+            "recreate the Service with that address as its clusterIP"
         };
-        // Each remedy names the field, because the webhook chooses no values for a system Service.
-        let remedy = match tied {
-            Some(TiedPort::HealthCheck) => "recreate the Service with it as its healthCheckNodePort",
-            Some(_) if values.contains(&value) => "recreate the Service with it as that port's nodePort",
-            Some(_) => "set it as that port's nodePort",
-            None if value.kind() == Kind::Port => "set it as a port's nodePort",
-            None => "recreate the Service with that address as its clusterIP",
+        Some(format!("is unused, and the Service has {other}; to use {value}, {remedy}"))
+    }
+
+    /// Names the wrong port that has `value`, or else the node port that the `tied` port has instead. Returns `None` if `value` only waits
+    /// for its port, or if that port has another value that is tied to it.
+    fn explain_broken_tie(&self, service: &Service, value: Value, tied: &TiedPort) -> Option<String> {
+        if let Some((holder, _)) = node_ports_of(service).find(|(_, held)| *held == value) {
+            return Some(format!(
+                "is for {tied}, but {} has it; correct the pool's annotation {RESERVED_PORTS}, or give that port another \
+                 node port, which may require recreating the Service",
+                TiedPort::of(holder)
+            ));
+        }
+        let (_, other) = node_ports_of(service).find(|(port, held)| {
+            tied.matches(*port)
+                && !self.pools.tied_port(*held, self.now).is_some_and(|other| other.matches(*port))
+        })?;
+        let remedy = if *tied == TiedPort::HealthCheck {
+            "recreate the Service with it as its healthCheckNodePort"
+        } else {
+            "set it as that port's nodePort"
         };
-        unused(
-            UnusedCause::OtherValue,
-            &format!("{subject} is unused, and {instead}; to use {value}, {remedy}"),
-        )
+        Some(format!("is unused, and {tied} has {other}; to use {value}, {remedy}"))
     }
 }
 

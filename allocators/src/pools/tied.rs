@@ -7,6 +7,7 @@ use service_api::crds::ServicePool;
 use service_api::names::dns_label;
 use service_api::service::{ports, spec_of};
 
+use super::field::port_name;
 use super::ports::assigned_node_port;
 use super::{Key, Kind, PoolFault, PoolId, Pools, Seconds, Value, keys_of_kind};
 use crate::ranges::ReservedPort;
@@ -28,6 +29,11 @@ pub(super) enum TiedPort {
 }
 
 impl TiedPort {
+    /// Names `port` in a message. `None` stands for the health check.
+    pub(super) fn of(port: Option<&ServicePort>) -> Self {
+        port.map_or(Self::HealthCheck, |port| Self::Name(port_name(port)))
+    }
+
     fn parse(text: &str) -> Option<Self> {
         if text == HEALTH_CHECK {
             Some(Self::HealthCheck)
@@ -45,11 +51,6 @@ impl TiedPort {
             Self::Number(number) => port.is_some_and(|port| port.port == i32::from(*number)),
             Self::HealthCheck => port.is_none(),
         }
-    }
-
-    /// The node ports that this port has in `service`.
-    pub(super) fn values_in(&self, service: &Service) -> Vec<Value> {
-        node_ports_of(service).filter(|(port, _)| self.matches(*port)).map(|(_, value)| value).collect()
     }
 }
 

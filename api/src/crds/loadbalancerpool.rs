@@ -100,6 +100,7 @@ pub struct LoadBalancerPoolStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// Ready: all of the pool is usable. Filling: it is 80, 90 or 100 percent full. Compliant: no Service violates it.
+    /// ReservationsHonored: no Service has missed its reservation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,

@@ -206,9 +206,16 @@ async fn services_keep_or_regain_their_addresses_when_pools_change() {
     patch_pool(json!({"coolDownSeconds": 2})).await;
     server.send("PATCH", &format!("{SERVICES}/web"), &json!({"spec": {"type": "ClusterIP"}})).await.unwrap();
     assert_eq!(until_summary(server, "web", "").await["metadata"]["annotations"], Value::Null);
-    until_summary(server, "api", "192.0.2.2 Assigned").await;
+    let api = until_summary(server, "api", "192.0.2.2 Assigned").await;
 
-    patch_pool(json!({"addresses": ["192.0.2.8/30"]})).await;
+    let reservation =
+        json!({"address": "192.0.2.3", "namespace": api["metadata"]["namespace"], "name": "api"});
+    patch_pool(json!({"addresses": ["192.0.2.1-192.0.2.3"], "reservations": [reservation]})).await;
+    let pool = until_pool(server, "lan", "ReservationsHonored", "ReservationUnused").await;
+    assert_eq!(condition(&pool, "Compliant")["status"], "True");
+    assert!(until_event(server, EVENTS, "api", "ReservationUnused").await.contains("192.0.2.3"));
+
+    patch_pool(json!({"addresses": ["192.0.2.8/30"], "reservations": null})).await;
     until_summary(server, "api", "192.0.2.2 OutsideOfPools").await;
     until_pool(server, "lan", "Compliant", "OutsideOfPools").await;
     add_pool(server, "other", json!({"addresses": ["192.0.2.11-192.0.2.12"]})).await;

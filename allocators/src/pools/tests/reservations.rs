@@ -267,9 +267,11 @@ fn an_invalid_entry_is_a_fault(#[case] ties: &str, #[case] expected: Option<&str
 
 #[rstest]
 #[case::absent("c/90/TCP", &[])]
+#[case::absent_and_misplaced("c/90/TCP/30010", &["is for port a, but port c has it"])]
 #[case::other_value("a/80/TCP/30012", &["port a has 30012; to use 30010, set it"])]
-#[case::swapped("a/80/TCP/30011 b/81/TCP/30010", &["port a has 30011", "port 81 has 30010; to use 30011, recreate"])]
-fn a_tied_reservation_is_unused_only_if_its_port_has_another_value(
+#[case::both_tied_to_one_port("a/81/TCP", &[])]
+#[case::swapped("a/80/TCP/30011 b/81/TCP/30010", &["for port a, but port b has it", "for port 81, but port a has it"])]
+fn a_tied_reservation_is_reported_if_its_port_has_another_value_or_another_port_has_it(
     #[case] ports: &str,
     #[case] expected: &[&str],
 ) {

@@ -186,7 +186,7 @@ impl Reconciler<ObjectName> for PoolReconciler {
             );
             (native_pool, metallb, usage, conditions)
         };
-        // The conditions are `Ready`, `Filling` (how full the pool is) and `Compliant`, in that order.
+        // The first two conditions are `Ready` and `Filling` (how full the pool is).
         let events = self.new_events(attempt, &usage, &conditions[1]);
         attempt.decided(|| format!("{}, {}", conditions[0].summary(), conditions[1].message));
         attempt.hold_back(POOL_INTERVAL);

@@ -89,7 +89,7 @@ codes! {
     ExclusivePoolViolated: "Change the ServicePool, or the Service's cluster IP or node port. To change a cluster IP, recreate the Service.",
     OutsidePool: "Change the ServicePool, or the Service's cluster IP or node port. To change a cluster IP, recreate the Service.",
     PortExcluded: "Change the node port or the NodePortRange.",
-    ReservationUnused: "Correct, extend or remove the reservation. An existing Service gets a reserved port only if you set its nodePort, and an address only if you recreate it with that clusterIP.",
+    ReservationUnused: "Correct, extend or remove the reservation, or let the Service request the reserved value. To change a cluster IP, recreate the Service.",
     RangeFull: "Add a range, enlarge the pool, or delete unused Services.",
     RangeOverlaps: "Move the Services to a ServiceCIDR that overlaps no other network. `ranges --if-cidr` shows which Services must be recreated.",
     PoolFallback: "Enlarge the ServicePool if it is full, or set fallback: Forbidden.",

@@ -30,6 +30,19 @@ async fn the_lab_follows_the_annotation(#[case] mode: &str) {
     each_port_gets_its_value(&lab.client).await;
 }
 
+#[tokio::test]
+async fn the_lab_does_not_move_a_tied_node_port_when_its_range_is_full() {
+    let lab = Lab::start_with(&binary(), &CIDRS, "30080-30080", &[]).await.unwrap();
+    define_pool(&lab.client).await;
+    let path = format!("{}/gateway?fieldManager=gateway", services_path("default"));
+    let mut codes = Vec::new();
+    for (name, port) in [("http", 80), ("postgres", 5432)] {
+        let body = service("gateway", &json!({"type": "NodePort", "ports": [{"name": name, "port": port}]}));
+        codes.push(send(&lab.client, "PATCH", &path, &body).await.code);
+    }
+    assert_eq!(codes, [201, 500]);
+}
+
 async fn annotate(client: &Client, ties: &str) {
     let patch = json!({"metadata": {"annotations": {ANNOTATION: ties}}});
     call_ok(client, "PATCH", &format!("{OWN}/servicepools/edge"), &patch).await;
@@ -124,7 +137,7 @@ async fn a_missed_reservation_is_reported(cluster: &Cluster) {
     let client = &cluster.server.client;
     annotate(client, "30080=https,30443:http").await;
     conditions_once(cluster, "edge", "30443:http").await;
-    conditions_once(cluster, "edge", "port https has 30443; to use 30080").await;
+    conditions_once(cluster, "edge", "is for port https, but port http has it").await;
 
     cluster.create("default", "early", &json!({"clusterIP": "10.96.51.9"})).await;
     let until = jiff::Timestamp::now() + jiff::SignedDuration::from_hours(1);

@@ -65,15 +65,11 @@ pub(crate) fn decide(cache: &LedgerCache, pool: &ServicePool, now: Timestamp) ->
     let conditions = with_condition(&before.conditions, ready, generation, now);
     let conditions = with_condition(&conditions, filling_condition, generation, now);
     let conditions = with_condition(&conditions, compliant_condition(cache, name), generation, now);
+    let honored = reservations_condition(missed_reservations(cache, pool, now.as_second()));
     let fill = |kind| usage.get(&kind).map(band_usage);
     let mut status = ServicePoolStatus {
         observed_generation: generation,
-        conditions: with_condition(
-            &conditions,
-            reservations_condition(cache, pool, now.as_second()),
-            generation,
-            now,
-        ),
+        conditions: with_condition(&conditions, honored, generation, now),
         v4: fill(Kind::V4),
         v6: fill(Kind::V6),
         node_ports: fill(Kind::Port),
@@ -124,17 +120,21 @@ fn compliant_condition(cache: &LedgerCache, name: &str) -> WantedCondition {
     compliance(&found)
 }
 
-/// Whether every stored Service has the values that the pool reserves for it, as far as it needs them.
-fn reservations_condition(cache: &LedgerCache, pool: &ServicePool, now: Seconds) -> WantedCondition {
+/// Describes each reservation of the pool that a stored Service has missed.
+fn missed_reservations(cache: &LedgerCache, pool: &ServicePool, now: Seconds) -> Vec<String> {
     let reservations = pool.spec.reservations.iter();
     let owners: BTreeSet<_> = reservations
         .map(|reservation| ServiceKey::new(&*reservation.namespace, &*reservation.name))
         .collect();
     let missed = owners.iter().flat_map(|owner| cache.missed_reservations(owner, now));
-    let messages: Vec<String> = missed
+    missed
         .filter(|unused| Some(&unused.pool) == pool.metadata.name.as_ref())
         .map(|unused| unused.message)
-        .collect();
+        .collect()
+}
+
+/// The condition of a ServicePool or a LoadBalancerPool whose missed reservations have these `messages`.
+pub(crate) fn reservations_condition(messages: Vec<String>) -> WantedCondition {
     let is_true = messages.is_empty();
     let (reason, message) = if is_true {
         ("NoneMissed", "no Service has missed its reservation".to_owned())

@@ -12,19 +12,19 @@ use service_client::watch::cache::ObjectName;
 use service_controllers_runtime::report::words::few;
 
 use super::service::ASSIGNED;
-use crate::allocation::{WantedCondition, recorded_usage_level, with_condition};
+use crate::allocation::{WantedCondition, recorded_usage_level, reservations_condition, with_condition};
 
 /// The status lists at most this many of the namespaces that use the pool.
 const MAX_NAMED_USERS: usize = 5;
 
-/// The `Ready`, `Filling` and `Compliant` conditions of a pool. `Filling` reports how full the pool is, and `before` is the level of usage
-/// that was last reported.
+/// The `Ready`, `Filling`, `Compliant` and `ReservationsHonored` conditions of a pool. `Filling` reports how full the pool is, and `before`
+/// is the level of usage that was last reported.
 pub(crate) fn conditions<'a>(
     name: &str,
     usage: &Usage,
     before: Level,
     services: impl Iterator<Item = &'a Service>,
-) -> [WantedCondition; 3] {
+) -> [WantedCondition; 4] {
     let wanted = |kind, is_true, reason: &str, message| WantedCondition {
         kind,
         is_true,
@@ -68,14 +68,15 @@ pub(crate) fn conditions<'a>(
         }
         None => wanted("Compliant", true, "NoViolations", "no Service violates the rules".to_owned()),
     };
-    [ready, wanted("Filling", level != Level::Normal, level.reason(), text), compliant]
+    let filling = wanted("Filling", level != Level::Normal, level.reason(), text);
+    [ready, filling, compliant, reservations_condition(usage.missed_reservations.clone())]
 }
 
 /// The merge patch of a LoadBalancerPool, if its status is out of date.
 pub(crate) fn load_balancer_pool_patch(
     pool: &LoadBalancerPool,
     usage: &Usage,
-    wanted: [WantedCondition; 3],
+    wanted: [WantedCondition; 4],
     now: Timestamp,
 ) -> Option<Value> {
     let before = pool.status.clone().unwrap_or_default();
@@ -84,7 +85,8 @@ pub(crate) fn load_balancer_pool_patch(
     for wanted in wanted {
         status.conditions = with_condition(&status.conditions, wanted, pool.metadata.generation, now);
     }
-    (status.v4, status.v6) = (usage.v4, usage.v6);
+    status.v4 = usage.v4;
+    status.v6 = usage.v6;
     status.largest_users = usage
         .namespaces
         .iter()

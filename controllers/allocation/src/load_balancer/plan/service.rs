@@ -16,7 +16,7 @@ use service_allocators::load_balancer::{
 use service_allocators::pools::Seconds;
 
 use super::ownership::Ownership;
-use crate::allocation::{WantedCondition, with_condition};
+use crate::allocation::{RESERVATION_UNUSED, WantedCondition, with_condition};
 
 /// The reason of the condition when nothing is wrong.
 pub(crate) const ASSIGNED: &str = "Assigned";
@@ -116,6 +116,10 @@ pub(crate) fn decide(
         }
     };
     let mut decision = condition_decision(service, !addresses.is_empty(), condition, now);
+    let missed = allocator.missed_reservations(service, &addresses);
+    if decision.warning.is_none() && !missed.is_empty() {
+        decision.warning = Some((RESERVATION_UNUSED, missed.join(". ")));
+    }
     if addresses != stored || takes_over {
         let mut entries: Vec<_> = addresses.iter().map(|address| json!({"ip": address})).collect();
         entries.extend(host_names.iter().filter(|_| !takes_over).map(|entry| json!(entry)));

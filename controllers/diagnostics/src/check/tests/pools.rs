@@ -115,6 +115,18 @@ fn findings_for_a_stored_service_come_from_its_conditions(#[case] expected: &str
 }
 
 #[rstest]
+#[case("192.0.2.20", "")]
+#[case("192.0.2.10", "Warning ReservationUnused: 192.0.2.20 for Service default/web is unused")]
+fn a_missed_load_balancer_address_is_reported(#[case] address: &str, #[case] expected: &str) {
+    let pool = pool("[192.0.2.20/32], reservations: [{address: 192.0.2.20, namespace: default, name: web}]");
+    assert_first(
+        &format!("{}\n{pool}", cluster(address, &[ASSIGNED, "Announced True Announced"])),
+        "",
+        expected,
+    );
+}
+
+#[rstest]
 #[case::current("about Announced", "Warning AddressNotAnnounced: may get no response: about Announced")]
 #[case::ended("about an earlier fault", "")]
 fn an_announcer_warning_is_reported_only_while_the_condition_has_the_same_message(

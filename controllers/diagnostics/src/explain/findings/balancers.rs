@@ -143,7 +143,13 @@ impl<'a> Balancers<'a> {
                     .warning(format!("The external address is disputed ({reason}): {message}."))
             }
         });
-        assignment.into_iter().chain(self.check_announcement(key, service, &addresses)).collect()
+        let missed = self.allocator.missed_reservations(service, &addresses).into_iter();
+        let missed = missed.map(|message| Code::ReservationUnused.warning(format!("{message}.")));
+        assignment
+            .into_iter()
+            .chain(self.check_announcement(key, service, &addresses))
+            .chain(missed)
+            .collect()
     }
 
     /// Whether planning found no suitable pool for the Service. In that case, adding a pool would help.
