@@ -4,7 +4,7 @@ use service_controllers_runtime::report::format::reason::{self, Kind, Reason};
 use service_controllers_runtime::report::format::{Entry, ServiceState};
 
 use super::model::{Class, Ending, Millis};
-use super::outages::{
+use super::stretch::{
     Cause, MAX_ROUTINE_START, Past, REMOVED, REPLACEMENT_DELAY, Stretch, failed_node, kind_of, reason_of,
 };
 

@@ -3,7 +3,7 @@
 //! ```text
 //! LogLine --> terms  --+
 //!         \-> record --+-> replay -> Timeline -> views (zooming and grouping)
-//!                            \-> verdicts -> outages -> classify
+//!                            \-> verdicts -> stretch -> classify -> outages
 //! ```
 //!
 //! A term is a period in which one process ran the endpoint controllers, so the terms are the periods that the log covers. A record is one
@@ -23,6 +23,7 @@ mod repeats;
 mod replay;
 mod report;
 mod spans;
+mod stretch;
 mod summary;
 mod suspicions;
 mod terms;

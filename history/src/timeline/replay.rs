@@ -20,10 +20,10 @@ use super::model::{
     Change, ChangeKind, Count, Ending, Millis, Period, Present, ReadyCount, Row, Span, State, Timeline,
 };
 use super::older;
-use super::outages::{MAX_ROUTINE_START, Stretch};
 use super::record::{Effect, Record};
 use super::report::{SliceReport, SliceSource, Transition, family_of};
 use super::spans::{self, Track};
+use super::stretch::{MAX_ROUTINE_START, Stretch};
 use super::terms::Term;
 use super::verdicts::{MAX_DELETION_DELAY, Verdicts};
 

@@ -616,10 +616,27 @@ fn rows_of(lines: &str) -> String {
     "Idle 1x ≥ 14 min 59 s, open: IPv6: no IPv6 address"
 )]
 #[case::cut_log("990 the slices changed | state=down", "Fault 1x ≥ 9 s, open: unknown")]
+#[case::cut_during_a_scale_to_zero(
+    "990 the slices changed | state=down | selected=0 | slices=x | transitions=a (terminating -> absent)",
+    "LostPods 1x ≥ 9 s, open: no pods"
+)]
 #[case::scale_to_zero("900 LEAVES(terminating)\n901 EMPTY", "LostPods 1x ≥ 99 s, open: no pods")]
 #[case::job_runs_again(
     "900 LEAVES(not ready: Completed)\n901 EMPTY\n960 RETURNS",
     "LostPods 1x 60 s: Completed"
+)]
+#[case::probe_fails_as_a_job_ends(
+    "900 LEAVES(not ready)\n900 no ready endpoint | state=down | selected=1 | waiting=a (not ready: Completed)\n901 EMPTY\n960 RETURNS",
+    "LostPods 1x 60 s: Completed"
+)]
+#[case::start_with_unready_addresses(
+    "900 EMPTY | event=service-added\n903 the slices changed | state=none-serving | was=down | waiting=b (not ready) | slices=x
+    920 the slices changed | state=up | was=none-serving | slices=x",
+    ""
+)]
+#[case::node_failed_before_the_log(
+    "100 WAITS(its Node is not ready) on n3\n400 WAITS(no address: Unschedulable)",
+    "Fault 1x ≥ 14 min 59 s, open: Node n3 is not ready"
 )]
 #[case::crash_and_scale_to_zero("900 LEAVES(not ready: Error)\n950 EMPTY", "LostPods 1x ≥ 99 s, open: Error")]
 #[case::fault_before_an_idle_time(

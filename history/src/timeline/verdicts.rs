@@ -9,9 +9,9 @@ use service_controllers_runtime::report::format::{ServiceState, Verdict};
 
 use super::model::{Ending, Millis, Present};
 use super::older;
-use super::outages::{Past, Stretch};
 use super::record::Staleness;
 use super::report::{SliceReport, SliceSource, Transition};
+use super::stretch::{Past, Stretch};
 
 /// Upstream writes the slices of two IP families one after the other, so a shorter difference between them is not a separate outage.
 const MAX_FAMILY_DELAY: Millis = 1000;
