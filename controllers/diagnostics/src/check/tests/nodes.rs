@@ -112,8 +112,22 @@ fn a_service_on_a_silent_node_is_not_healthy(#[case] edits: &[&str], #[case] exp
 }
 
 #[rstest]
+#[case::answers_again(&[NODE, ANSWERS], false)]
+#[case::events_of_nodes_not_read(&[NODE], true)]
+#[case::nodes_not_read(&[SILENT], true)]
+fn the_event_of_a_service_on_a_silent_node_is_relayed_only_without_better_evidence(
+    #[case] objects: &[&str],
+    #[case] expected: bool,
+) {
+    let event = "{apiVersion: v1, kind: Event, type: Warning, reason: EndpointsOnSilentNode, involvedObject: {kind: Service, namespace: default, name: web}}";
+    let found = report(&[&[STORED_SERVICE, POD, event], objects].concat().join("\n"), "").findings;
+    assert_eq!(found.iter().any(|found| found.code == "WarningEvent"), expected, "{found:?}");
+}
+
+#[rstest]
 #[case::event(true, SILENT, &[], "web-5d-y: Ready, but withdrawn; its node n1 is silent")]
 #[case::event_without_the_flag(false, SILENT, &[], "web-5d-y: Ready, but withdrawn; its node n1 is silent")]
+#[case::deleted_node(false, SILENT, &["{name: n1}, spec => {name: n3}, spec", "[10.1.0.2] => [10.1.0.2], nodeName: n1"], "Ready, but withdrawn; its node n1 is silent")]
 #[case::no_event(true, ANSWERS, &[], "possibly withdrawn because its node n1 does not answer; otherwise no EndpointSlice controller")]
 #[case::neither(false, ANSWERS, &[], "--withdraw-unreachable-nodes, they may have withdrawn pod web-5d-y because its node n1")]
 #[case::exempt(true, ANSWERS, &["type: NodePort => type: NodePort, internalTrafficPolicy: Local"], "")]

@@ -91,7 +91,8 @@ fn is_superseded(case: &Case<'_, '_>, reason: &str) -> bool {
             cluster_ips.all(|address| is_recorded(&address.origin))
         }
         "PortNotAllocated" => case.explanation.ports.iter().flat_map(|port| &port.origin).all(is_recorded),
-        // While it is true, the finding of the same name says so.
+        // While one of these is true, the finding of the same name says so.
+        "EndpointsOnSilentNode" => case.snapshot.knows_silent_nodes(),
         "ReservationUnused" => case.snapshot.knows(Kind::ServicePool),
         _ if is_one_of(ANNOUNCER_REASONS) => is_true(ANNOUNCED_CONDITION),
         _ => is_one_of(ASSIGNMENT_REASONS) && is_true(ASSIGNED_CONDITION),

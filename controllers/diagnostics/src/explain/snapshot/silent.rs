@@ -32,14 +32,22 @@ impl Snapshot {
         }
     }
 
+    /// Whether the snapshot shows which Nodes are silent. Without any Event about that, the Nodes' Events may not have been read.
+    pub(crate) fn knows_silent_nodes(&self) -> bool {
+        self.knows_nodes() && !self.silence_events.is_empty()
+    }
+
     /// Stores the verdicts that still apply in the index.
     ///
     /// A controller that restarts reports no end of a verdict, so a later heartbeat of the Node ends it too. A Node that is not ready
-    /// needs no verdict to be reported.
+    /// needs no verdict to be reported. A deleted Node keeps its verdict, as it does in the controller.
     pub(super) fn find_silent_nodes(&mut self) {
+        if !self.knows_silent_nodes() {
+            return;
+        }
         for (name, event) in self.silence_events.iter().filter(|(_, event)| event.is_silent) {
             let node = self.related.pools.nodes.get(name);
-            if node.is_some_and(|node| node.failure().is_none() && node.heartbeat() <= Some(event.time)) {
+            if node.is_none_or(|node| node.failure().is_none() && node.heartbeat() <= Some(event.time)) {
                 self.index.set_silent(&name.as_str().into(), true);
             }
         }
