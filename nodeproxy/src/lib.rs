@@ -30,6 +30,7 @@ pub mod names;
 pub mod nft;
 pub mod objects;
 pub mod plan;
+mod rank;
 pub mod scheduler;
 mod sockets;
 mod switch;

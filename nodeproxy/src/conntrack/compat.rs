@@ -1,7 +1,7 @@
 //! Released items that the proxy no longer uses.
 
 use super::{Fronts, UdpServices};
-use crate::{endpoint::ServiceKey, plan::Rank};
+use crate::{endpoint::ServiceKey, rank::Rank};
 
 impl UdpServices {
     /// Records the fronts of a Service whose age is unknown, and returns those that may have stale entries.

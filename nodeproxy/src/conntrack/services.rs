@@ -8,7 +8,8 @@ use super::{Front, Fronts, fronts_in_mode};
 use crate::{
     config::Mode,
     endpoint::{Place, Protocol, ServiceKey},
-    plan::{Rank, has_usable_endpoint},
+    plan::outcome_from_outside,
+    rank::Rank,
     track::{ServiceInfo, Slices},
 };
 
@@ -18,7 +19,7 @@ use crate::{
 type Claims = BTreeMap<(Rank, ServiceKey), BTreeSet<Place>>;
 
 /// Returns the rank of a Service's claim to one of its frontends.
-fn rank(front: Front, service: &ServiceInfo, slices: Option<&Slices>) -> Rank {
+fn rank(mode: Mode, front: Front, service: &ServiceInfo, slices: Option<&Slices>) -> Rank {
     let mut udp_ports = service.ports.iter().filter(|port| port.protocol == Protocol::Udp);
     let (port, family) = match front {
         Front::Address(ip, number) => (udp_ports.find(|port| port.port == number), Family::of(ip)),
@@ -26,7 +27,9 @@ fn rank(front: Front, service: &ServiceInfo, slices: Option<&Slices>) -> Rank {
     };
     Rank {
         is_external: !matches!(front, Front::Address(ip, _) if service.cluster_ips.contains(&ip)),
-        lacks_endpoints: !port.is_some_and(|port| has_usable_endpoint(slices, port, family)),
+        outcome: port
+            .map(|port| outcome_from_outside(mode, service, slices, port, family))
+            .unwrap_or_default(),
         created: service.created,
     }
 }
@@ -51,10 +54,10 @@ impl UdpServices {
     /// A frontend becomes suspect, meaning that it may have stale entries, if it loses an endpoint or disappears. It also becomes suspect
     /// when it gets its first endpoints, because earlier flows have entries without NAT.
     pub fn update(&mut self, key: &ServiceKey, service: Option<&ServiceInfo>, slices: Option<&Slices>) {
-        let new_fronts =
-            service.map(|service| fronts_in_mode(self.mode, service, slices)).unwrap_or_default();
+        let mode = self.mode;
+        let new_fronts = service.map(|service| fronts_in_mode(mode, service, slices)).unwrap_or_default();
         self.claim(key, new_fronts, |front| {
-            service.map(|service| rank(front, service, slices)).unwrap_or_default()
+            service.map(|service| rank(mode, front, service, slices)).unwrap_or_default()
         });
     }
 

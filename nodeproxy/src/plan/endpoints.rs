@@ -7,6 +7,7 @@ use service_api::address::Family;
 use crate::{
     config::Mode,
     endpoint::Place,
+    rank::Outcome,
     track::{EndpointInfo, NodeInfo, PortInfo, ServiceInfo, Slices},
 };
 
@@ -40,9 +41,23 @@ pub fn of_port<'a>(
     endpoints
 }
 
-/// Whether a port has an endpoint, on any node, that may get a new connection.
-pub(crate) fn has_usable_endpoint(slices: Option<&Slices>, port: &PortInfo, family: Family) -> bool {
-    of_port(slices, port, family).values().any(|endpoint| endpoint.is_usable())
+/// Returns what this node does with traffic from outside to a port.
+pub(crate) fn outcome_from_outside(
+    mode: Mode,
+    service: &ServiceInfo,
+    slices: Option<&Slices>,
+    port: &PortInfo,
+    family: Family,
+) -> Outcome {
+    let mut usable =
+        of_port(slices, port, family).into_values().filter(|endpoint| endpoint.is_usable()).peekable();
+    if usable.peek().is_none() {
+        Outcome::Rejected
+    } else if service.external_local && mode != Mode::Ipvs && !usable.any(|endpoint| endpoint.local) {
+        Outcome::Dropped
+    } else {
+        Outcome::Served
+    }
 }
 
 /// The endpoints of a port that a node uses.

@@ -14,13 +14,13 @@ use service_api::address::Family;
 
 pub use base::plan_base;
 pub(crate) use base::{NAT_ENTRY_CHAINS, plan_base_in, precede_iptables};
+pub(crate) use endpoints::outcome_from_outside;
 pub use endpoints::{Choice, choose, from_outside, of_port};
 pub use layout::{RuleLayout, UnknownLayout};
 pub(crate) use load_balancers::load_balancer_chains;
 pub use owners::Owners;
 pub use service::plan_service;
 pub(crate) use service::plan_service_in;
-pub(crate) use {endpoints::has_usable_endpoint, owners::Rank};
 
 use crate::config::{LocalTraffic, NodeView, RuleSettings};
 use crate::names::Name;

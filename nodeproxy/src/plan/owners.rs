@@ -4,22 +4,16 @@ use std::collections::HashMap;
 
 use service_api::address::Family;
 
-use super::{from_outside, has_usable_endpoint};
-use crate::{endpoint::ServiceKey, nft::model::Key, track::Cluster};
-
-/// The rank of a Service's claim to a frontend (an address and port, or a node port). The Service with the lowest rank owns the frontend,
-/// and the fields are compared in order.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Rank {
-    /// Whether the address is not the Service's cluster IP.
-    pub is_external: bool,
-    /// Whether the port has no usable endpoint of this family on any node. Such a Service must not block one that can answer.
-    pub lacks_endpoints: bool,
-    pub created: i64,
-}
+use super::{from_outside, outcome_from_outside};
+use crate::{
+    endpoint::ServiceKey,
+    nft::model::Key,
+    rank::{Outcome, Rank},
+    track::Cluster,
+};
 
 /// The owner of each frontend, for back ends that render the whole cluster in each sync. The owner is the Service that has the address as
-/// its cluster IP, or else the oldest Service with endpoints, or else the oldest Service.
+/// its cluster IP, or else the oldest of the Services that can answer on this node.
 ///
 /// The nftables [`Table`](crate::nft::diff::Table) applies the same order incrementally.
 #[derive(Debug)]
@@ -37,11 +31,13 @@ impl Owners {
                     ips.map(|ip| (Key::AddressAndPort(*ip, port.protocol, port.port), *ip != cluster_ip));
                 let node_port = port.node_port.map(|number| (Key::Port(port.protocol, number), true));
                 // Most ports have only a cluster IP, which they own with or without endpoints.
-                let lacks_endpoints =
-                    from_outside(service, port) && !has_usable_endpoint(cluster.slices(key), port, family);
+                let outcome = if from_outside(service, port) {
+                    outcome_from_outside(cluster.mode(), service, cluster.slices(key), port, family)
+                } else {
+                    Outcome::Served
+                };
                 for (frontend, is_external) in addresses.chain(node_port) {
-                    let claim =
-                        (Rank { is_external, lacks_endpoints, created: service.created }, key.clone());
+                    let claim = (Rank { is_external, outcome, created: service.created }, key.clone());
                     if owners.get(&frontend).is_none_or(|owner| claim < *owner) {
                         owners.insert(frontend, claim);
                     }

@@ -379,12 +379,20 @@ fn one_service_owns_an_address_and_port(
     assert!(Owners::of(&fixture.cluster, Family::V4).owns(&ServiceKey::new("demo", owner), frontend));
 }
 
-#[test]
-fn a_service_with_endpoints_only_on_other_nodes_keeps_its_address() {
+#[rstest]
+#[case("one", "web", "10.7.9.1")]
+#[case("two", "a", "10.7.5.5 masqueraded")]
+fn a_local_service_keeps_its_address_only_on_the_nodes_of_its_endpoints(
+    #[case] node: &str,
+    #[case] owner: &str,
+    #[case] expected_outcome: &str,
+) {
     let spec = json!({"externalIPs": ["192.0.2.5"], "externalTrafficPolicy": "Local"});
-    let mut fixture = fixture(&spec, &remote_endpoint());
+    let mut fixture = fixture(&spec, &json!([endpoint(1, node, "rs", &json!(null))]));
     fixture.add_younger_service("0.0.0.0/0");
-    assert_eq!(fixture.all_outcomes(OUTSIDE, "192.0.2.5:80"), ["dropped"]);
+    assert_eq!(fixture.all_outcomes(OUTSIDE, "192.0.2.5:80"), [expected_outcome]);
+    let frontend = Key::AddressAndPort([192, 0, 2, 5].into(), Protocol::Tcp, 80);
+    assert!(Owners::of(&fixture.cluster, Family::V4).owns(&ServiceKey::new("demo", owner), frontend));
 }
 
 #[rstest]

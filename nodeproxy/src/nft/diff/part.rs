@@ -5,7 +5,7 @@ use crate::{
         model::{Container, Element, Fragment, Key, Verdict},
         shared::SharedPart,
     },
-    plan::Rank,
+    rank::{Outcome, Rank},
     scheduler::Scheduler,
 };
 
@@ -62,11 +62,14 @@ impl Part {
     pub(super) fn rank(&self, key: Key) -> Rank {
         let cluster_ip = matches!(key, Key::AddressAndPort(ip, ..)
             if self.elements(Key::Address(ip)).iter().any(|element| element.container == Container::ClusterIps));
-        // Traffic is dropped instead of rejected if only other nodes have endpoints.
-        let lacks_endpoints = self.elements(key).iter().any(|element| {
+        let unserved = self.elements(key).iter().find(|element| {
             matches!(element.container, Container::NoEndpointServices | Container::NoEndpointNodePorts)
-                && element.verdict != Some(Verdict::Drop)
         });
-        Rank { is_external: !cluster_ip, lacks_endpoints, created: self.rules.created }
+        let outcome = match unserved.map(|element| &element.verdict) {
+            None => Outcome::Served,
+            Some(Some(Verdict::Drop)) => Outcome::Dropped,
+            Some(_) => Outcome::Rejected,
+        };
+        Rank { is_external: !cluster_ip, outcome, created: self.rules.created }
     }
 }
