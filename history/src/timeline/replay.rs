@@ -262,7 +262,9 @@ impl<'a> Replay<'a> {
             }
             self.update_counts(at, report);
             self.versions.insert(report.source, report.versions.1);
-            (self.last_write, self.uncertain_since, self.was_keeping) = (Some(at), None, false);
+            self.last_write = Some(at);
+            self.uncertain_since = None;
+            self.was_keeping = false;
         }
         self.verdicts.apply(at, report, &transitions);
         self.note_reasons(at, report);
@@ -459,8 +461,10 @@ impl<'a> Replay<'a> {
         self.verdicts.delete(at, report);
         self.versions.clear();
         self.is_deleted = true;
-        (self.history_start, self.last_write, self.complete_since, self.counted_source) =
-            (at, None, None, None);
+        self.history_start = at;
+        self.last_write = None;
+        self.complete_since = None;
+        self.counted_source = None;
     }
 
     fn finish(mut self, start: Millis, end: Millis, present: Present, changes: Vec<Change>) -> Timeline {

@@ -153,7 +153,7 @@ impl Context {
         let encode = |content_type| request_as(content_type, &key.namespace, write);
         let response = attempt.write(target, self.api.store(&encode), |stored: &MetaWire, written| {
             if let Some(new) = new {
-                written.name = stored.name.clone();
+                written.name.clone_from(&stored.name);
                 written.after = Some(cache::version(stored));
                 written.endpoints = Some(new.endpoints.len());
             }
