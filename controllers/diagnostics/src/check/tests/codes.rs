@@ -85,6 +85,24 @@ fn what_the_controllers_leave_on_purpose_is_one_warning(
     assert!(!format!("{findings:?}").contains("controller"), "{findings:#?}");
 }
 
+/// With `publishNotReadyAddresses`, an old endpoint gets traffic although it is not serving.
+#[rstest]
+#[case("ready: true, serving: true", false)]
+#[case("ready: true, serving: false", false)]
+#[case("ready: false, serving: false", true)]
+fn a_port_that_only_a_leftover_has_is_a_problem_if_it_gets_no_traffic(
+    #[case] conditions: &str,
+    #[case] is_problem: bool,
+) {
+    let old = edited(&[SLICE], &OWNED_SLICE).replace("ready: true, serving: true", conditions);
+    let endpoints = edited(&[ENDPOINTS], &[STORED_ENDPOINTS, "ports: [{ => ports: [{name: other, "]);
+    let objects = edited(&[STORED_SERVICE, POD, &old, &endpoints], &["selector: {app: web},  => "]);
+    let findings = explain_web(&objects).findings;
+    let problems = findings.iter().filter(|finding| finding.severity.to_string() == "Problem");
+    let codes: Vec<_> = problems.map(|finding| finding.reason).collect();
+    assert_eq!(codes, Vec::from_iter(is_problem.then_some("EndpointPortMismatch")), "{findings:#?}");
+}
+
 /// `kubectl edit endpoints` leaves the `targetRef` of an address that the user overwrites.
 #[test]
 fn an_old_address_is_a_leftover_even_if_the_mirror_names_its_pod() {

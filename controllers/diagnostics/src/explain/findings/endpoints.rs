@@ -249,7 +249,7 @@ fn check_published_endpoints(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     }
     // The name of a headless Service resolves to the endpoints' addresses regardless of their ports, so the ports need not match.
     if !case.explanation.service.headless && (!subsets.is_empty() || slices.clone().count() > 0) {
-        check_families(case, &slices.filter(|slice| is_serving(case, slice)).collect::<Vec<_>>(), findings);
+        check_families(case, &slices.filter(|slice| slice.ready > 0).collect::<Vec<_>>(), findings);
     }
 }
 
@@ -262,7 +262,8 @@ fn is_serving(case: &Case<'_, '_>, slice: &SliceFacts) -> bool {
     })
 }
 
-/// Checks that each IP family has a serving endpoint for each port. `slices` are those with a serving endpoint.
+/// Checks that each IP family has a serving endpoint, and a ready endpoint for each port. `slices` are those with a ready endpoint.
+/// Proxies use such an endpoint even if it is not serving, so its ports count.
 fn check_families(case: &Case<'_, '_>, slices: &[&SliceFacts], findings: &mut Vec<Finding>) {
     // The IP families of a manifest depend on the cluster, and other managers may publish names instead of addresses.
     let accepts_any = case.is_new() || slices.iter().any(|slice| slice.family == "FQDN");
@@ -273,7 +274,7 @@ fn check_families(case: &Case<'_, '_>, slices: &[&SliceFacts], findings: &mut Ve
             let mut ips = subset.ready.iter().map(|address| &address.ip);
             ips.any(|ip| accepts_any || ip.is_ipv6().is_none() || family.holds(ip))
         });
-        if slices.clone().count() + subsets.clone().count() == 0 {
+        if !slices.clone().any(|slice| is_serving(case, slice)) && subsets.clone().next().is_none() {
             unserved.push(family.name());
             continue;
         }
