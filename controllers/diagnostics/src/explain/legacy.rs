@@ -67,7 +67,7 @@ pub(super) fn describe(
         }
         None if service.selects_pods() => {
             summary.state = "Unknown";
-            summary.message = "not compared, because the pods or their addresses are unknown".to_owned();
+            summary.message = "not compared, because the pods or their addresses are unknown".into();
         }
         None => describe_manual(&mut summary, snapshot, service, cached),
     }
@@ -175,7 +175,7 @@ fn describe_manual(
 ) {
     let Some(object) = cached else {
         summary.state = "None";
-        summary.message = "does not exist".to_owned();
+        summary.message = "does not exist".into();
         return;
     };
     if service.external_name {
