@@ -106,22 +106,29 @@ const ANSWERS: &str = "{apiVersion: v1, kind: Event, metadata: {name: n1.1}, typ
 #[case::later_heartbeat(&["KubeletReady => KubeletReady, lastHeartbeatTime: '2026-01-01T00:00:09Z'"], "")]
 #[case::answers_again(&["n1.1 => n1.3"], "")]
 #[case::event_of_a_tenant(&["kind: Node, name => kind: Node, namespace: shop, name"], "")]
-#[case::not_ready(&[UNREACHABLE], "Warning NodeNotReady")]
+#[case::shut_down(&[NOT_READY], "Problem EndpointsOnSilentNode")]
+#[case::marked(&[UNREACHABLE, MARKED_NOT_READY], "Problem NoReadyEndpoint: its node n1 is not ready")]
 fn a_service_on_a_silent_node_is_not_healthy(#[case] edits: &[&str], #[case] expected: &str) {
     assert_first(&edited(&[STORED_SERVICE, POD, NODE, SILENT, ANSWERS], edits), "", expected);
 }
 
 #[rstest]
-#[case::answers_again(&[NODE, ANSWERS], false)]
-#[case::events_of_nodes_not_read(&[NODE], true)]
-#[case::nodes_not_read(&[SILENT], true)]
-fn the_event_of_a_service_on_a_silent_node_is_relayed_only_without_better_evidence(
+#[case::answers_again(&[NODE, ANSWERS], 60, "")]
+#[case::events_of_nodes_not_read(&[NODE], 60, "Warning EndpointsOnSilentNode")]
+#[case::nodes_not_read(&[SILENT], 60, "Warning EndpointsOnSilentNode")]
+#[case::old(&[], 61, "Note WarningEvent")]
+fn the_event_of_a_service_on_a_silent_node_counts_only_without_better_evidence(
     #[case] objects: &[&str],
-    #[case] expected: bool,
+    #[case] now: i64,
+    #[case] expected: &str,
 ) {
-    let event = "{apiVersion: v1, kind: Event, type: Warning, reason: EndpointsOnSilentNode, involvedObject: {kind: Service, namespace: default, name: web}}";
-    let found = report(&[&[STORED_SERVICE, POD, event], objects].concat().join("\n"), "").findings;
-    assert_eq!(found.iter().any(|found| found.code == "WarningEvent"), expected, "{found:?}");
+    let event = "{apiVersion: v1, kind: Event, type: Warning, reason: EndpointsOnSilentNode, \
+        lastTimestamp: '1970-01-01T00:00:00Z', involvedObject: {kind: Service, namespace: default, name: web}}";
+    let objects = [&[STORED_SERVICE, POD, event], objects].concat().join("\n");
+    let snapshot = input(Subject::All, &objects, "").finish(now);
+    let found = check(&snapshot, &Scope::default(), &Settings { now, ..Settings::default() }).findings;
+    let labels = Vec::from_iter(found.iter().map(|found| format!("{} {}", found.severity, found.code)));
+    assert_eq!(labels.join(", "), expected);
 }
 
 #[rstest]

@@ -6,15 +6,21 @@
 
 use std::collections::BTreeSet;
 
+use k8s_openapi::jiff::Timestamp;
+
 use super::Case;
 use crate::cache::{Service, Slice, SliceManager};
 use crate::explain::code::Code;
 use crate::explain::details::ForeignSlice;
 use crate::explain::finding::Finding;
+use crate::explain::related::ObjectId;
 use crate::explain::report::PodState;
 use crate::explain::snapshot::Snapshot;
 use crate::verdict::EndpointRules;
 use crate::words::{counted, listed};
+
+/// Kubernetes marks the pods of a silent Node as unready within this time, so an older Event about them is outdated.
+const SILENCE_SECONDS: i64 = 60;
 
 /// A ready endpoint on a Node that is not ready.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -65,7 +71,16 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
             Code::EndpointsOnSilentNode.problem_if(on_silent_nodes == ready_pods, describe(affected)),
         );
     }
-    finding(affected)
+    finding(affected).or_else(|| recent_silence(case).filter(|_| ready_pods > 0))
+}
+
+/// The finding for a user who may not read the Nodes or their Events. The Service's own Event does not show when the silence ends.
+fn recent_silence(case: &Case<'_, '_>) -> Option<Finding> {
+    let code = Code::EndpointsOnSilentNode;
+    let event = case.snapshot.last_warning(&ObjectId::service(case.key))?;
+    let age = case.lookup.now - event.time.parse::<Timestamp>().ok()?.as_second();
+    (event.reason == code.name() && age.abs() <= SILENCE_SECONDS && !case.snapshot.knows_silent_nodes())
+        .then(|| code.warning(format!("Reported at {}: {}.", event.time, event.message)))
 }
 
 /// The finding for a Service whose endpoints are kept during a node disruption. It is a problem, because no pod is known to work.

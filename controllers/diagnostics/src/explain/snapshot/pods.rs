@@ -219,10 +219,10 @@ impl Snapshot {
             self.assume_nodes();
         }
         self.index.assume_nodes_of_slices();
-        self.find_silent_nodes();
         for (namespace, pod, labels) in self.deferred.take().into_iter().flatten() {
             self.index.namespaces.entry(namespace).or_default().pods.apply(pod, &labels);
         }
+        self.find_silent_nodes();
     }
 
     fn assume_nodes(&mut self) {

@@ -1,5 +1,7 @@
 //! Finds the silent Nodes from the Events of controllers that run with `--withdraw-unreachable-nodes`.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::jiff::Timestamp;
 
 use super::Snapshot;
@@ -40,14 +42,21 @@ impl Snapshot {
     /// Stores the verdicts that still apply in the index.
     ///
     /// A controller that restarts reports no end of a verdict, so a later heartbeat of the Node ends it too. A Node that is not ready
-    /// needs no verdict to be reported. A deleted Node keeps its verdict, as it does in the controller.
+    /// needs no verdict to be reported, unless pods on it are still Ready, as after an interrupted graceful shutdown. A deleted Node keeps
+    /// its verdict, as it does in the controller.
     pub(super) fn find_silent_nodes(&mut self) {
         if !self.knows_silent_nodes() {
             return;
         }
+        let groups = self.index.namespaces.values().flat_map(|namespace| namespace.pods.by_labels());
+        let ready_pods = groups.flat_map(|(_, pods)| pods).filter(|pod| pod.ready);
+        let with_ready_pods: BTreeSet<_> = ready_pods.filter_map(|pod| pod.node.clone()).collect();
         for (name, event) in self.silence_events.iter().filter(|(_, event)| event.is_silent) {
             let node = self.related.pools.nodes.get(name);
-            if node.is_none_or(|node| node.failure().is_none() && node.heartbeat() <= Some(event.time)) {
+            if node.is_none_or(|node| {
+                (node.failure().is_none() || with_ready_pods.contains(name.as_str()))
+                    && node.heartbeat() <= Some(event.time)
+            }) {
                 self.index.set_silent(&name.as_str().into(), true);
             }
         }
