@@ -127,7 +127,7 @@ fn the_event_of_a_service_on_a_silent_node_counts_only_without_better_evidence(
     let objects = [&[STORED_SERVICE, POD, event], objects].concat().join("\n");
     let snapshot = input(Subject::All, &objects, "").finish(now);
     let found = check(&snapshot, &Scope::default(), &Settings { now, ..Settings::default() }).findings;
-    let labels = Vec::from_iter(found.iter().map(|found| format!("{} {}", found.severity, found.code)));
+    let labels = found.iter().map(|found| format!("{} {}", found.severity, found.code)).collect::<Vec<_>>();
     assert_eq!(labels.join(", "), expected);
 }
 
