@@ -75,7 +75,7 @@ pub use share::{Share, ShareError};
 pub use single_pool::SinglePoolChooser;
 /// An earlier name of [`SinglePoolChooser`], kept for compatibility.
 pub use single_pool::SinglePoolChooser as Steered;
-pub use tied::have_same_rules;
+pub use tied::{ReservedPort, have_same_rules};
 pub use usage::{Level, PoolUsage};
 pub use users::PoolUsers;
 

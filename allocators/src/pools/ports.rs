@@ -6,7 +6,6 @@ use k8s_openapi::api::core::v1::{Service, ServicePort};
 use service_api::service::{ports, protocol, spec_of};
 
 use super::cooling::PortUse;
-use super::tied::TiedPort;
 
 /// Rates how well one of the Service's earlier node ports suits the port being planned. The variants are ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,7 +27,7 @@ pub(super) enum Fit {
 /// The ports of the Service being planned. In the methods, `target` is the port that needs a node port, or `None` for the health check.
 #[derive(Debug, Default)]
 pub(super) struct ServicePorts {
-    planned: Vec<ServicePort>,
+    pub(super) planned: Vec<ServicePort>,
     /// For an update, the node ports of the stored Service.
     stored: Option<StoredPorts>,
 }
@@ -70,16 +69,6 @@ impl ServicePorts {
             Some(_) => self.stored.as_ref().is_some_and(|stored| stored.health_check == Some(node_port)),
             None => self.stored().any(|stored| stored == node_port),
         }
-    }
-
-    /// Whether `target` may get a node port that is tied to `tied`. It may if it is that port, or if it differs from that port only in
-    /// its protocol and the two will share the node port.
-    pub(super) fn may_get(&self, target: Option<&ServicePort>, node_port: u16, tied: &TiedPort) -> bool {
-        let will_share = |port: &ServicePort| {
-            target.is_some_and(|target| target.port == port.port)
-                && assigned_node_port(port.node_port).is_none_or(|assigned| assigned == node_port)
-        };
-        tied.matches(target) || self.planned.iter().any(|port| tied.matches(Some(port)) && will_share(port))
     }
 
     /// Records the node port that was chosen for `target`.

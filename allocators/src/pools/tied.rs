@@ -3,14 +3,14 @@
 use std::fmt;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort};
+use serde::Serialize;
 use service_api::crds::ServicePool;
 use service_api::names::dns_label;
 use service_api::service::{ports, spec_of};
 
 use super::field::port_name;
-use super::ports::assigned_node_port;
+use super::ports::{ServicePorts, assigned_node_port};
 use super::{Key, Kind, PoolFault, PoolId, Pools, Seconds, Value, keys_of_kind};
-use crate::ranges::ReservedPort;
 
 pub(super) const RESERVED_PORTS: &str = "service-control-plane.io/reserved-ports";
 /// No port has this name, because the names of ports are lower case.
@@ -62,6 +62,33 @@ impl fmt::Display for TiedPort {
             Self::HealthCheck => f.write_str(HEALTH_CHECK),
         }
     }
+}
+
+impl ServicePorts {
+    /// Whether `target` may get a node port that is tied to `tied`. It may if it is that port, or if it differs from that port only in
+    /// its protocol and the two will share the node port.
+    pub(super) fn may_get(&self, target: Option<&ServicePort>, node_port: u16, tied: &TiedPort) -> bool {
+        let will_share = |port: &ServicePort| {
+            target.is_some_and(|target| target.port == port.port)
+                && assigned_node_port(port.node_port).is_none_or(|assigned| assigned == node_port)
+        };
+        tied.matches(target) || self.planned.iter().any(|port| tied.matches(Some(port)) && will_share(port))
+    }
+}
+
+/// A reserved node port that is tied to one port of its Service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ReservedPort {
+    /// The name of the ServicePool that reserves it.
+    pub pool: String,
+    /// The node port.
+    pub node_port: u16,
+    /// The namespace and name of the Service.
+    pub service: String,
+    /// The port, such as `port https`, `port 80` or `healthCheckNodePort`.
+    pub port: String,
 }
 
 /// The node ports of a Service, each with the port that has it, or with `None` for the health check.

@@ -13,12 +13,12 @@ use service_api::service::spec_of;
 use super::output::Namespaced;
 use super::{
     BandUsage, CidrReport, Holder, Objects, OutOfRangeValue, PoolReport, PortRangeReport, RangePreview,
-    Report, ReportOptions, ReservedPort, TruncatedList, overlap,
+    Report, ReportOptions, TruncatedList, overlap,
 };
 use crate::families::ClusterFamilies;
 use crate::ip::RangeState;
 use crate::plan::Allocations;
-use crate::pools::{Availability, Kind, Policy, Pools, Seconds, Violation};
+use crate::pools::{Availability, Kind, Policy, Pools, ReservedPort, Seconds, Violation};
 use crate::port::{NodePortRange, PortLedger, PortSharing};
 use crate::prefix::{Family, ServicePrefix};
 use crate::service_key::ServiceKey;

@@ -23,7 +23,7 @@ use crate::service_key::ServiceKey;
 pub use inventory::Inventory;
 pub use output::{
     BandUsage, CidrReport, Holder, ListDisplay, OutOfRangeValue, PoolReport, PortRangeReport, RangePreview,
-    Report, ReservedPort, TruncatedList,
+    Report, TruncatedList,
 };
 
 // Earlier names, kept for compatibility.

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use serde::Serialize;
 use service_api::crds::Role;
 
+use crate::pools::ReservedPort;
 use crate::port::references::other_parent;
 use crate::service_key::ServiceKey;
 
@@ -136,21 +137,6 @@ pub struct PoolReport {
     pub kinds: BTreeMap<String, [BandUsage; 2]>,
     /// A message for each problem of its configuration.
     pub faults: Vec<String>,
-}
-
-/// A reserved node port that is tied to one port of its Service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct ReservedPort {
-    /// The name of the ServicePool that reserves it.
-    pub pool: String,
-    /// The node port.
-    pub node_port: u16,
-    /// The namespace and name of the Service.
-    pub service: String,
-    /// The port, such as `port https`, `port 80` or `healthCheckNodePort`.
-    pub port: String,
 }
 
 /// A cluster IP or node port that lies outside all ranges, and the Service that has it.

@@ -5,7 +5,8 @@
 
 use jiff::Timestamp;
 use serde::Serialize;
-use service_allocators::ranges::{BandUsage, Inventory, Report, ReportOptions, ReservedPort, TruncatedList};
+use service_allocators::pools::ReservedPort;
+use service_allocators::ranges::{BandUsage, Inventory, Report, ReportOptions, TruncatedList};
 use service_controllers::explain::capacity::{self, Usage};
 use service_controllers::explain::pools::PoolReport;
 

@@ -2,7 +2,8 @@
 //!
 //! Each range has two bands. Automatic allocation uses the upper band first, which leaves the lower band for explicit requests.
 
-use service_allocators::ranges::{BandUsage, ListDisplay, RangePreview, ReservedPort};
+use service_allocators::pools::ReservedPort;
+use service_allocators::ranges::{BandUsage, ListDisplay, RangePreview};
 use service_api::crds::Fill as PoolUsage;
 
 use super::report::FullReport;
