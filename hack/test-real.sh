@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Runs the tests that need more than Rust, and prints the time of each. Needs root on Linux.
 #
-# Usage: hack/test-real.sh [--check] [STAGE...]     (default: the first four, as in CI)
+# Usage: hack/test-real.sh [--check] [STAGE...]     (default: ignored any-server cluster, as in CI)
 #   ignored      the #[ignore] tests, except those of the guest and the cluster
 #   any-server   the tests that use the lab by default, on kube-apiserver instead
 #   guest        a takeover from IPVS on Debian's kernel, in an emulator
 #   cluster      the tests on a cluster with real kubelets
-#   extended     the slow variants that those stages omit, and more seeds
+#   extended     everything that CI omits: the guest's tests, the slow variants, and more seeds
 # --check only checks that this machine can run the stages.
 # shellcheck disable=SC2317 # `step` calls the functions.
 set -euo pipefail
@@ -18,9 +18,15 @@ source hack/steps.sh
 extended=(
     # These also run with protobuf, the default.
     controllers_on_kube_apiserver::case_2_json
-    tcp_keepalive_detects_dropped_packets::case_1_json
-    pings_detect_a_dead_server_behind_a_load_balancer::case_1_json
     a_power_cut_shows_as_staleness_until_the_server_returns::case_1_json
+    # These wait for the timeouts of a dead connection, as the power cut does.
+    tcp_keepalive_detects_dropped_packets
+    pings_detect_a_dead_server_behind_a_load_balancer
+    # These cover rare machines and clusters, or count requests.
+    a_missing_optional_feature_warns_and_a_missing_required_feature_keeps_the_old_rules::layout_2
+    a_full_disk_rejects_only_writes_until_it_has_space_again
+    verify_fails_for_unready_pods_unless_their_node_is_down
+    a_fallback_from_a_full_pool_takes_at_most_two_reads
     # Smaller tests cover the same code: with Kubernetes 1.32, with 900 differences, and with the Lease on the watches' connection.
     diff_reports_only_what_upstream_has_not_published::case_1
     diff_reports_only_what_upstream_has_not_published::case_3
@@ -44,10 +50,10 @@ extended=(
     every_hand_over_keeps_traffic_and_health_ports::case_1_single_stack
     # This also runs with two seeds.
     the_lab_does_what_was_predicted::case_2_more_seeds
-    # CI restarts the hosts next to three nodes with addresses, and upgrades announcers that forward.
-    restarting_hosts_keep_their_addresses::case_2_one_node
-    restarting_hosts_keep_their_addresses::case_3_nodes_without_an_address
-    addresses_move_with_their_connections_at_each_step_of_an_upgrade_and_a_rollback
+    # These mostly wait for the announcers' timers. CI keeps their failovers, planned moves and established connections.
+    announce::{experiment,forwarding,hosts,migration,ranks}::
+    the_condition_explains_why_an_address_is_not_announced
+    an_address_conflict_is_reported_but_does_not_stop_a_working_service
     # This also runs on kube-apiserver.
     an_address_is_checked_only_before_its_first_announcement::case_1_lab
     # This tests the guide's advice on a kernel setting.
@@ -77,13 +83,13 @@ if [[ ${1:-} == --check ]]; then
     only_check=true
     shift
 fi
-(($#)) || set -- ignored any-server guest cluster
+(($#)) || set -- ignored any-server cluster
 for stage; do
     [[ $stage =~ ^(ignored|any-server|guest|cluster|extended)$ ]] ||
         reject "unknown stage '$stage'; expected ignored, any-server, guest, cluster or extended"
     if [[ $stage =~ ^(cluster|extended)$ && ! -d /sys/fs/cgroup/memory && -z ${SCM_TEST_KIND_CLUSTER:-} ]]; then
         reject "the stage '$stage' needs cgroup v1. Create a cluster with hack/kind-up.sh and set SCM_TEST_KIND_CLUSTER to its name," \
-            "or pass only the other stages: ignored any-server guest"
+            "or pass only the other stages: ignored any-server"
     fi
 done
 unshare --net --mount true 2>/dev/null ||
