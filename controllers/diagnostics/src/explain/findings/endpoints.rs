@@ -358,7 +358,7 @@ fn may_have_kept_endpoints(case: &Case<'_, '_>) -> bool {
         && details.any(|details| details.is_unconfirmed)
 }
 
-/// Names a pod that the controllers might have withdrawn, although this command was not told of their flag and has seen no verdict.
+/// Names a pod that the controllers might have withdrawn, although this command ran without their flag and has seen no verdict.
 fn possible_withdrawal(case: &Case<'_, '_>) -> Option<String> {
     let index = &case.snapshot.index;
     if index.options.withdraw_unreachable_nodes || index.checks_nodes() {
