@@ -28,6 +28,8 @@ struct FakeReconciler {
     failures: Mutex<Vec<(&'static str, RequestError)>>,
     /// While this holds an error, every write fails with that error.
     outage: Mutex<Option<RequestError>>,
+    /// How many writes completed outside an outage. Such a write may have started during one.
+    answered: Mutex<usize>,
     /// The name and the start of each reconcile.
     log: Mutex<Vec<(String, Instant)>>,
 }
@@ -41,6 +43,7 @@ impl Reconciler for FakeReconciler {
         let request = async {
             sleep(self.latency).await;
             self.outage.lock().clone().map_or(Ok(()), Err)?;
+            *self.answered.lock() += 1;
             let mut failures = self.failures.lock();
             failures.iter().position(|(key, _)| *key == name).map_or(Ok(()), |at| Err(failures.remove(at).1))
         };
@@ -184,7 +187,7 @@ async fn retries_are_rate_limited_during_an_outage_but_not_after_it(
     assert!((100..=200).contains(&(failed - first_attempts)), "{failed} attempts in 20 s");
     *harness.reconciler.outage.lock() = None;
     sleep(ms(2000)).await;
-    assert_eq!(harness.reconciler.log.lock().len() - failed, 300);
+    assert_eq!(*harness.reconciler.answered.lock(), 300);
 }
 
 #[rstest::rstest]
