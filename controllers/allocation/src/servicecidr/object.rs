@@ -91,7 +91,7 @@ impl crate::objects::Watched for ServiceCidr {
 pub struct Ready {
     /// Whether the range can be used.
     pub usable: bool,
-    /// The reason, which is empty for a usable range.
+    /// The reason, which is empty if every prefix can be used.
     pub reason: &'static str,
     /// The message.
     pub message: String,

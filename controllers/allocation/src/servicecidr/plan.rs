@@ -63,11 +63,11 @@ impl Range {
 /// The Ready condition of a live range (one that is not being deleted) with these prefixes.
 #[must_use]
 pub fn usable(prefixes: &[IpNet]) -> Ready {
-    let large = prefixes.iter().find(|p| p.addr().is_ipv6() && p.prefix_len() < MIN_IPV6_PREFIX_LENGTH);
-    match large {
+    match prefixes.iter().find(|prefix| is_too_large(prefix)) {
         None => Ready { usable: true, reason: "", message: READY.to_owned() },
         Some(prefix) => Ready {
-            usable: false,
+            // kube-apiserver allocates from the other prefix of a dual-stack range, but only while the range is ready.
+            usable: !prefixes.iter().all(is_too_large),
             reason: "PrefixTooLarge",
             message: format!(
                 "Cannot allocate from {prefix}: an IPv6 prefix must be /{MIN_IPV6_PREFIX_LENGTH} or longer; \
@@ -75,6 +75,10 @@ pub fn usable(prefixes: &[IpNet]) -> Ready {
             ),
         },
     }
+}
+
+fn is_too_large(prefix: &IpNet) -> bool {
+    prefix.addr().is_ipv6() && prefix.prefix_len() < MIN_IPV6_PREFIX_LENGTH
 }
 
 /// The Ready condition of a range whose deletion is blocked by `count` allocated addresses.
@@ -129,20 +133,19 @@ pub fn hold(
     }
 }
 
-/// The other ranges that could cover the addresses of `range`. A range that is not [`usable`] covers nothing.
-fn other_usable_ranges<'a>(range: &'a Range, ranges: &'a [Range]) -> impl Iterator<Item = &'a Range> {
-    ranges.iter().filter(|other| other.name != range.name && usable(&other.prefixes).usable)
+/// The prefixes that could cover the addresses of `range`, each with its own range. A prefix that is too large covers nothing.
+fn other_prefixes<'a>(range: &'a Range, ranges: &'a [Range]) -> impl Iterator<Item = (&'a Range, &'a IpNet)> {
+    let others = ranges.iter().filter(|other| other.name != range.name);
+    others
+        .flat_map(|other| other.prefixes.iter().map(move |prefix| (other, prefix)))
+        .filter(|(_, prefix)| !is_too_large(prefix))
 }
 
 /// Whether each prefix is inside a ServiceCIDR that is not being deleted.
 fn is_inside_live_ranges(range: &Range, ranges: &[Range]) -> bool {
-    let live = || {
-        other_usable_ranges(range, ranges)
-            .filter(|other| other.deleted.is_none())
-            .flat_map(|other| &other.prefixes)
-    };
+    let live = || other_prefixes(range, ranges).filter(|(other, _)| other.deleted.is_none());
     !range.prefixes.is_empty()
-        && range.prefixes.iter().all(|prefix| live().any(|other| other.contains(prefix)))
+        && range.prefixes.iter().all(|prefix| live().any(|(_, other)| other.contains(prefix)))
 }
 
 /// The Service of each address that depends on this range.
@@ -157,17 +160,18 @@ fn dependants(range: &Range, ranges: &[Range], addresses: &BTreeMap<IpAddr, Pare
 /// If all ranges that contain the address are being deleted, the address needs only the smallest range, with ties broken by name.
 /// Without that rule, two ranges would each rely on the other, and both would be removed.
 fn depends_on(ip: IpAddr, range: &Range, ranges: &[Range]) -> bool {
-    let Some(own_size) = host_bits_for(ip, range) else { return false };
-    other_usable_ranges(range, ranges).all(|other| match host_bits_for(ip, other) {
+    let Some(own_size) = range.prefixes.iter().find_map(|prefix| host_bits_for(ip, prefix)) else {
+        return false;
+    };
+    other_prefixes(range, ranges).all(|(other, prefix)| match host_bits_for(ip, prefix) {
         Some(size) => other.deleted.is_some() && (own_size, &range.name) < (size, &other.name),
         None => true,
     })
 }
 
-/// Finds the prefix of `range` that can allocate `ip`, and returns its number of host bits.
-fn host_bits_for(ip: IpAddr, range: &Range) -> Option<u8> {
-    let prefix = range.prefixes.iter().find(|prefix| is_allocatable(prefix, ip))?;
-    Some(prefix.max_prefix_len() - prefix.prefix_len())
+/// The number of host bits of `prefix`, if it can allocate `ip`.
+fn host_bits_for(ip: IpAddr, prefix: &IpNet) -> Option<u8> {
+    is_allocatable(prefix, ip).then(|| prefix.max_prefix_len() - prefix.prefix_len())
 }
 
 /// Whether a prefix allocates this address. A prefix never allocates its first address, and an IPv4 prefix never allocates its last
@@ -251,16 +255,17 @@ mod tests {
     }
 
     #[test]
-    fn usable_rejects_an_ipv6_prefix_that_is_too_large() {
-        for (prefixes, ready) in [
-            (&["10.0.0.0/8"][..], true),
-            (&["fd00::/64"], true),
-            (&["fd00::/112", "10.1.0.0/16"], true),
-            (&["10.1.0.0/16", "fd00::/56"], false),
-            (&["fd00::/63"], false),
+    fn a_range_is_ready_unless_its_only_prefix_is_too_large() {
+        for (prefixes, expected) in [
+            (&["10.0.0.0/8"][..], (true, "")),
+            (&["fd00::/64"], (true, "")),
+            (&["fd00::/112", "10.1.0.0/16"], (true, "")),
+            (&["10.1.0.0/16", "fd00::/56"], (true, "PrefixTooLarge")),
+            (&["fd00::/63"], (false, "PrefixTooLarge")),
         ] {
             let prefixes: Vec<IpNet> = prefixes.iter().map(|p| p.parse().unwrap()).collect();
-            assert_eq!(usable(&prefixes).usable, ready, "{prefixes:?}");
+            let ready = usable(&prefixes);
+            assert_eq!((ready.usable, ready.reason), expected, "{prefixes:?}");
         }
     }
 
@@ -289,8 +294,12 @@ mod tests {
     }
 
     #[test]
-    fn hold_does_not_rely_on_an_unusable_range() {
-        let ranges = [range("small", "fd00::/112", true), range("too-large", "fd00::/48", false)];
+    fn hold_relies_only_on_the_usable_prefix_of_a_range() {
+        let mut dual_stack = range("too-large", "fd00::/48", false);
+        dual_stack.prefixes.push("10.1.0.0/16".parse().unwrap());
+        let ranges = [range("small", "10.1.0.0/24", true), dual_stack.clone()];
+        assert_eq!(hold_of_first(&ranges, &["10.1.0.5"], 1000.0), Hold::Free);
+        let ranges = [range("small", "fd00::/112", true), dual_stack];
         assert_eq!(hold_of_first(&ranges, &["fd00::5"], 2000.0), blocked_by(&["fd00::5"]));
         assert_eq!(hold_of_first(&ranges, &[], 2000.0), Hold::Free);
     }
