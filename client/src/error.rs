@@ -36,7 +36,11 @@ const MAX_MESSAGE_BYTES: usize = 1024;
 /// error usually omits the actual reason.
 #[must_use]
 pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = error.to_string();
+    let mut text = match error.downcast_ref() {
+        // kube's own message would print the `Status` in its debug form too.
+        Some(kube::Error::Api(status)) => status.to_string(),
+        _ => error.to_string(),
+    };
     for cause in std::iter::successors(error.source(), |cause| cause.source()) {
         let cause = cause.to_string();
         if !text.contains(&cause) {
@@ -93,5 +97,11 @@ mod tests {
             |text, source: Option<ChainedError>| ChainedError { text, source: source.map(Box::new) };
         let error = chained("client: connect", Some(chained("connect", Some(chained("refused", None)))));
         assert_eq!(with_causes(&error), "client: connect: refused");
+    }
+
+    #[test]
+    fn with_causes_prints_only_the_message_and_the_reason_of_a_status() {
+        let status = kube::core::Status::failure("cannot create tokenreviews", "Forbidden");
+        assert_eq!(with_causes(&kube::Error::Api(status.boxed())), "cannot create tokenreviews: Forbidden");
     }
 }
