@@ -70,6 +70,8 @@ extended=(
     traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node
 )
 skip_extended=("${extended[@]/#/--skip=}")
+# CI runs these only on the lab. The stage "extended" runs them on kube-apiserver.
+seeded_timelines=(a_timeline_of_any_part_of_the_log_agrees_with_a_watch the_listed_outages_and_explain_agree_with_a_watch)
 # The network tests that measure gaps in traffic, or that race a heartbeat or a grace period. No other binary runs alongside them.
 gaps=(announce:: handover:: migration_loses_no_connection)
 
@@ -130,9 +132,9 @@ ignored() {
     # This runs alone, because an overloaded server's requests outlast the webhook's claims.
     control) run --test=allocation -- "${arguments[@]}" --test-threads=1 admission::control:: ;;
     lab | controllers) run --test="$1" -- "${arguments[@]}" ;;
-    interfaces) run --test={commands,manifests,page} -- "${arguments[@]}" ;;
+    interfaces) run --test={commands,manifests} -- "${arguments[@]}" ;;
     remaining)
-        mapfile -t targets < <(test_binaries | grep -vxE 'cluster|network|allocation|lab|controllers|commands|manifests|page')
+        mapfile -t targets < <(test_binaries | grep -vxE 'cluster|network|allocation|lab|controllers|commands|manifests')
         run --lib "${targets[@]/#/--test=}" -- "${arguments[@]}"
         ;;
     esac
@@ -186,7 +188,7 @@ for stage; do
         for main in tests/tests/*/main.rs; do
             binary=$(basename "$(dirname "$main")")
             mapfile -t modules < <(any_server_modules "$binary")
-            if ((${#modules[@]})); then step run --test="$binary" -- "${modules[@]}"; fi
+            if ((${#modules[@]})); then step run --test="$binary" -- "${modules[@]}" "${seeded_timelines[@]/#/--skip=}"; fi
         done
         ;;
     guest) step guest guest::ipvs::connections_survive ;;
