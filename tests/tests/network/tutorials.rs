@@ -111,7 +111,11 @@ async fn an_echo_server_shows_the_source_address_for_each_type_of_service() {
 
     let node = format!("scm-lab-{}-k8s-node-1", lab.server.process.id().unwrap());
     let on_node = ["netns", "exec", &node, "curl", "-s", "--noproxy", "*", "localhost:10249/proxyMode"];
-    assert_eq!(Command::new("ip").args(on_node).output().await.unwrap().stdout, b"nftables");
+    // If the announcer writes its table during the proxy's first sync, the proxy leaves this port free for kube-proxy for a while.
+    let responds = async || {
+        Some(Command::new("ip").args(on_node).output().await.unwrap()).filter(|curl| curl.status.success())
+    };
+    assert_eq!(eventually("the proxy's metrics port", responds).await.stdout, b"nftables");
     lab.server.stop().await.unwrap();
 }
 
