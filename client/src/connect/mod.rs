@@ -403,8 +403,8 @@ fn build_session_blocking(
         }
         plugin = PluginToken::new(exec, credentials);
     }
-    if config.accept_invalid_certs {
-        // Otherwise the system's CAs are loaded, only to be ignored.
+    if config.accept_invalid_certs || !plain_http::uses_tls(&config) {
+        // Otherwise the system's CAs are loaded only to be ignored, which fails on a system that has none.
         config.root_cert.get_or_insert_default();
     }
     let transport = transport::build(&config, identity, plugin, trusted_generation).map_err(client_error)?;

@@ -17,6 +17,11 @@ fn is_plain_http(config: &Config) -> bool {
     config.cluster_url.scheme_str() != Some("https")
 }
 
+/// Whether the connection to the server or to its proxy uses TLS.
+pub(super) fn uses_tls(config: &Config) -> bool {
+    !is_plain_http(config) || config.proxy_url.as_ref().is_some_and(|url| url.scheme_str() == Some("https"))
+}
+
 /// Whether requests reach another host, which may be a proxy, without TLS.
 pub(super) fn is_remote_without_tls(config: &Config) -> bool {
     let is_remote = |url: &Uri| !is_loopback(url);
