@@ -23,7 +23,7 @@
 # etcd 3.5 comes from Debian 13. Kubernetes 1.30, and all versions on systems other than Debian, get etcd 3.4 from conda-forge.
 #
 # To use your own binaries, set the variable in the last column or, if there is none, put the program on PATH. To replace only etcd,
-# set ETCD_BIN to a directory with etcd and etcdctl.
+# set ETCD_BIN to a directory with etcd, etcdctl and, from etcd 3.6, etcdutl.
 # Tools go into SCM_TOOLS_DIR (default: ~/.cache/service-controller-manager). The exceptions are network, browser, systemd,
 # keepalived, Podman and ShellCheck, which apt-get installs system-wide if they are missing. conda-forge needs micromamba, mamba or conda.
 set -euo pipefail
@@ -90,7 +90,7 @@ APT::Sandbox::User "$(id -un)";
 END
     # Other publishers may use the same suite name, but only Debian's mirror passes the check of the signature.
     # shellcheck disable=SC2016 # apt expands the format.
-    for uri in $(apt-get indextargets --no-release-info --format '$(REPO_URI)' "Release: $(os_release VERSION_CODENAME)" 'Component: main' | uniq); do
+    for uri in $(apt-get indextargets --no-release-info --format '$(REPO_URI)' 'Component: main' | awk '!seen[$0]++'); do
         echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $uri $etcd_suite main" >"$apt/sources.list"
         (cd "$apt" && apt-get -qq -c apt.conf update && apt-get -qq -c apt.conf download etcd-server etcd-client) || continue
         for package in "$apt"/*.deb; do dpkg-deb -x "$package" "$1"; done
@@ -98,7 +98,7 @@ END
         "$1/usr/bin/etcd" --version >/dev/null && return
         break
     done
-    die "cannot download or run etcd from Debian $etcd_suite; set ETCD_BIN to a directory with etcd and etcdctl 3.5 or later"
+    die "cannot download or run etcd from Debian $etcd_suite; set ETCD_BIN to a directory with etcd 3.5 or later and its tools"
 }
 
 # Sets etcd_directory to the etcd for the oldest Kubernetes, which is of the same age.
@@ -115,9 +115,30 @@ choose_etcd() {
         once "$cache/etcd-$etcd_suite" unpack_etcd "$cache/etcd-$etcd_suite"
         etcd_directory=$cache/etcd-$etcd_suite/usr/bin
     else
-        echo "warning: this is not Debian, so etcd $old_etcd is used, with which kube-apiserver serves lists differently than on a" \
-            "current cluster; set ETCD_BIN to a directory with etcd and etcdctl 3.5 or later"
         choose_old_etcd
+    fi
+}
+
+# copy_etcd FROM TO: etcd 3.4 has no etcdutl.
+copy_etcd() {
+    local program
+    { "$1/etcd" --version && "$1/etcdctl" version; } >/dev/null || die "cannot run etcd and etcdctl in $1; check ETCD_BIN"
+    for program in etcd etcdctl etcdutl; do
+        if [ ! -e "$1/$program" ]; then
+            rm -f "$2/$program"
+        elif ! cmp -s "$1/$program" "$2/$program"; then
+            install "$1/$program" "$2"
+        fi
+    done
+}
+
+# check_etcd VARIABLE: the variable may still be exported from an earlier run with another etcd.
+check_etcd() {
+    local etcd=${!1}/etcd
+    [ -z "${ETCD_BIN:-}" ] || cmp -s "$ETCD_BIN/etcd" "$etcd" || die "$1 has another etcd than ETCD_BIN; unset one of them"
+    if [[ $("$etcd" --version) =~ ^etcd\ Version:\ (3\.[0-4])\. ]]; then
+        echo "warning: $1 has etcd ${BASH_REMATCH[1]}, with which kube-apiserver serves lists differently than on a current cluster;" \
+            "unset $1 and, except on Debian, set ETCD_BIN to a directory with etcd 3.5 or later and its tools"
     fi
 }
 
@@ -129,15 +150,13 @@ kubernetes_directory() {
         "$choose"
         prefix=$cache/$(tr '= ' '-_' <<<"$*")
         once "$prefix" conda_create "$prefix" "$@"
-        for program in etcd etcdctl; do
-            [ -x "$etcd_directory/$program" ] || die "$etcd_directory does not contain $program; check ETCD_BIN"
-            cmp -s "$etcd_directory/$program" "$prefix/bin/$program" || install "$etcd_directory/$program" "$prefix/bin"
-        done
+        copy_etcd "$etcd_directory" "$prefix/bin"
         printf -v "$variable" %s "$prefix/bin"
     fi
     for program in kube-apiserver etcd; do
         [ -x "${!variable}/$program" ] || die "$variable=${!variable} does not contain $program"
     done
+    [ "$choose" = choose_old_etcd ] || check_etcd "$variable"
     printf -v "$variable" %s "$(realpath "${!variable}")"
     print_export "$variable" "${!variable}"
 }

@@ -83,13 +83,15 @@ impl Setup {
     }
 
     async fn etcdctl(&self, args: &[&str]) -> Result<(), LaunchError> {
-        let mut command = Command::new(self.assets.join("etcdctl"));
-        let output =
-            command.args(["--endpoints", &self.etcd_url]).args(args).current_dir(&self.dir).output().await?;
+        self.run_tool("etcdctl", &[&["--endpoints", &self.etcd_url], args].concat()).await
+    }
+
+    async fn run_tool(&self, tool: &str, args: &[&str]) -> Result<(), LaunchError> {
+        let output = Command::new(self.assets.join(tool)).args(args).current_dir(&self.dir).output().await?;
         if output.status.success() {
             return Ok(());
         }
-        Err(std::io::Error::other(format!("etcdctl {args:?}: {output:?}")).into())
+        Err(std::io::Error::other(format!("{tool} {args:?}: {output:?}")).into())
     }
 }
 
@@ -177,7 +179,9 @@ impl RealServer {
         let before = eventually("etcd's revision", write).await;
         self.processes.remove(0).kill().await?;
         std::fs::remove_dir_all(setup.dir.join("etcd"))?;
-        setup.etcdctl(&["snapshot", "restore", "snapshot", "--data-dir=etcd"]).await?;
+        // etcd 3.4 has no etcdutl, and the etcdctl of 3.6 cannot restore.
+        let tool = if setup.assets.join("etcdutl").exists() { "etcdutl" } else { "etcdctl" };
+        setup.run_tool(tool, &["snapshot", "restore", "snapshot", "--data-dir=etcd"]).await?;
         self.processes.push(setup.start_etcd()?);
         let after = eventually("a higher revision", async || write().await.filter(|now| *now > before)).await;
         setup.etcdctl(&["compact", &after.to_string()]).await?;
