@@ -19,9 +19,9 @@ extended=(
     # These also run with protobuf, the default.
     controllers_on_kube_apiserver::case_2_json
     a_power_cut_shows_as_staleness_until_the_server_returns::case_1_json
-    # These wait for the timeouts of a dead connection, as the power cut does.
+    pings_detect_a_dead_server_behind_a_load_balancer::case_1_json
+    # This waits for the timeouts of a dead connection, as the power cut does.
     tcp_keepalive_detects_dropped_packets
-    pings_detect_a_dead_server_behind_a_load_balancer
     # These cover rare machines and clusters, or count requests.
     a_missing_optional_feature_warns_and_a_missing_required_feature_keeps_the_old_rules::layout_2
     a_full_disk_rejects_only_writes_until_it_has_space_again

@@ -4,6 +4,10 @@
 # Usage: hack/unprivileged.sh COMMAND...
 set -euo pipefail
 
+# The tests must pass with the usual limit on open files, and without the system's CA certificates.
+ulimit -Sn 1024
+export SSL_CERT_FILE=/dev/null SSL_CERT_DIR=/nonexistent
+
 if ((EUID != 0)); then exec "$@"; fi
 if ((${SUDO_UID:-0} != 0)); then exec setpriv --reuid "$SUDO_UID" --regid "$SUDO_GID" --clear-groups "$@"; fi
 

@@ -94,7 +94,7 @@ fn sigterm_stops_a_process_whose_credential_plugin_hangs() {
     let (login, fifo, file) =
         (dir.path().join("login"), dir.path().join("go"), dir.path().join("kubeconfig"));
     // The credential plugin blocks until something is written to the FIFO.
-    std::fs::write(&login, format!("#!/bin/sh\nmkfifo {0}\nexec cat {0}\n", fifo.display())).unwrap();
+    std::fs::write(&login, format!("#!/bin/sh\nmkfifo '{0}'\nexec cat '{0}'\n", fifo.display())).unwrap();
     std::fs::set_permissions(&login, std::fs::Permissions::from_mode(0o700)).unwrap();
     let text = r#"{"current-context": "c", "clusters": [{"name": "c", "cluster": {"server": "http://127.0.0.1:1"}}],
         "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}], "users": [{"name": "u", "user": {"exec":

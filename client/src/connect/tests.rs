@@ -202,7 +202,7 @@ fn kubeconfig_user(dir: &Path, use_plugin: bool, token: &str) -> String {
     }
     let program = dir.join("login");
     let credential = r#"'{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "status": {"token": "%s"}}'"#;
-    let script = format!("#!/bin/sh\nprintf {credential} \"$(cat {}/accepted-token)\"\n", dir.display());
+    let script = format!("#!/bin/sh\nprintf {credential} \"$(cat '{}/accepted-token')\"\n", dir.display());
     std::fs::write(&program, script).unwrap();
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o700)).unwrap();
     r#"{"exec": {"apiVersion": "client.authentication.k8s.io/v1", "command": "./login", "interactiveMode": "Never"}}"#
@@ -245,7 +245,7 @@ async fn a_hanging_plugin_does_not_block_the_runtime() {
     let dir = tempfile::tempdir().unwrap();
     let (program, file) = (dir.path().join("login"), dir.path().join("kubeconfig"));
     // The plugin blocks until the test writes to the FIFO.
-    let script = format!("#!/bin/sh\nmkfifo {0}/go\ncat {0}/go\nexit 1\n", dir.path().display());
+    let script = format!("#!/bin/sh\nmkfifo '{0}/go'\ncat '{0}/go'\nexit 1\n", dir.path().display());
     std::fs::write(&program, script).unwrap();
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o700)).unwrap();
     let user = r#"{"exec": {"apiVersion": "client.authentication.k8s.io/v1", "command": "./login", "interactiveMode": "Never"}}"#;

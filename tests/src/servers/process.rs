@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::{
     process::{Child, Command},
     time::timeout,
@@ -88,6 +89,13 @@ pub(crate) fn is_busy(process_id: u32) -> bool {
     })
 }
 
+/// Concurrent tests have more connections to their servers than the usual soft limit of 1,024 allows.
+fn raise_limit_on_open_files() -> io::Result<()> {
+    let limit = getrlimit(Resource::Nofile);
+    // macOS reports no hard limit, but rejects a soft limit above 10,240.
+    Ok(setrlimit(Resource::Nofile, Rlimit { current: limit.maximum.or(Some(10_240)), ..limit })?)
+}
+
 /// A running process; killed when dropped.
 #[derive(Debug)]
 pub struct Process {
@@ -101,6 +109,7 @@ impl Process {
     pub fn start(mut command: Command, log: &Path) -> Result<Self, ProcessError> {
         let program = format!("{:?}", command.as_std());
         let failed = |source| ProcessError::Io { program: program.clone(), source };
+        raise_limit_on_open_files().map_err(failed)?;
         let file = File::create(log).map_err(failed)?;
         let stderr_file = file.try_clone().map_err(failed)?;
         clear_settings(&mut command).stdin(Stdio::null()).stdout(file).stderr(stderr_file).kill_on_drop(true);

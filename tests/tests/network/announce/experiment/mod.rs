@@ -24,7 +24,6 @@ mod trial;
 use std::thread;
 
 use parking_lot::Mutex;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use service_tests::faults::seeds::seeds_in;
 
 use self::{report::Report, script::Script, trial::Trial};
@@ -35,9 +34,6 @@ const CONCURRENT_SCRIPTS: usize = 8;
 #[test]
 #[ignore = "needs root, kube-proxy and network tools"]
 fn no_connection_hangs_or_is_reset_without_a_cause() {
-    // The sockets of all trials exceed the usual soft limit of 1,024.
-    let files = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
     let seeds = seeds_in("ANNOUNCER_SEEDS", 0);
     let scripts =
         if seeds.is_empty() { Script::regressions() } else { seeds.map(Script::generate).collect() };
