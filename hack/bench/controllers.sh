@@ -42,22 +42,24 @@ turns() {
     done
 }
 if [[ ${1:-} == large-takeover ]]; then
-    # Upstream gets one turn, which is mostly the wait for its Lease to expire.
-    turns | sed '2,${/^upstream:/d;}' | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream large-takeover
+    turns | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream large-takeover
     exit
 fi
-# Upstream's default rate limit batches a fast rollout by delaying it, so it runs both with and without that limit.
+# Upstream keeps its default rate limit, which batches a fast rollout by delaying it. An argument adds two of our other settings.
 rollout_turns() {
-    printf 'upstream, default limit: %q\n' "$KUBE_BIN/kube-controller-manager"
-    ROUNDS=1 turns
-    printf 'ours, slices of 10: %q run --max-endpoints-per-slice=10\n' "$SCM_BINARY"
-    printf 'ours, 20 requests a second: %q run --kube-api-qps=20 --kube-api-burst=30\n' "$SCM_BINARY"
+    for ((round = 0; round < ${ROUNDS:-3}; round++)); do
+        printf 'upstream, default limit: %q\n' "$KUBE_BIN/kube-controller-manager"
+        printf 'ours: %q run\n' "$SCM_BINARY"
+        (($#)) || continue
+        printf 'ours, slices of 10: %q run --max-endpoints-per-slice=10\n' "$SCM_BINARY"
+        printf 'ours, 20 requests a second: %q run --kube-api-qps=20 --kube-api-burst=30\n' "$SCM_BINARY"
+    done
 }
 # The server collects garbage only between phases. One cycle costs more than a restart, and falls into a phase by chance.
 (($#)) || turns all | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream
 [[ ${1:-} != cost ]] || turns | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream
 [[ ${1:-backlog} != backlog ]] || turns | "$BENCH_EXAMPLES/tools" bench_upstream backlog
 [[ ${1:-takeover} != takeover ]] || turns | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream takeover
-[[ ${1:-rollout} != rollout ]] || rollout_turns | "$BENCH_EXAMPLES/tools" bench_upstream rollout
+[[ ${1:-rollout} != rollout ]] || rollout_turns all | "$BENCH_EXAMPLES/tools" bench_upstream rollout
 # The ReplicaSet controller sends at most 20 requests a second, and needs two for each pod that it replaces.
 [[ ${1:-complete-rollout} != complete-rollout ]] || rollout_turns | PODS=1000 REPLACED=1000 RATE=10 "$BENCH_EXAMPLES/tools" bench_upstream rollout
