@@ -101,7 +101,8 @@ impl Allocations {
     }
 }
 
-/// Fills in the missing node ports of `spec.ports`. As on a create, entries with the same port number share a node port if possible.
+/// Fills in the missing node ports of `spec.ports`. As on a create, entries with the same port number share a node port if possible,
+/// unless they have their own ties.
 fn add_missing_node_ports(
     spec: &mut ServiceSpec,
     claims: &mut PortClaims<impl Source>,
@@ -119,13 +120,15 @@ fn add_missing_node_ports(
     for port in spec.ports.iter_mut().flatten().filter(|port| node_port(port).is_none()) {
         let protocols = protocol_of(port);
         match by_port_number.get(&port.port) {
-            Some(&shared) if claims.can_share(shared, protocols) => {
+            Some(&shared) if !claims.has_unused_tie(port) && claims.can_share(shared, protocols) => {
                 claims.claim(shared, protocols);
                 port.node_port = Some(shared);
             }
             _ => {
                 port.node_port = claims.choose(Some(port), protocols)?;
-                by_port_number.extend(port.node_port.map(|chosen| (port.port, chosen)));
+                if let Some(chosen) = port.node_port {
+                    by_port_number.entry(port.port).or_insert(chosen);
+                }
             }
         }
     }
@@ -141,6 +144,7 @@ struct Reusing<'a, S> {
     fallback: &'a mut S,
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl<S: Source> Source for Reusing<'_, S> {
     fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
         let reused = self.reusable.addresses.iter().copied().find(|&address| {
@@ -173,8 +177,16 @@ impl<S: Source> Source for Reusing<'_, S> {
         self.fallback.suits_port(port, node_port)
     }
 
+    fn tied_node_port(&self, port: &ServicePort) -> Option<u16> {
+        self.fallback.tied_node_port(port)
+    }
+
     fn failure(&self) -> Option<String> {
         self.fallback.failure()
+    }
+
+    fn checks_requests(&self) -> bool {
+        self.fallback.checks_requests()
     }
 
     fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {

@@ -106,6 +106,14 @@ impl<'a, S: Source> PortClaims<'a, S> {
         self.claimed.get(&number).is_none_or(|claimed| !claimed.overlap(protocols))
     }
 
+    /// Whether a node port is tied to `port`, is in range, and is not used by the Service yet. The port then gets that node port instead of
+    /// sharing another protocol's.
+    pub(super) fn has_unused_tie(&self, port: &ServicePort) -> bool {
+        self.source.tied_node_port(port).is_some_and(|tied| {
+            self.in_use.binary_search(&tied).is_err() && self.ledger.check_range(tied.into()).is_ok()
+        })
+    }
+
     /// Checks that a node port is in a range, is free, is allowed by the pools, and is not yet claimed by this plan.
     fn check_request(&self, number: i32, protocols: Protocols) -> Result<(), PortError> {
         if self.source.checks_requests() {

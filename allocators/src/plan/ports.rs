@@ -76,7 +76,7 @@ pub(super) fn add_health_check(
 }
 
 /// Gives each port of a new Service its node port. Ports with the same number, such as 53/TCP and 53/UDP, share a node port unless they
-/// request different node ports.
+/// request different node ports or have their own ties.
 fn create_node_ports(spec: &mut ServiceSpec, claims: &mut PortClaims<impl Source>) -> Result<(), PlanError> {
     let is_automatic = spec::allocates_node_ports(spec);
     let mut groups = group_by_number(ports(spec));
@@ -93,8 +93,14 @@ fn create_node_ports(spec: &mut ServiceSpec, claims: &mut PortClaims<impl Source
             claims.request(&node_port_field(index), number, protocol_of(port))?;
             continue;
         }
+        let has_own_tie = requested.is_none() && claims.has_unused_tie(port);
+        if has_own_tie && group.is_claimed {
+            port.node_port = claims.choose(Some(port), protocol_of(port))?;
+            continue;
+        }
         if !group.is_claimed {
-            match group.node_port {
+            // kube-apiserver lets a group share only the node port of its first port, so that port's tie replaces a later port's request.
+            match group.node_port.filter(|_| !has_own_tie) {
                 Some(number) => claims.request(&node_port_field(index), number, group.protocols)?,
                 None => group.node_port = claims.choose(Some(port), group.protocols)?,
             }

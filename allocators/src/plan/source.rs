@@ -13,6 +13,8 @@ use crate::port::{PortError, PortLedger};
 use crate::prefix::Family;
 
 /// Chooses values for one Service, and may reject the values that the Service requests.
+///
+/// A source that wraps another should deny `clippy::missing_trait_methods`, because a default method would bypass the inner source.
 pub trait Source {
     /// Chooses a free address.
     ///
@@ -50,6 +52,13 @@ pub trait Source {
     fn suits_port(&self, port: Option<&ServicePort>, node_port: u16) -> bool {
         let _ = (port, node_port);
         true
+    }
+
+    /// The node port that is set aside for `port` itself. The planner then asks [`Self::choose_port_for`], instead of sharing the node
+    /// port of another protocol.
+    fn tied_node_port(&self, port: &ServicePort) -> Option<u16> {
+        let _ = port;
+        None
     }
 
     /// Why the last choice failed, if the source has more details than the error that it returned.

@@ -8,12 +8,12 @@ use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::jiff::Timestamp;
 use service_api::crds::Reservation;
 use service_api::names::dns_label;
-use service_api::service::{ports, spec_of};
+use service_api::service::{needs_health_check, ports, spec_of};
 
 use super::cooling::PortUse;
 use super::coverage::{is_usable, unusable_reservation_message};
 use super::ports::assigned_node_port;
-use super::tied::{RESERVED_PORTS, TiedPort, node_ports_of};
+use super::tied::{RESERVED_PORTS, TiedPort, describe_mismatch, node_ports_of};
 use super::{Key, Kind, Policy, PoolFault, PoolId, Pools, Seconds, Value, values_of};
 use crate::service_key::ServiceKey;
 use crate::spec;
@@ -68,6 +68,8 @@ pub enum UnusedCause {
     OutOfRange,
     /// The reservation applies, but the Service requested or kept another value.
     OtherValue,
+    /// The Service has node ports, but none of the ports that its reservations are tied to. One report covers all of its ties.
+    UnmatchedTies,
 }
 
 /// The value that a reservation names, or `None` unless the reservation has exactly one valid address or node port.
@@ -201,7 +203,7 @@ impl Pools {
 impl Policy<'_> {
     /// Reports the reservations that a Service does not use. Call it after the Service's values have been chosen. If a reservation is
     /// valid, unexpired and in range, it is reported only when the Service has an unreserved value of the same kind instead. A tied one
-    /// is reported when its port has another node port, or when another port has the value.
+    /// is reported when its port has another node port, or when another port has the value. See also [`Self::unmatched_ties`].
     ///
     /// For an update, `old` is the stored Service. Nothing is reported if the spec is unchanged, and the cause
     /// [`UnusedCause::OtherValue`] is reported only if the Service's values have changed.
@@ -222,7 +224,34 @@ impl Policy<'_> {
             .filter(|declared| !value_of(&declared.reservation).is_some_and(is_used))
             .filter_map(|declared| self.explain_unused(declared, service))
             .filter(|unused| unused.cause != UnusedCause::OtherValue || !keeps_values)
+            .chain(self.unmatched_ties(service))
             .collect()
+    }
+
+    /// Reports a Service that has or needs node ports, if none of its ties matches a port. That is probably a mistake in the ties. If one
+    /// tie matches, the others are assumed to wait for ports that will be added later.
+    pub fn unmatched_ties(&self, service: &Service) -> Option<UnusedReservation> {
+        let (owner, spec) = (spec::key(service), spec_of(service));
+        let ties = self.pools.ties_of(&owner, self.now);
+        let first = ties.first()?;
+        let has_health_check = needs_health_check(spec);
+        let uses_node_ports =
+            spec::allocates_node_ports(spec) || has_health_check || node_ports_of(service).next().is_some();
+        let mut targets = ports(spec).iter().map(Some).chain(has_health_check.then_some(None));
+        if !uses_node_ports || targets.any(|target| ties.iter().any(|tie| tie.port.matches(target))) {
+            return None;
+        }
+        let pool = self.pools.name(first.pool);
+        Some(UnusedReservation {
+            cause: UnusedCause::UnmatchedTies,
+            pool: pool.to_owned(),
+            value: Some(Value::Port(first.node_port)),
+            message: format!(
+                "ServicePool {pool}: no port of Service {owner} matches its reservations: {}; correct the pool's annotation \
+                 {RESERVED_PORTS}, unless such a port will be added",
+                describe_mismatch(&ties, ports(spec))
+            ),
+        })
     }
 
     /// A warning for each reserved node port that may have gone to the wrong port, because it is tied to none. A firewall rule for that

@@ -43,6 +43,7 @@ impl<R: Rng> SinglePoolChooser<'_, R> {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl<R: Rng> Source for SinglePoolChooser<'_, R> {
     fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
         self.chooser().choose_address(ledger, family)
@@ -59,6 +60,24 @@ impl<R: Rng> Source for SinglePoolChooser<'_, R> {
         except: &[u16],
     ) -> Result<u16, PortError> {
         self.chooser().choose_port_for(port, ledger, except)
+    }
+
+    fn suits_port(&self, port: Option<&ServicePort>, node_port: u16) -> bool {
+        let is_untied = || self.pools.tied_port(Value::Port(node_port), self.now).is_none();
+        self.pools.own_tie(&self.service, port, self.now).map_or_else(is_untied, |tied| tied == node_port)
+    }
+
+    fn tied_node_port(&self, port: &ServicePort) -> Option<u16> {
+        self.pools.own_tie(&self.service, Some(port), self.now)
+    }
+
+    /// This type keeps no state between choices.
+    fn failure(&self) -> Option<String> {
+        None
+    }
+
+    fn checks_requests(&self) -> bool {
+        true
     }
 
     fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {

@@ -11,6 +11,7 @@ use service_api::service::{ports, spec_of};
 use super::field::port_name;
 use super::ports::{ServicePorts, assigned_node_port};
 use super::{Key, Kind, PoolFault, PoolId, Pools, Seconds, Value, keys_of_kind};
+use crate::service_key::ServiceKey;
 
 pub(super) const RESERVED_PORTS: &str = "service-control-plane.io/reserved-ports";
 /// No port has this name, because the names of ports are lower case.
@@ -19,6 +20,8 @@ const HEALTH_CHECK: &str = "healthCheckNodePort";
 // The API server does not validate the annotation, and all its faults must fit into the message of one condition.
 const MAX_FAULTS: usize = 16;
 const MAX_QUOTED_CHARS: usize = 100;
+/// A message lists at most this many ties, and this many ports.
+const MAX_LISTED: usize = 8;
 
 /// Identifies a port of a Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,7 +34,7 @@ pub(super) enum TiedPort {
 impl TiedPort {
     /// Names `port` in a message. `None` stands for the health check.
     pub(super) fn of(port: Option<&ServicePort>) -> Self {
-        port.map_or(Self::HealthCheck, |port| Self::Name(port_name(port)))
+        port.map_or(Self::HealthCheck, |port| Self::Name(printable(&port_name(port))))
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -52,6 +55,11 @@ impl TiedPort {
             Self::HealthCheck => port.is_none(),
         }
     }
+
+    /// Orders the ties that `port` may use, the best first. A name comes before a number, because several ports can have one number.
+    pub(super) fn rank_for(&self, port: Option<&ServicePort>) -> impl Ord + use<> {
+        (!self.matches(port), matches!(self, Self::Number(_)))
+    }
 }
 
 impl fmt::Display for TiedPort {
@@ -62,6 +70,39 @@ impl fmt::Display for TiedPort {
             Self::HealthCheck => f.write_str(HEALTH_CHECK),
         }
     }
+}
+
+/// A node port that is reserved for one port of a Service.
+pub(super) struct Tie<'a> {
+    pub(super) pool: PoolId,
+    pub(super) node_port: u16,
+    pub(super) port: &'a TiedPort,
+}
+
+/// Lists ties and the ports of their Service, so that the user can see why they do not match.
+pub(super) fn describe_mismatch(ties: &[Tie<'_>], ports: &[ServicePort]) -> String {
+    let ties = listed(ties, |tie| format!("{} is for {}", tie.node_port, tie.port));
+    if ports.is_empty() {
+        return ties;
+    }
+    let ports = listed(ports, |port| match port.name.as_deref().unwrap_or_default() {
+        "" => port.port.to_string(),
+        name => format!("\"{}\" ({})", printable(name), port.port),
+    });
+    format!("{ties}, and the Service's ports are {ports}")
+}
+
+fn listed<T>(items: &[T], describe: impl Fn(&T) -> String) -> String {
+    let mut texts: Vec<String> = items.iter().take(MAX_LISTED).map(describe).collect();
+    if items.len() > MAX_LISTED {
+        texts.push(format!("{} more", items.len() - MAX_LISTED));
+    }
+    texts.join(", ")
+}
+
+/// Escapes and shortens the name of a port. A webhook sees the name before the API server validates it.
+fn printable(name: &str) -> String {
+    name.chars().take(MAX_QUOTED_CHARS).flat_map(char::escape_default).collect()
 }
 
 impl ServicePorts {
@@ -154,6 +195,27 @@ impl Pools {
         let all = self.reserved.get(&value.kind_and_key())?.iter();
         all.filter(|reserved| reserved.owner == *owner && !reserved.has_expired(now))
             .find_map(|reserved| reserved.port.as_ref())
+    }
+
+    /// The ties of a Service at `now`, in the order of its reservations.
+    pub(super) fn ties_of(&self, service: &ServiceKey, now: Seconds) -> Vec<Tie<'_>> {
+        let tie = |value| {
+            let Value::Port(node_port) = value else { return None };
+            let pool = self.reserving_pool(service, value, now)?;
+            Some(Tie { pool, node_port, port: self.tied_port(value, now)? })
+        };
+        self.reserved_values(service).filter_map(tie).collect()
+    }
+
+    /// The best node port that is tied to `port` itself. `None` stands for the health check.
+    pub(super) fn own_tie(
+        &self,
+        service: &ServiceKey,
+        port: Option<&ServicePort>,
+        now: Seconds,
+    ) -> Option<u16> {
+        let own = self.ties_of(service, now).into_iter().filter(|tie| tie.port.matches(port));
+        own.min_by_key(|tie| tie.port.rank_for(port)).map(|tie| tie.node_port)
     }
 
     /// All node ports that are tied to a port at `now`, in ascending order.

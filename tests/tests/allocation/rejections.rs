@@ -1,5 +1,5 @@
 //! Tests cases in which the API server rejects an address or port that the allocation controller chose. Also tests that the controller
-//! emits an Event if a node port is reserved for a Service with several ports, and it is unclear which port should get the reservation.
+//! emits an Event if it is unclear which port should get a reserved node port.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -8,7 +8,7 @@ use std::time::Duration;
 use http::{Method, Request, Response};
 use k8s_openapi::api::core::v1::{Event, Service};
 use k8s_openapi::api::networking::v1::ServiceCIDR;
-use kube::api::{DeleteParams, ListParams, PostParams};
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::client::Body;
 use kube::{Api, Client};
 use rstest::rstest;
@@ -148,6 +148,26 @@ async fn a_reserved_node_port_that_is_assigned_by_position_gets_a_warning() {
 
     assert_eq!(settled_node_port(&client).await, 30003);
     assert_warning(&client, "AmbiguousReservation", "port a got the reserved node port 30003").await;
+    leader.abort();
+}
+
+#[tokio::test(start_paused = true)]
+async fn ties_that_match_no_port_get_one_warning() {
+    let lab = lab(&["10.96.0.0/24"], "30000-30009");
+    let client = client(&lab);
+    let reservations = json!([{"namespace": "default", "name": "web", "nodePort": 30003}]);
+    create_pool(&client, 30005, json!({"reservations": reservations})).await;
+    let ties =
+        json!({"metadata": {"annotations": {"service-control-plane.io/reserved-ports": "30003=https"}}});
+    let pools = Api::<ServicePool>::all(client.clone());
+    pools.patch("gold", &PatchParams::default(), &Patch::Merge(ties)).await.unwrap();
+    let leader = start_leader(client.clone());
+    create(&client, "web", json!([{"name": "websecure", "port": 443}])).await;
+
+    assert_ne!(settled_node_port(&client).await, 30003);
+    let mismatch = r#"30003 is for port https, and the Service's ports are "websecure" (443)"#;
+    assert_warning(&client, "ReservationUnused", mismatch).await;
+    assert_eq!(messages_after(&client, Duration::from_mins(1)).await.len(), 1);
     leader.abort();
 }
 

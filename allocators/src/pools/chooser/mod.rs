@@ -293,6 +293,10 @@ impl<R: Rng> Source for Chooser<'_, R> {
         tied.first().map_or_else(|| !self.is_for_another_port(target, value), |first| *first == value)
     }
 
+    fn tied_node_port(&self, port: &ServicePort) -> Option<u16> {
+        self.pools.own_tie(&self.service, Some(port), self.now)
+    }
+
     fn failure(&self) -> Option<String> {
         self.failure.clone()
     }

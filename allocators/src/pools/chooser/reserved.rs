@@ -54,15 +54,10 @@ impl<R: Rng> Chooser<'_, R> {
 
     /// The reserved node ports that are tied to `target`, followed by those that it may share with another protocol.
     pub(super) fn tied_values(&self, target: Option<&ServicePort>) -> Vec<Value> {
-        let mut values: Vec<_> = self
-            .pools
-            .reserved_values(&self.service)
-            .filter(|value| self.pools.reserving_pool(&self.service, *value, self.now).is_some())
-            .filter(|value| !self.is_for_another_port(target, *value))
-            .filter_map(|value| Some((value, self.pools.tied_port(value, self.now)?)))
-            .collect();
-        values.sort_by_key(|(_, tied)| !tied.matches(target));
-        values.into_iter().map(|(value, _)| value).collect()
+        let mut ties = self.pools.ties_of(&self.service, self.now);
+        ties.retain(|tie| self.ports.may_get(target, tie.node_port, tie.port));
+        ties.sort_by_key(|tie| tie.port.rank_for(target));
+        ties.into_iter().map(|tie| Value::Port(tie.node_port)).collect()
     }
 
     /// Whether the value is tied to a port other than `target`.

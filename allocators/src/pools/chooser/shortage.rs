@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use rand::Rng;
 
+use super::wanted::Reuse;
 use super::{Chooser, Wanted};
+use crate::pools::tied::{RESERVED_PORTS, describe_mismatch};
 use crate::pools::{Key, MAX_NAMED_POOLS, PoolId, Value, keys_of_kind};
 
 /// Why a Service did not get a value from its reservation, its pool or the ranges.
@@ -78,9 +80,10 @@ impl<R: Rng> Chooser<'_, R> {
             |value: &Value| value.kind() == kind && self.pools.pool_containing(*value) == Some(pool);
         Shortage {
             message: format!(
-                "ServicePool {name} has no free {noun} ({total} in total: {}{losses}){}",
+                "ServicePool {name} has no free {noun} ({total} in total: {}{losses}){}{}",
                 counts.join(", "),
-                self.other_causes(wanted, name)
+                self.other_causes(wanted, name),
+                self.own_reservations(wanted)
             ),
             pending: held > 0 || self.hints.unconfirmed.iter().any(is_in_pool),
             pools: vec![name.to_owned()],
@@ -89,6 +92,24 @@ impl<R: Rng> Chooser<'_, R> {
 
     fn other_causes(&self, wanted: Wanted<'_>, pool: &str) -> String {
         self.pools.other_causes(pool, wanted.kind(), self.now, |value| !wanted.is_free(value))
+    }
+
+    /// The end of a message that names the Service's own reserved node ports, which are unused because they are tied to other ports. It is
+    /// empty if there are none.
+    fn own_reservations(&self, wanted: Wanted<'_>) -> String {
+        let mut ties = self.pools.ties_of(&self.service, self.now);
+        ties.retain(|tie| {
+            let value = Value::Port(tie.node_port);
+            wanted.reusability_of(value, &self.service) == Reuse::Available
+                && self.is_for_another_port(wanted.target(), value)
+        });
+        if ties.is_empty() {
+            return String::new();
+        }
+        format!(
+            "; node ports are reserved for this Service, but the annotation {RESERVED_PORTS} ties them to other ports: {}",
+            describe_mismatch(&ties, &self.ports.planned)
+        )
     }
 
     fn count_withheld(&self, wanted: Wanted<'_>, pool: PoolId) -> WithheldCounts {
@@ -142,8 +163,9 @@ impl<R: Rng> Chooser<'_, R> {
         };
         Some(Shortage {
             message: format!(
-                "range is full: {used} {} are used, and {unallocated} are reserved, cooling down, in exclusive ServicePools or being allocated{remedy}",
-                kind.noun()
+                "range is full: {used} {} are used, and {unallocated} are reserved, cooling down, in exclusive ServicePools or being allocated{}{remedy}",
+                kind.noun(),
+                self.own_reservations(wanted)
             ),
             pending: keys_of_kind(&self.pools.holds, kind).next().is_some(),
             pools: Vec::new(),

@@ -177,11 +177,14 @@ proptest! {
             for (asked, port) in ports(spec_of(&edit)).iter().zip(all) {
                 let (None, Some(value)) = (asked.node_port, port.node_port) else { continue };
                 let protocols = || all.iter().filter(|other| other.port == port.port && other.node_port == Some(value));
-                // In two steps, a port always shares the node port of another protocol.
-                if is_in_two_steps && kept.contains(&value) {
-                    continue;
+                if is_tied(port, 30010) && !kept.contains(&30010) {
+                    prop_assert_eq!(value, 30010, "{:?}", all);
                 }
                 let is_due = [30010, 30011].iter().any(|tied| is_tied(port, *tied) && !kept.contains(tied));
+                // In two steps, a port without a tie of its own shares whatever node port another protocol has.
+                if is_in_two_steps && !is_due && kept.contains(&value) {
+                    continue;
+                }
                 if is_due || (30010..=30012).contains(&value) {
                     prop_assert!(protocols().any(|other| is_tied(other, value)), "{:?} in {:?}", port, all);
                 }
@@ -230,6 +233,86 @@ fn update_follows_the_ties(
     assert_eq!(node_ports(&update(&mut tracker, &old, web_service(after)).unwrap()), expected);
 }
 
+#[rstest]
+#[case::both_tied("30010=a,30011=b", "a/443/TCP b/443/UDP", &[30010, 30011])]
+#[case::name_before_number("30010=443,30011=b", "a/443/TCP b/443/UDP", &[30010, 30011])]
+#[case::one_number("30010=443,30011=443", "a/443/TCP b/443/UDP", &[30010, 30010])]
+#[case::first_tied("30010=a,30011=x", "a/443/TCP b/443/UDP", &[30010, 30010])]
+#[case::first_requested("30010=x,30011=b", "a/443/TCP/30012 b/443/UDP", &[30012, 30011])]
+#[case::second_requested("30010=a,30011=x", "a/443/TCP b/443/UDP/30012", &[30010, 30012])]
+#[case::tie_requested_by_the_twin("30010=x,30011=b", "a/443/TCP/30011 b/443/UDP", &[30011, 30011])]
+#[case::third_untied("30010=a,30011=b", "a/443/TCP b/443/UDP c/443/SCTP", &[30010, 30011, 30010])]
+fn a_port_gets_its_own_tie_whatever_the_history(
+    #[case] ties: &str,
+    #[case] ports: &str,
+    #[case] expected: &[i32],
+) {
+    let empty = tracker_with_ties(ties, 0);
+    let created = create(&mut empty.clone(), web_service(ports)).unwrap();
+    assert_eq!(node_ports(&created), expected, "create");
+
+    let (mut pending, mut rng) = (web_service(ports), StdRng::seed_from_u64(3));
+    let mut chooser = Chooser::new(&empty.pools, &pending, &BTreeMap::new(), 0, &mut rng);
+    empty.ledger.check_requests(None, &mut pending, &mut chooser).unwrap();
+    let filled_in = fill_in(&mut empty.clone(), &web_service("z/1/TCP"), pending);
+    assert_eq!(node_ports(&filled_in), expected, "create in two steps");
+
+    let mut tracker = empty.clone();
+    let old = create(&mut tracker, web_service(ports.split(' ').next().unwrap())).unwrap();
+    let mut edit = web_service(ports);
+    prepare_update(&mut edit, &old);
+    assert_eq!(
+        node_ports(&fill_in(&mut tracker.clone(), &old, edit.clone())),
+        expected,
+        "update in two steps"
+    );
+    assert_eq!(node_ports(&update(&mut tracker, &old, edit).unwrap()), expected, "update");
+}
+
+#[rstest]
+#[case::tie_requested_by_another_port("a/443/TCP b/443/UDP c/90/TCP/30011", &[30010, 30010, 30011])]
+#[case::no_tie("c/90/TCP/30011 d/90/UDP", &[30011, 30011])]
+fn a_port_without_a_usable_tie_shares_the_node_port_of_its_twin(
+    #[case] ports: &str,
+    #[case] expected: &[i32],
+) {
+    let created = create(&mut tracker_with_ties("30010=a,30011=b", 0), web_service(ports)).unwrap();
+    assert_eq!(node_ports(&created), expected);
+}
+
+#[rstest]
+#[case::no_node_ports(json!({"type": "ClusterIP"}), false)]
+#[case::only_requested_node_ports(json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false}), false)]
+#[case::pending(json!({}), true)]
+#[case::health_check(json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local"}), false)]
+#[case::target_port(json!({"ports": [{"port": 80, "targetPort": 8080}]}), true)]
+#[case::one_tie_waits(json!({"ports": [{"port": 8080}]}), false)]
+fn unmatched_ties_are_reported_if_the_service_needs_node_ports(
+    #[case] spec: Json,
+    #[case] is_reported: bool,
+) {
+    let tracker = tracker_with_ties("30010=8080,30011=healthCheckNodePort", 0);
+    let found = find_unused(&tracker, &service("web", spec), None);
+    let causes: Vec<_> = found.iter().map(|unused| unused.cause).collect();
+    assert_eq!(causes, Vec::from_iter(is_reported.then_some(UnusedCause::UnmatchedTies)));
+}
+
+#[test]
+fn unmatched_ties_quote_the_names_of_ports_and_limit_their_number() {
+    let ports = ["a\"\n\u{e9}/1/TCP"; 1000].join(" ");
+    let found = find_unused(&tracker_with_ties("30010=a", 0), &web_service(&ports), None);
+    let message = &found[0].message;
+    assert!(message.contains(r#"are "a\"\n\u{e9}" (1), "#) && message.contains(", 992 more;"), "{message}");
+}
+
+#[test]
+fn an_update_that_renames_the_only_tied_port_is_warned() {
+    let mut tracker = tracker_with_ties("30010=a,30011=b", 0);
+    let old = create(&mut tracker, web_service("a/80/TCP")).unwrap();
+    let new = update(&mut tracker, &old, web_service("c/80/TCP")).unwrap();
+    assert_eq!(find_unused(&tracker, &new, Some(&old))[0].cause, UnusedCause::UnmatchedTies);
+}
+
 #[test]
 fn a_full_range_does_not_move_a_tied_node_port() {
     let mut pool = annotated(pool_with_reservations(1, &[30010], 0), "30010=a");
@@ -241,6 +324,9 @@ fn a_full_range_does_not_move_a_tied_node_port() {
     }
     let error = update(&mut tracker, &old, web_service("b/81/TCP")).unwrap_err().to_string();
     assert!(error.contains("range is full"), "{error}");
+    delete(&mut tracker, &old);
+    let error = create(&mut tracker, web_service("b/81/TCP")).unwrap_err();
+    assert!(error.contains("range is full") && error.contains("30010 is for port a"), "{error}");
 }
 
 #[rstest]
@@ -266,12 +352,13 @@ fn an_invalid_entry_is_a_fault(#[case] ties: &str, #[case] expected: Option<&str
 }
 
 #[rstest]
-#[case::absent("c/90/TCP", &[])]
-#[case::absent_and_misplaced("c/90/TCP/30010", &["is for port a, but port c has it"])]
+#[case::one_absent("a/80/TCP", &[])]
+#[case::all_absent("c/90/TCP", &["30010 is for port a, 30011 is for port 81, and the Service's ports are \"c\" (90);"])]
+#[case::absent_and_misplaced("c/90/TCP/30010", &["is for port a, but port c has it", "no port of Service shop/web"])]
 #[case::other_value("a/80/TCP/30012", &["port a has 30012; to use 30010, set it"])]
 #[case::both_tied_to_one_port("a/81/TCP", &[])]
 #[case::swapped("a/80/TCP/30011 b/81/TCP/30010", &["for port a, but port b has it", "for port 81, but port a has it"])]
-fn a_tied_reservation_is_reported_if_its_port_has_another_value_or_another_port_has_it(
+fn a_tied_reservation_is_reported_unless_it_waits_beside_one_that_matches(
     #[case] ports: &str,
     #[case] expected: &[&str],
 ) {

@@ -135,6 +135,7 @@ impl<S> TrackingSource<S> {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl<S: Source> Source for TrackingSource<S> {
     fn choose_address(&mut self, ledger: &AddressLedger, family: IpFamily) -> Result<IpAddr, AddressError> {
         let chosen = self.source.choose_address(ledger, family);
@@ -161,8 +162,16 @@ impl<S: Source> Source for TrackingSource<S> {
         self.source.suits_port(port, node_port)
     }
 
+    fn tied_node_port(&self, port: &k8s_openapi::api::core::v1::ServicePort) -> Option<u16> {
+        self.source.tied_node_port(port)
+    }
+
     fn failure(&self) -> Option<String> {
         self.source.failure()
+    }
+
+    fn checks_requests(&self) -> bool {
+        self.source.checks_requests()
     }
 
     fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {

@@ -123,6 +123,7 @@ struct ReasonTracker<S> {
     cause: Option<String>,
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl<S: Source> Source for ReasonTracker<S> {
     fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
         let chosen = self.source.choose_address(ledger, family);
@@ -155,8 +156,16 @@ impl<S: Source> Source for ReasonTracker<S> {
         self.source.suits_port(port, node_port)
     }
 
+    fn tied_node_port(&self, port: &ServicePort) -> Option<u16> {
+        self.source.tied_node_port(port)
+    }
+
     fn failure(&self) -> Option<String> {
         self.source.failure()
+    }
+
+    fn checks_requests(&self) -> bool {
+        self.source.checks_requests()
     }
 
     fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {

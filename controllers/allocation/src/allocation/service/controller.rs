@@ -18,6 +18,7 @@ use service_controllers_runtime::report::trigger::Event;
 use super::apply::{Applied, Writer};
 use super::plan::{self, Plan};
 use super::rejections::Rejections;
+use crate::allocation::audit::policy::RESERVATION_UNUSED;
 use crate::allocation::work::{Queues, Subject, service_warning};
 use crate::allocation::writes::{Server, now};
 use crate::ledger::Ledger;
@@ -151,6 +152,16 @@ impl AllocationController {
         if !plan.problems.is_empty() && !plan.releases.is_empty() {
             return attempt.keep_warnings();
         }
+        if let Some(message) = &plan.unmatched_ties {
+            let event = service_warning(
+                Controller::Allocation,
+                key,
+                uid.clone(),
+                RESERVATION_UNUSED,
+                message.clone(),
+            );
+            attempt.warn(event, message);
+        }
         for problem in &plan.problems {
             let is_audited = problem.reason.audit().is_some_and(|audit| self.audits.contains(&audit));
             if !is_audited {
@@ -165,7 +176,7 @@ impl AllocationController {
     fn enqueue_services_needing_work(&self, event: Event) {
         self.queues.enqueue_services(Controller::Allocation, &self.ledger, event, |cache, key| {
             let plan = plan::decide(cache, key, &[], now(), &mut rand::rng());
-            plan.has_writes() || retry_after(&plan).is_some()
+            plan.has_writes() || plan.unmatched_ties.is_some() || retry_after(&plan).is_some()
         });
     }
 }

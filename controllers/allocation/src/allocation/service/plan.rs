@@ -61,6 +61,8 @@ pub(super) struct Plan {
     pub(super) problems: BTreeSet<Problem>,
     /// A warning for each reserved node port that was matched to a Service port only by the order of `spec.ports`.
     pub(super) ambiguous_reservations: Vec<String>,
+    /// A warning that none of the Service's reserved node ports is tied to one of its ports.
+    pub(super) unmatched_ties: Option<String>,
 }
 
 impl Plan {
@@ -87,7 +89,12 @@ pub(super) fn decide(
     let mut planner = Planner { cache, key, service, now, plan };
 
     let filled_in = planner.choose_missing_values(rejected, rng);
-    let desired = desired_records(cache, key, filled_in.as_ref().unwrap_or(service));
+    let planned = filled_in.as_ref().unwrap_or(service);
+    if cache.pool_state().has_reservations(key) {
+        let unmatched = cache.policy(now).unmatched_ties(&planned.to_service());
+        planner.plan.unmatched_ties = unmatched.map(|unused| unused.message);
+    }
+    let desired = desired_records(cache, key, planned);
     for record in &desired {
         planner.ensure_record(record);
     }

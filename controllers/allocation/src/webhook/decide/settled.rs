@@ -40,6 +40,7 @@ impl<S> LeastRecentlyUsed<'_, S> {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl<S: Source> Source for LeastRecentlyUsed<'_, S> {
     fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
         self.best_candidate(Value::Address, |source| source.choose_address(ledger, family))
@@ -62,11 +63,23 @@ impl<S: Source> Source for LeastRecentlyUsed<'_, S> {
         self.source.suits_port(port, node_port)
     }
 
+    fn tied_node_port(&self, port: &ServicePort) -> Option<u16> {
+        self.source.tied_node_port(port)
+    }
+
     fn failure(&self) -> Option<String> {
         self.source.failure()
     }
 
     fn checks_requests(&self) -> bool {
         false
+    }
+
+    fn admit_address(&self, _: IpAddr) -> Result<(), AddressError> {
+        Ok(())
+    }
+
+    fn admit_port(&self, _: u16) -> Result<(), PortError> {
+        Ok(())
     }
 }

@@ -270,6 +270,19 @@ fn a_pod_has_only_its_own_events(#[case] uid: &str, #[case] expected: usize) {
     assert_eq!(explained.events.len(), expected);
 }
 
+#[rstest]
+#[case("80", "")]
+#[case("https", "Warning ReservationUnused: 30080 is for port https, and the Service's ports are")]
+fn ties_that_match_no_port_are_reported(#[case] tie: &str, #[case] expected: &str) {
+    let pool = format!(
+        "{{apiVersion: service-control-plane.io/v1alpha1, kind: ServicePool, \
+         metadata: {{name: edge, annotations: {{service-control-plane.io/reserved-ports: '30080={tie}'}}}}, \
+         spec: {{nodePorts: [{{firstPort: 30080, lastPort: 30099}}], reservations: [{{nodePort: 30080, namespace: default, name: web}}]}}}}"
+    );
+    let service = SERVICE.replace("spec: {", "spec: {type: NodePort, ");
+    assert_first(&[&service, DEPLOYMENT, &pool].join("\n"), "", expected);
+}
+
 #[test]
 fn manifests_may_fill_a_pool_exactly() {
     let service = SERVICE.replace("spec: {", "spec: {type: NodePort, ");
