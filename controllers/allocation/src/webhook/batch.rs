@@ -2,6 +2,9 @@
 //!
 //! A *claim* lists the values that a replica has admitted for a request that is not stored yet. The replicas exchange their claims through
 //! the Lease, so that they do not choose the same values.
+//!
+//! After an update, a batch also runs without a request. It publishes the update's conflict as soon as the cache shows it, so that the
+//! knowledge of the leaked values survives a restart of all replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,6 +36,8 @@ use crate::objects::Stored;
 pub(super) const MAX_BATCH_SIZE: usize = 64;
 /// How often a waiting request is decided again.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// The pause before another attempt to publish a conflict, if the Lease could not be written.
+const PUBLISH_BACKOFF: Duration = Duration::from_secs(5);
 const MANAGER: &str = "service-webhook";
 /// The start of the warning that a client gets if its values could not be claimed in the Lease. The `verify` command fails when it sees
 /// this text, even from a webhook of another release, so the text must not change.
@@ -65,24 +70,37 @@ impl Batcher {
     /// Runs until all senders are dropped.
     pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Queued>) {
         let mut jobs = Vec::new();
-        let mut pause = RETRY_INTERVAL;
+        let mut longest_wait = None;
         loop {
-            if jobs.is_empty() {
-                if queue.recv_many(&mut jobs, MAX_BATCH_SIZE).await == 0 {
-                    return;
-                }
-            } else if timeout(pause, queue.recv_many(&mut jobs, MAX_BATCH_SIZE)).await == Ok(0) {
+            let receive = queue.recv_many(&mut jobs, MAX_BATCH_SIZE);
+            let is_closed = match longest_wait {
+                Some(wait) => timeout(wait, receive).await == Ok(0),
+                None => receive.await == 0,
+            };
+            if is_closed {
                 return;
             }
             jobs.retain(|(_, reply)| !reply.is_closed());
-            (jobs, pause) = self.decide_batch(jobs).await;
+            (jobs, longest_wait) = self.decide_batch(jobs).await;
         }
     }
 
-    /// Decides one batch. Returns the jobs that have to be decided again, and how soon.
-    async fn decide_batch(&mut self, queued: Vec<Queued>) -> (Vec<Queued>, Duration) {
+    /// How soon to look for conflicts even if no request arrives, or `None` if there is no need. The claims that an exchange has just read
+    /// have not been checked yet.
+    fn next_conflict_check(&self, has_exchanged: bool) -> Option<Duration> {
+        let claims = self.claims.lock();
+        if claims.must_publish {
+            return Some(PUBLISH_BACKOFF);
+        }
+        let now = Timestamp::now().as_millisecond();
+        (has_exchanged || claims.all().any(|claim| claim.may_yet_conflict(now))).then_some(RETRY_INTERVAL)
+    }
+
+    /// Decides one batch. Returns the jobs that have to be decided again, and how soon the next batch is due.
+    async fn decide_batch(&mut self, queued: Vec<Queued>) -> (Vec<Queued>, Option<Duration>) {
         let jobs: Vec<&Job> = queued.iter().map(|(job, _)| job).collect();
-        let deadline = call_deadline(jobs.iter().map(|job| job.deadline).min().unwrap_or_else(Instant::now));
+        let earliest = jobs.iter().map(|job| job.deadline).min();
+        let deadline = call_deadline(earliest.unwrap_or_else(|| Instant::now() + API_WAIT));
         let share = if self.is_isolated { self.share } else { Share::WHOLE };
         let (attempts, needs_namespace_labels) = self.ledger.with(|cache| {
             let attempts = attempt(cache, &mut self.claims.lock(), share, jobs.iter().copied());
@@ -90,7 +108,9 @@ impl Batcher {
         });
         let unread = jobs.iter().filter(|job| needs_namespace_labels && job.namespace.is_none());
         let unread = unread.map(|job| job.change.key.namespace().to_owned()).collect();
-        let must_exchange = attempts.iter().any(Attempt::needs_exchange);
+        // While the Lease is failing, requests do not wait for the publication of a conflict.
+        let must_publish = self.claims.lock().must_publish && (jobs.is_empty() || !self.is_isolated);
+        let must_exchange = must_publish || attempts.iter().any(Attempt::needs_exchange);
         let (namespaces, was_isolated) = (self.namespaces.clone(), self.is_isolated);
         let (labels, ()) = tokio::join!(read_labels(&namespaces, unread, deadline), async {
             if must_exchange {
@@ -146,14 +166,17 @@ impl Batcher {
                 let _ = reply.send(Some(attempt.decision));
             }
         }
-        (to_retry, pause)
+        let next = if to_retry.is_empty() { self.next_conflict_check(must_exchange) } else { Some(pause) };
+        (to_retry, next)
     }
 
     /// Publishes this replica's claims and reads the claims of the other replicas.
     async fn exchange(&mut self, deadline: Instant) {
         let (error, code) = match timeout_at(deadline, self.publish()).await {
             Ok(Ok(Stored(lease))) => {
-                self.claims.lock().decode(lease.annotations(), Timestamp::now().as_millisecond());
+                let mut claims = self.claims.lock();
+                claims.decode(lease.annotations(), Timestamp::now().as_millisecond());
+                claims.must_publish = false;
                 if std::mem::take(&mut self.is_isolated) {
                     tracing::info!(lease = self.lease, "sharing claims with other replicas again");
                 }

@@ -240,6 +240,11 @@ impl Claim {
         self.base.is_some() && matches!(self.outcome, Outcome::Unknown | Outcome::Conflicted)
     }
 
+    /// Whether the request is an update that is so recent that a write of its Service would count as a conflict.
+    pub(super) fn may_yet_conflict(&self, now: Millis) -> bool {
+        self.base.is_some() && self.outcome == Outcome::Unknown && self.age(now) < CONFLICT_WINDOW
+    }
+
     fn may_have_conflicted(&self, cache: &LedgerCache, now: Millis) -> bool {
         let age = self.age(now);
         if !self.is_valid_update() || age >= MAX_LEAK_DURATION || !self.is_superseded(cache) {

@@ -50,6 +50,10 @@ impl ByService {
         self.related_to(claim).contains(claim)
     }
 
+    fn has_conflicts_of(&self, other: &Self) -> bool {
+        other.iter().filter(|claim| claim.outcome == Outcome::Conflicted).all(|claim| self.contains(claim))
+    }
+
     fn push(&mut self, claim: Claim) {
         self.0.entry(claim.service.clone()).or_default().entry(claim.base).or_default().push(claim);
     }
@@ -75,12 +79,15 @@ pub(super) struct Claims {
     others: ByService,
     /// The keys of the old annotations that the next patch removes.
     obsolete: Vec<String>,
+    /// Whether this replica has added or dropped a conflict since it last wrote the Lease. A replica that starts later can learn of a
+    /// conflict only from the Lease.
+    pub(super) must_publish: bool,
 }
 
 impl Claims {
     pub(super) fn new(replica: u64) -> Self {
         let (own, others) = (ByService::default(), ByService::default());
-        Self { replica: format!("{replica:016x}"), own, others, obsolete: Vec::new() }
+        Self { replica: format!("{replica:016x}"), own, others, obsolete: Vec::new(), must_publish: false }
     }
 
     pub(super) fn add(&mut self, claim: Claim) {
@@ -126,6 +133,7 @@ impl Claims {
         for claim in conflicts.into_values() {
             kept.push(Claim { outcome: Outcome::Conflicted, ..claim.clone() });
         }
+        self.must_publish |= !kept.has_conflicts_of(&self.own) || !self.own.has_conflicts_of(&kept);
         self.own = kept;
     }
 
@@ -437,6 +445,24 @@ mod tests {
             assert_eq!(second.rolled_back(&ServiceKey::new("shop", "web"), cache, NOW), [PORT]);
             second.expire(cache, NOW);
             assert_eq!(second.own.iter().next(), None);
+        });
+    }
+
+    #[test]
+    fn a_conflict_must_be_published_once_when_it_is_seen_and_again_when_it_is_disproved() {
+        let mut claims = Claims::new(1);
+        claims.add(update_claim(&[PORT]));
+        let must_publish = |claims: &mut Claims, cache: &LedgerCache| {
+            claims.expire(cache, NOW);
+            std::mem::take(&mut claims.must_publish)
+        };
+        ledger().with(|cache| {
+            store_service(cache, 7, 30000);
+            assert!(!must_publish(&mut claims, cache));
+            store_service(cache, 8, 30000);
+            assert_eq!([(); 2].map(|()| must_publish(&mut claims, cache)), [true, false]);
+            claims.others.push(Claim { outcome: Outcome::Rejected, ..update_claim(&[PORT]) });
+            assert_eq!([(); 2].map(|()| must_publish(&mut claims, cache)), [true, false]);
         });
     }
 

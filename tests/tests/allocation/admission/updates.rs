@@ -84,6 +84,8 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
     }
     cluster.wait_until_synced().await;
     assert_fallback_warns_of_leak(&cluster, "after-restart").await;
+    let update = json!({"spec": {"type": "NodePort"}});
+    assert_waits_for_reserved_port(&patch(&cluster, "reserved", "held-validating", &update).await);
 }
 
 fn load_balancer_spec(ports: u16) -> Value {
@@ -134,6 +136,10 @@ async fn a_conflicting_update_gets_its_reserved_port_or_a_warning(cluster: &Clus
     // Here the server has already allocated the port when the other write arrives, and only the server's repair loop can free the port.
     cluster.create("reserved", "held-validating", &json!({})).await;
     let response = conflicting_update(cluster, others, VALIDATING, ("reserved", "held-validating")).await;
+    assert_waits_for_reserved_port(&response);
+}
+
+fn assert_waits_for_reserved_port(response: &HttpResponse) {
     assert_eq!(response.code, 422);
     assert!(
         response.warnings().concat().contains("31111 may still be allocated to an update"),

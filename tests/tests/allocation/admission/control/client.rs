@@ -122,6 +122,29 @@ impl<'a> Clients<'a, '_> {
         join_all(script.sequences.iter().map(run_sequence)).await.into_iter().flatten().collect()
     }
 
+    /// Runs the first sequence, then `restart`, and then the other sequences one after another. Finally it deletes their Services.
+    pub(super) async fn run_around(
+        &self,
+        script: &'a Script,
+        restart: impl Future<Output = ()>,
+    ) -> Vec<Record<'a>> {
+        let client = Client::new(self.witness.target.clone());
+        let mut services: Vec<_> = script.sequences.iter().map(|sequence| (sequence, Json::Null)).collect();
+        let (mut records, mut restart) = (Vec::new(), Some(restart));
+        for (sequence, stored) in &mut services {
+            for number in 0..sequence.steps.len() {
+                records.push(self.request(&client, script, sequence, number, stored).await);
+            }
+            if let Some(restart) = restart.take() {
+                restart.await;
+            }
+        }
+        for (sequence, stored) in &mut services {
+            records.push(self.request(&client, script, sequence, sequence.steps.len(), stored).await);
+        }
+        records
+    }
+
     /// Sends one request, and updates `stored` to the resulting Service.
     async fn request(
         &self,
@@ -150,6 +173,9 @@ impl<'a> Clients<'a, '_> {
             // Make sure that the request changes the Service. Otherwise kube-apiserver skips the write, and whether it notices the
             // deletion depends on the state of its cache.
             body["metadata"]["annotations"] = json!({"request": number.to_string()});
+        }
+        if step.variation == Variation::LateConflict {
+            body["metadata"]["resourceVersion"] = stored["metadata"]["resourceVersion"].clone();
         }
         let path = format!("{}/{}", services_path(&script.namespace), sequence.name);
 

@@ -10,7 +10,8 @@
 //! The diagram names the modules. `remains` reads the allocations and Events that are left at the end, and `oracle` finds the faults.
 //!
 //! `CONTROL_SEEDS` selects the random seeds, as a count or a range. A seed fixes the requests and their conflicts, but not the timing
-//! between Services.
+//! between Services. Before the seeds, one fixed script leaks values, and all replicas of the webhook are restarted. That script runs
+//! alone, because any other request could make a replica publish the leak.
 //!
 //! The test fails in these cases:
 //!
@@ -73,8 +74,10 @@ async fn run_with_components<'a>(variable: &str, scripts: &'a [Script]) -> Run<'
     let mut ledger = cluster.start_ledger(&[]).await;
     cluster.wait_until_synced().await;
 
-    let mut run = Run::default();
-    for batch in scripts.chunks(CONCURRENT_SEEDS) {
+    let (leak, seeds) = scripts.split_first().unwrap();
+    let mut run =
+        Run { records: clients.run_around(leak, restart_replicas(&cluster)).await, ..Run::default() };
+    for batch in seeds.chunks(CONCURRENT_SEEDS) {
         let requests = join_all(batch.iter().map(|script| clients.run_script(script)));
         let (records, outages) = tokio::join!(requests, kill_replicas(&cluster, batch, clients.started));
         run.records.extend(records.into_iter().flatten());
@@ -89,12 +92,21 @@ async fn run_with_components<'a>(variable: &str, scripts: &'a [Script]) -> Run<'
             .unwrap();
         run.leaks.extend(remains::leaks(&mut cluster.server).await);
     }
+    assert!(run.leaks.iter().any(|found| leak.pool.contains(found.value)), "the first script leaked nothing");
     run.warnings = remains::warnings(&cluster.server).await;
     ledger.check_running().unwrap();
     for replica in &mut *cluster.replicas.lock() {
         replica.check_running().unwrap();
     }
     run
+}
+
+/// Replaces both replicas of the webhook without an outage.
+async fn restart_replicas(cluster: &Cluster) {
+    tokio::join!(cluster.add_replica(), cluster.add_replica());
+    for result in join_all([(); 2].map(|()| cluster.remove_replica().terminate())).await {
+        result.unwrap();
+    }
 }
 
 /// Kills and replaces the oldest replica of the webhook for each script that sets `kill_after`. Returns the periods in which requests may
@@ -115,8 +127,9 @@ async fn run_bare<'a>(variable: &str, scripts: &'a [Script], earlier_records: &[
     let mut server =
         ApiServer::real(require::variable(variable).into(), &server_options(CIDRS)).await.unwrap();
     let clients = prepare(&server, scripts, earlier_records).await;
-    let mut run = Run::default();
-    for batch in scripts.chunks(CONCURRENT_SEEDS) {
+    let (leak, seeds) = scripts.split_first().unwrap();
+    let mut run = Run { records: clients.run_around(leak, async {}).await, ..Run::default() };
+    for batch in seeds.chunks(CONCURRENT_SEEDS) {
         let records = join_all(batch.iter().map(|script| clients.run_script(script))).await;
         run.records.extend(records.into_iter().flatten());
         run.leaks.extend(remains::leaks(&mut server).await);
@@ -149,11 +162,14 @@ fn print_traces(run: &Run<'_>, scripts: &[Script], faults: &[String]) {
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS and KUBE_BIN_1_33"]
 async fn our_components_differ_from_a_bare_server_only_by_counted_exemptions(#[case] variable: &str) {
-    let scripts: Vec<Script> = seeds_in("CONTROL_SEEDS", DEFAULT_SEEDS).map(Script::generate).collect();
-    assert!(!scripts.is_empty(), "CONTROL_SEEDS selects no seed");
+    let seeds: Vec<u64> = seeds_in("CONTROL_SEEDS", DEFAULT_SEEDS).collect();
+    assert!(!seeds.is_empty(), "CONTROL_SEEDS selects no seed");
     let mut faults = Vec::new();
     let mut used_exemptions = Vec::new();
-    for scripts in scripts.chunks(SEEDS_PER_SERVER.into()) {
+    for seeds in seeds.chunks(SEEDS_PER_SERVER.into()) {
+        let generated = seeds.iter().copied().map(Script::generate);
+        let scripts: &[Script] =
+            &Vec::from_iter(std::iter::once(Script::leak_before_restart()).chain(generated));
         let ours = Box::pin(run_with_components(variable, scripts)).await;
         let bare = Box::pin(run_bare(variable, scripts, &ours.records)).await;
         faults.extend(ours.faults_not_explained_by(&bare));
@@ -164,6 +180,6 @@ async fn our_components_differ_from_a_bare_server_only_by_counted_exemptions(#[c
         print_traces(&ours, scripts, &faults);
         println!("with our components: {}\nbare: {}", ours.summary(), bare.summary());
     }
-    faults.extend(exemptions::report(&used_exemptions, scripts.len()));
+    faults.extend(exemptions::report(&used_exemptions, seeds.len()));
     assert!(faults.is_empty(), "{} faults:\n{}", faults.len(), faults.join("\n"));
 }

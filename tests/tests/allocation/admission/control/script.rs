@@ -45,6 +45,9 @@ pub(super) enum Variation {
     ConcurrentPatch,
     /// Another client deletes the Service while the request is in admission for the first time.
     ConcurrentDelete,
+    /// The request specifies a resource version, and another client annotates the Service after our webhook has admitted the request. So
+    /// the request leaks its values and fails, and no further attempt reaches our webhook.
+    LateConflict,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -332,5 +335,25 @@ impl Script {
             sequences,
             kill_after: scenario.kills_replica.then(|| Duration::from_millis(rng.random_range(0..2000))),
         }
+    }
+
+    /// A script for [`Clients::run_around`](super::client::Clients::run_around). Its first Service leaks a node port and an IPv6 address,
+    /// and six more Services then need more values than the pool has left.
+    pub(super) fn leak_before_restart() -> Self {
+        let create = Step { verb: Verb::Create, service_type: Type::NodePort, ports: 1, ..Step::DELETE };
+        let dual_stack = Step { dual_stack: true, ..create };
+        let leak = Step { verb: Verb::Replace, variation: Variation::LateConflict, ports: 2, ..dual_stack };
+        let steps = std::iter::once(vec![create, leak]).chain(vec![vec![dual_stack]; 6]);
+        let sequence =
+            |(number, steps)| Sequence { name: format!("member-{number}"), is_member: true, steps };
+        let pool = Pool {
+            networks: ["10.96.99.0/31", "fd00:96::6300/127"].map(|network| network.parse().unwrap()),
+            ports: 30990..30994,
+            allows_fallback: true,
+            cool_down: Duration::ZERO,
+            reserved: Vec::new(),
+        };
+        let sequences = steps.enumerate().map(sequence).collect();
+        Self { namespace: "restart".to_owned(), pool, sequences, kill_after: None }
     }
 }

@@ -17,6 +17,8 @@ use super::script::Variation;
 use crate::admission::{services_path, test_webhook};
 
 const DELAY: Duration = Duration::from_millis(600);
+/// Validating webhooks run concurrently. After this time, ours has responded.
+const LATE_CONFLICT_DELAY: Duration = Duration::from_secs(2);
 /// The field manager of the conflicting patch.
 const OTHER_MANAGER: &str = "rival";
 
@@ -96,7 +98,10 @@ impl Witness {
         match self.record(&path, &request) {
             Some((Variation::Denied, _)) => return json!({"allowed": false}),
             Some((Variation::Slow, _)) => tokio::time::sleep(DELAY).await,
-            Some((Variation::ConcurrentPatch, true)) => {
+            Some((variation @ (Variation::ConcurrentPatch | Variation::LateConflict), true)) => {
+                if variation == Variation::LateConflict {
+                    tokio::time::sleep(LATE_CONFLICT_DELAY).await;
+                }
                 let patch = json!({"metadata": {"annotations": {OTHER_MANAGER: request["uid"]}}});
                 other_client
                     .call("PATCH", &format!("{path}?fieldManager={OTHER_MANAGER}"), &patch)
