@@ -22,6 +22,7 @@ pub(crate) struct KeyState {
     changed_pods: Option<BTreeSet<Text>>,
     /// Whether the last plan was stored completely.
     is_synced: bool,
+    publication: Publication,
     trigger_times: TriggerTimes,
     /// The value of the annotation `last-change-trigger-time` for the next write.
     pub(crate) trigger_time: Option<Seconds>,
@@ -47,6 +48,16 @@ pub(crate) struct KeyState {
     pub(crate) depends_on_all_pods: bool,
 }
 
+/// How far a controller has come with a Service's pods since the Service gained its selector.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Publication {
+    #[default]
+    NotPlanned,
+    Planned,
+    /// The writes of a plan were sent. They may have failed.
+    Attempted,
+}
+
 impl KeyState {
     /// Makes the next plan cover all pods.
     pub(crate) fn plan_all_pods(&mut self) {
@@ -67,9 +78,16 @@ impl KeyState {
         self.repairs.synced();
     }
 
-    /// Whether the last plan was made from pods, and stored completely.
-    pub(crate) fn has_published_pods(&self) -> bool {
-        self.is_synced && self.trigger_times.was_planned()
+    /// Records that the writes of the last plan were sent, whatever their result.
+    pub(crate) fn end_attempt(&mut self) {
+        if self.publication == Publication::Planned {
+            self.publication = Publication::Attempted;
+        }
+    }
+
+    /// Whether the controller has tried to publish the pods since the Service gained its selector.
+    pub(crate) fn has_attempted_pods(&self) -> bool {
+        self.publication == Publication::Attempted
     }
 
     /// Whether there are changes that no plan has covered yet.
@@ -79,6 +97,7 @@ impl KeyState {
 
     /// Resets the state of a deleted Service, so that a new Service of the same name does not inherit it.
     pub(crate) fn service_deleted(&mut self) {
+        self.publication = Publication::NotPlanned;
         self.trigger_times = TriggerTimes::default();
         self.slice_events = ServiceEvents::default();
         self.depends_on_all_pods = false;
@@ -89,7 +108,9 @@ impl KeyState {
     /// Begins a plan. Returns the pods that the plan has to cover, or `None` if it has to cover all pods. Also updates the trigger time
     /// from those pods.
     pub(crate) fn begin_plan(&mut self, service: &Service, pods: &PodIndex) -> Option<BTreeSet<Text>> {
-        let is_incremental = std::mem::take(&mut self.is_synced) && self.trigger_times.was_planned();
+        let is_incremental =
+            std::mem::take(&mut self.is_synced) && self.publication != Publication::NotPlanned;
+        self.publication = self.publication.max(Publication::Planned);
         let changed = self.changed_pods.replace(BTreeSet::new()).filter(|_| is_incremental);
         let earliest = match &changed {
             Some(changed) => {
@@ -105,10 +126,10 @@ impl KeyState {
         changed
     }
 
-    /// Begins a plan for a Service that selects no pods.
+    /// Begins a plan for a Service that selects no pods. As with upstream, the trigger times stay in case the selector returns.
     pub(crate) fn begin_plan_without_pods(&mut self) {
         self.changed_pods = Some(BTreeSet::new());
-        self.trigger_times = TriggerTimes::default();
+        self.publication = Publication::NotPlanned;
     }
 }
 

@@ -222,9 +222,6 @@ fn apply_event<K: Watched>(
         WatchEvent::Restored => {}
         WatchEvent::ListEnds => {
             state.finish_list(kind);
-            if kind == Endpoints {
-                state.enqueue_leftover_endpoints();
-            }
             if state.relists.take_restore(kind) {
                 state.metrics.restored(kind);
             }

@@ -140,28 +140,6 @@ impl State {
         }
     }
 
-    /// Enqueues the Endpoints objects that a controller wrote and that have no Service. A restore from a backup can bring such objects
-    /// back. No delete event of a Service would then trigger their cleanup.
-    pub(crate) fn enqueue_leftover_endpoints(&mut self) {
-        if !self.running.contains(&Controller::Endpoints) {
-            return;
-        }
-        let mut keys = BTreeSet::new();
-        for (namespace, objects) in &self.index.namespaces {
-            for (name, endpoints) in &objects.endpoints {
-                if endpoints.is_made_here() && !objects.services.contains_key(name) {
-                    keys.insert(Key::new(Controller::Endpoints, namespace, name));
-                }
-            }
-        }
-        for key in keys {
-            let state = self.key_state(&key);
-            state.is_orphaned = true;
-            state.needs_orphan_check = true;
-            self.enqueue(WorkItem::new(key, Urgency::DEBOUNCED, Event::EndpointsChanged));
-        }
-    }
-
     /// Enqueues a key because another client changed one of its slices, or deleted its Endpoints object.
     ///
     /// The reconcile is debounced, because manual edits often come in series, and the object may have been deleted together with its

@@ -93,7 +93,11 @@ impl State {
                     let key = Key::new(controller, namespace, service);
                     self.key_state(&key).pod_changed(name);
                     let Some(urgency) = urgency else { continue };
-                    self.source_changed(&key);
+                    if *joined_or_left || wakes_upstream(change) {
+                        self.source_changed(&key);
+                    } else if self.key_state(&key).is_edited {
+                        continue;
+                    }
                     let is_ready =
                         effect == Effect::UPDATE && change.new.as_ref().is_some_and(|pod| pod.ready);
                     let mut item = WorkItem::new(key, urgency, Event::of_pod(change)).about(Some(name));
@@ -156,9 +160,6 @@ impl State {
     pub(crate) fn apply_service(&mut self, service: &ServiceWire, policies: TrafficPolicies) {
         let (namespace, name) = (&service.metadata.namespace, &service.metadata.name);
         let old_details = self.index.service_details(namespace, name).cloned();
-        // Only the withdrawal of pods depends on the traffic policies.
-        let policies =
-            if self.index.options.withdraw_unreachable_nodes { policies } else { TrafficPolicies::default() };
         let change = self.index.apply_service_with(service, policies);
         if self.index.service_details(namespace, name) != old_details.as_ref() {
             for controller in POD_CONTROLLERS {
@@ -359,6 +360,13 @@ impl State {
             self.enqueue(WorkItem::new(key, Urgency::Now, Event::Time));
         }
     }
+}
+
+/// Whether upstream syncs the Services of a pod after this change. It ignores a change of the phase or of the Node alone, so our reconcile
+/// for such a change must neither remove the pods of deleted Nodes nor undo an edit of the Endpoints object.
+fn wakes_upstream(change: &PodChange) -> bool {
+    let (Some(old), Some(new)) = (&change.old, &change.new) else { return true };
+    new.terminating || old.uid != new.uid || old.ready != new.ready || old.ips != new.ips
 }
 
 fn is_mirrored(service: Option<&Arc<Service>>) -> bool {

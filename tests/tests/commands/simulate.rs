@@ -129,8 +129,9 @@ async fn simulate_predicts_no_writes_for_a_converged_cluster() {
     let shop = format!("{namespace}/shop");
     let arguments = ["--from-server", "--kubeconfig", file.to_str().unwrap(), "-o", "json", "-n", namespace];
     let before = cluster.send("GET", SLICES, &Value::Null).await.unwrap();
-    let edit = format!("service.{shop}=external-name:shop.example");
-    let edits = ["--set", &edit];
+    let no_pods = format!("service.{shop}.selector.app=other");
+    let external = format!("service.{shop}=external-name:shop.example");
+    let edits = ["--set", &no_pods, "--set", &external];
     let report = simulate("", &[&arguments[..], &edits].concat()).await.unwrap();
     let report: Value = serde_json::from_str(&report).unwrap();
     let shop_writes_in_step = |step: usize| -> Vec<(String, String)> {
@@ -142,8 +143,9 @@ async fn simulate_predicts_no_writes_for_a_converged_cluster() {
             .collect()
     };
     assert_eq!(shop_writes_in_step(0), [], "{report:#}");
-    let deleted = |kind: &str| ("Delete".to_owned(), kind.to_owned());
-    assert_eq!(shop_writes_in_step(1), [deleted("EndpointSlice"), deleted("Endpoints")]);
+    let updated = |kind: &str| ("Update".to_owned(), kind.to_owned());
+    assert_eq!(shop_writes_in_step(1), [updated("EndpointSlice"), updated("Endpoints")], "{report:#}");
+    assert_eq!(shop_writes_in_step(2), [], "{report:#}");
     // The simulation wrote nothing. Only the items are compared, because the list's resource version changes with any write to etcd.
     assert_eq!(cluster.send("GET", SLICES, &Value::Null).await.unwrap()["items"], before["items"]);
     cluster.stop().await.unwrap();

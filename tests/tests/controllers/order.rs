@@ -71,7 +71,7 @@ async fn until_published(cluster: &ExternalControllers, name: &str, wanted: &[&s
 }
 
 #[tokio::test]
-async fn stale_addresses_are_removed_after_a_restore_or_a_change_to_external_name() {
+async fn stale_addresses_are_removed_after_a_restore() {
     let cluster = ExternalControllers::start(BINARY, Account::Controllers, &[], &["--leader-elect=false"])
         .await
         .unwrap();
@@ -82,11 +82,6 @@ async fn stale_addresses_are_removed_after_a_restore_or_a_change_to_external_nam
     tokio::time::sleep(Duration::from_secs(1)).await;
     create(&cluster, SERVICES, &service_with_selector("web")).await;
     until_published(&cluster, "web", &[POD_IP]).await;
-
-    let external =
-        json!({"spec": {"type": "ExternalName", "externalName": "example.test", "selector": null}});
-    cluster.send("PATCH", &format!("{SERVICES}/web"), &external).await.unwrap();
-    until_published(&cluster, "web", &[]).await;
     cluster.stop().await.unwrap();
 }
 

@@ -179,12 +179,8 @@ fn describe_manual(
         return;
     };
     if service.external_name {
-        let is_left_over = object.is_made_here();
-        (summary.state, summary.message) = if is_left_over {
-            ("ToDelete", "left over from before the Service became an ExternalName".to_owned())
-        } else {
-            ("None", "unused, because the Service is an ExternalName".to_owned())
-        };
+        summary.state = "None";
+        summary.message = "unused, because the Service is an ExternalName".into();
         return;
     }
     if !mirroring_plan::is_mirrored(object) {

@@ -151,7 +151,7 @@ impl Planned {
         } else {
             let mirror = in_namespace
                 .map_or(&[][..], |in_namespace| in_namespace.slices_of(SliceManager::Mirrors, &service.name));
-            plan::without_selector(service, slices, mirror)
+            plan::without_selector_in(index, service, slices, mirror)
         };
         Self { pairs: pairs(slices, &plan.writes), plan }
     }

@@ -58,7 +58,7 @@ fn missing_slices_are_created_and_sent_to_every_node() {
 
 #[rstest]
 #[case::field("service.demo/web.trafficDistribution=PreferSameZone", &["Update EndpointSlice, Update EndpointSlice"])]
-#[case::external("service.demo/web=external-name:db.example", &["Delete EndpointSlice, Delete EndpointSlice, Delete Endpoints"])]
+#[case::external("service.demo/web=external-name:db.example", &[""])]
 #[case::dual("service.demo/web=dual-stack", &["Create IPAddress, Create EndpointSlice, Create EndpointSlice"])]
 #[case::drained("node.n3=drained", &[
     "Update EndpointSlice, Update EndpointSlice, Update Endpoints",

@@ -174,20 +174,7 @@ impl World<'_> {
         let index = &self.snapshot.index;
         let Some(service) = index.service(namespace, name).cloned() else { return };
         let cached = index.endpoints(namespace, name).cloned();
-        if !service.selects_pods() {
-            let left_over = cached.filter(|cached| service.external_name && cached.is_made_here());
-            let Some(cached) = left_over else { return };
-            let Ok(sent) = endpoints_request::delete(namespace, name, &cached) else { return };
-            self.snapshot.index.endpoints_gone(namespace, name);
-            out.push(endpoints_write(
-                namespace,
-                name,
-                &sent,
-                "the Service no longer selects pods".to_owned(),
-            ));
-            return;
-        }
-        if !self.snapshot.can_plan(&service) {
+        if !service.selects_pods() || !self.snapshot.can_plan(&service) {
             return;
         }
         let desired = endpoints_plan::of_service(index, &service);

@@ -129,9 +129,8 @@ impl EndpointsController {
         state.is_orphaned = false;
         if !service.selects_pods() {
             state.begin_plan_without_pods();
-            // If the Service is an ExternalName, delete the object that was generated from its pods. If the Service only lost its selector,
-            // the object now belongs to the user. `is_made_here` means that an Endpoints controller wrote the object.
-            return old.filter(|old| service.external_name && old.is_made_here()).map(PlannedWrite::Delete);
+            // The object now belongs to the user, even if it still has our label.
+            return None;
         }
 
         let pods = &index.namespace(namespace)?.pods;

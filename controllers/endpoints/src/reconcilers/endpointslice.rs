@@ -72,7 +72,9 @@ impl Reconciler for SliceController {
         }
 
         // 4. Send the writes. If a write fails, the runtime retries the whole reconcile.
-        self.apply(attempt, plan).await?;
+        let result = self.apply(attempt, plan).await;
+        context.state.lock().key_state(attempt.key()).end_attempt();
+        result?;
         context.state.lock().synced(attempt.key());
         Ok(None)
     }
@@ -102,6 +104,7 @@ impl SliceController {
             service_state.begin_plan_without_pods();
             service_state.depends_on_all_pods = false;
             return PlannedWrites::without_selector(
+                index,
                 service,
                 &slices,
                 namespace.slices_of(SliceManager::Mirrors, &key.name),
@@ -210,9 +213,14 @@ impl PlannedWrites {
         Self { writes, counts, ..Self::default() }
     }
 
-    fn without_selector(service: &Arc<Service>, slices: &[Arc<Slice>], mirror: &[Arc<Slice>]) -> Self {
-        let plan = plan::without_selector(service, slices, mirror);
-        let lost_selector = (!service.external_name && !plan.writes.is_empty())
+    fn without_selector(
+        index: &Index,
+        service: &Arc<Service>,
+        slices: &[Arc<Slice>],
+        mirror: &[Arc<Slice>],
+    ) -> Self {
+        let plan = plan::without_selector_in(index, service, slices, mirror);
+        let lost_selector = (!plan.writes.is_empty())
             .then(|| LostSelector { service: Arc::clone(service), mirror: mirror.to_vec() });
         Self { lost_selector, ..Self::new(plan, service) }
     }

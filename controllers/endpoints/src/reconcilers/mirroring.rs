@@ -54,7 +54,7 @@ impl Reconciler for MirrorController {
             return Ok(Some(delay));
         }
         if matches!(source, Source::Pods) && !plan.writes.is_empty() && !context.api.is_shadow() {
-            self.require_slices_from_pods(attempt.key())?;
+            self.require_attempt_with_pods(attempt.key())?;
         }
         let MirrorPlan { writes, skipped, invalid, added, updated, removed } = plan;
         let planned = Planned { added, updated, removed, skipped: skipped + invalid, ..Planned::default() };
@@ -119,12 +119,12 @@ impl MirrorController {
         }
     }
 
-    /// Postpones the reconcile of a Service that gained a selector, until the EndpointSlice controller has published its pods. An existing
-    /// slice does not prove that the pods are published, because the slice may be left over from an earlier selector.
-    fn require_slices_from_pods(&self, key: &Key) -> Result<(), Error> {
+    /// Postpones the reconcile of a Service that gained a selector, until the EndpointSlice controller has tried to publish its pods. The
+    /// attempt need not succeed, because the mirror may hold the quota that the new slices need.
+    fn require_attempt_with_pods(&self, key: &Key) -> Result<(), Error> {
         let key = Key { controller: Controller::Slices, ..key.clone() };
-        let is_published = self.0.state.lock().keys.get(&key).is_some_and(KeyState::has_published_pods);
-        if is_published { Ok(()) } else { Err(Error::Postponed) }
+        let is_attempted = self.0.state.lock().keys.get(&key).is_some_and(KeyState::has_attempted_pods);
+        if is_attempted { Ok(()) } else { Err(Error::Postponed) }
     }
 }
 

@@ -167,7 +167,10 @@ fn an_empty_slice_is_deleted_with_the_last_pod_that_has_its_ports() {
 #[case::a_pod_changes(|sim: &mut Sim| sim.set_ready("p2", false), false)]
 #[case::they_are_deleted(|sim: &mut Sim| sim.delete_endpoints_as_other_client("web"), false)]
 #[case::the_controller_restarts(Sim::restart, false)]
-fn edited_endpoints_stay_until_upstream_would_sync(#[case] event: fn(&mut Sim), #[case] stays: bool) {
+fn edited_endpoints_stay_until_the_service_or_a_pod_changes(
+    #[case] event: fn(&mut Sim),
+    #[case] stays: bool,
+) {
     let mut sim = sim_with_two_pods();
     sim.put_endpoints_as_other_client(endpoints("web", &["192.0.2.9"]));
     sim.settle();
@@ -175,6 +178,19 @@ fn edited_endpoints_stay_until_upstream_would_sync(#[case] event: fn(&mut Sim), 
     sim.settle();
     let expected = if stays { &["192.0.2.9"][..] } else { &["10.1.0.1", "10.1.0.2"] };
     assert_eq!(sim.endpoints_addresses("web"), expected);
+}
+
+#[test]
+fn an_unready_pod_that_finishes_neither_undoes_an_edit_nor_removes_the_pods_of_a_deleted_node() {
+    let mut sim = sim_with_two_pods();
+    sim.set_ready("p2", false);
+    sim.settle();
+    sim.put_endpoints_as_other_client(endpoints("web", &["192.0.2.9"]));
+    sim.node_deleted("n1");
+    sim.change_pod("p2", |pod| pod.status.phase = "Succeeded".into());
+    sim.settle();
+    assert_eq!(sim.slice_addresses("web"), ["10.1.0.1"]);
+    assert_eq!(sim.endpoints_addresses("web"), ["192.0.2.9"]);
 }
 
 #[test]

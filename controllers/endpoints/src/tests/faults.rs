@@ -286,14 +286,16 @@ fn removing_the_selector_keeps_the_slices_until_the_mirror_is_stored() {
 }
 
 #[test]
-fn adding_a_selector_keeps_the_mirror_until_the_slices_are_stored() {
+fn adding_a_selector_keeps_the_mirror_until_the_first_attempt_to_store_the_slices() {
     let mut sim = Sim::new(100);
     sim.service(service_without_selector("web"));
     sim.put_endpoints_as_other_client(endpoints("web", &["10.0.0.1"]));
     sim.settle();
     sim.service(service("web", "web"));
-    reconcile_while_creates_are_rejected(&mut sim);
+    sim.reconcile(&Key::new(Controller::Mirrors, &"default".into(), &"web".into()));
     assert_eq!(manager(&sim), keys::MIRROR_MANAGER);
+    reconcile_while_creates_are_rejected(&mut sim);
+    assert!(sim.slices.is_empty(), "the mirror may hold the quota that the new slice needs");
     sim.settle();
     assert_eq!(manager(&sim), keys::SLICE_MANAGER);
 }

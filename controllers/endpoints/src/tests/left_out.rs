@@ -55,7 +55,7 @@ fn a_pod_whose_node_does_not_exist_is_reported_once() {
     assert_eq!(sim.slice_addresses("web"), ["10.1.0.1", "10.1.0.2", "10.1.0.3"]);
     sim.nodes.remove("n2");
     sim.node_deleted("n2");
-    sim.change_pod("p2", |pod| pod.spec.hostname = "h".into());
+    sim.set_ready("p2", false);
     let warnings = take_warnings(&mut sim);
     assert_eq!(warnings.len(), 1);
     assert!(
@@ -125,7 +125,7 @@ fn a_pod_without_a_node_is_left_out_and_does_not_block_other_pods() {
 #[case::the_service_changes(|sim: &mut Sim| touch(sim, "web"), false)]
 #[case::another_pod_changes(|sim: &mut Sim| sim.set_ready("p1", false), false)]
 #[case::the_controller_restarts(Sim::restart, false)]
-fn the_pod_of_a_deleted_node_stays_until_upstream_would_sync(
+fn the_pod_of_a_deleted_node_stays_until_the_service_or_a_pod_changes(
     #[case] event: fn(&mut Sim),
     #[case] stays: bool,
 ) {

@@ -275,12 +275,7 @@ impl History {
         let endpoints_addresses = sorted(sim.endpoints_addresses(name));
         let mirrored = if service.spec.selector.is_none() { &endpoints_addresses[..] } else { &[] };
         assert_eq!(managed_by(keys::MIRROR_MANAGER), mirrored, "mirror of {name}");
-        if service.spec.r#type == "ExternalName" {
-            let from_pods = |e: &EndpointsWire| {
-                has_label(&e.metadata, keys::ENDPOINTS_MANAGED_BY, keys::ENDPOINTS_MANAGER)
-            };
-            assert!(!sim.endpoints.get(name).is_some_and(from_pods), "ExternalName {name} has Endpoints");
-        } else if service.spec.selector.is_some() {
+        if service.spec.selector.is_some() && service.spec.r#type != "ExternalName" {
             let pods = sim.expected_endpoints(name).into_iter();
             let on_nodes =
                 pods.clone().filter(|(pod, ..)| sim.nodes.contains_key(&sim.pods[pod].spec.node_name));

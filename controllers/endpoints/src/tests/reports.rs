@@ -61,7 +61,6 @@ fn p02_switching_to_external_name_and_back_leaves_no_stale_slice() {
         s.spec.selector = None;
     });
     sim.settle();
-    assert_eq!(sim.slices_of("web").filter(|s| manager(s) == keys::SLICE_MANAGER).count(), 0);
     sim.remove_pod("s1");
     sim.pod(pod("s2", "web", "10.1.0.22"));
     let before = service("web", "web");
@@ -72,17 +71,15 @@ fn p02_switching_to_external_name_and_back_leaves_no_stale_slice() {
     assert_eq!(sim.endpoints_addresses("web"), ["10.1.0.22"]);
 }
 
-/// An ExternalName Service has no endpoints, even if it keeps its selector.
 #[test]
-fn an_external_name_has_no_endpoints() {
+fn the_slices_and_endpoints_of_an_external_name_stay_as_they_are() {
     let mut sim = Sim::new(100);
     sim.pod(pod("s1", "web", "10.1.0.21"));
     sim.service(service("web", "web"));
     sim.settle();
     sim.change_service("web", |s| s.spec.r#type = "ExternalName".into());
-    sim.settle();
-    assert_eq!((sim.slices_of("web").count(), sim.endpoints.contains_key("web")), (0, false));
-    assert!(sim.events.iter().all(|note| note.reason != "SelectorRemoved"));
+    assert_eq!(sim.settle(), 0);
+    sim.restart();
     sim.remove_pod("s1");
     sim.pod(pod("s2", "web", "10.1.0.22"));
     assert_eq!(sim.settle(), 0);

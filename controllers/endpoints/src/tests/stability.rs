@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use rstest::rstest;
 use service_client::keys;
-use service_client::objects::{EndpointsWire, IntOrText};
+use service_client::objects::{EndpointsWire, IntOrText, ServiceWire, TrafficPolicies};
 use service_controllers_runtime::controller::{Controller, Key};
 
 use super::objects::{endpoints, only_slice, sim_with_two_pods};
-use super::server::{Sim, pod, service};
+use super::server::{Sim, named_port, pod, service};
 
 fn add_pod(sim: &mut Sim, number: usize) {
     sim.pod(pod(&format!("p{number}"), "web", &format!("10.0.{}.{}", number / 250, number % 250)));
@@ -133,12 +133,13 @@ fn without_a_selector_a_pod_stays_in_its_slice_until_it_leaves_the_endpoints_obj
 fn without_a_selector_only_a_replaced_pod_is_removed(
     #[case] change: fn(&mut EndpointsWire),
     #[case] is_replaced: bool,
+    #[values(false, true)] keeps_target_ref: bool,
 ) {
     let mut sim = sim_with_two_pods();
     let mut slice = only_slice(&sim, "web").clone();
     let name = slice.metadata.name.clone();
     slice.endpoints[0].addresses = vec!["198.51.100.8".into()];
-    slice.endpoints[0].target_ref = None;
+    slice.endpoints[0].target_ref.take_if(|_| !keeps_target_ref);
     let mut object = endpoints("web", &["192.0.2.1"]);
     change(&mut object);
     sim.change_service("web", |service| service.spec.selector = None);
@@ -151,6 +152,30 @@ fn without_a_selector_only_a_replaced_pod_is_removed(
         ("198.51.100.8", if is_replaced { 1 } else { 2 })
     );
     assert_eq!(sim.events.iter().any(|event| event.reason == "SelectorRemoved"), is_replaced);
+}
+
+#[rstest]
+#[case::an_ordinary_service(|_: &mut ServiceWire, _: &mut TrafficPolicies| {}, 0)]
+#[case::headless(|web: &mut ServiceWire, _: &mut TrafficPolicies| web.spec.cluster_ip = "None".into(), 2)]
+#[case::external_name(|web: &mut ServiceWire, _: &mut TrafficPolicies| web.spec.r#type = "ExternalName".into(), 2)]
+#[case::internal_local(|_: &mut ServiceWire, policies: &mut TrafficPolicies| policies.is_internal_local = true, 2)]
+#[case::external_local(|_: &mut ServiceWire, policies: &mut TrafficPolicies| policies.is_external_local = true, 2)]
+#[case::pods_without_the_port(|web: &mut ServiceWire, _: &mut TrafficPolicies| web.spec.ports = vec![named_port("", 80, "web")], 2)]
+fn a_mirror_replaces_only_pods_whose_traffic_it_can_take(
+    #[case] change: fn(&mut ServiceWire, &mut TrafficPolicies),
+    #[case] pods_left: usize,
+) {
+    let mut sim = sim_with_two_pods();
+    let (mut web, mut policies) = (service("web", "web"), TrafficPolicies::default());
+    change(&mut web, &mut policies);
+    for selector in [web.spec.selector.clone(), None] {
+        web.spec.selector = selector;
+        sim.context.update(|state| state.apply_service(&web, policies));
+        sim.settle();
+    }
+    sim.put_endpoints_as_other_client(endpoints("web", &["192.0.2.1"]));
+    sim.settle();
+    assert_eq!(slice_by_pod(&sim).len(), pods_left);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::objects::{
     annotation, endpoints, only_slice, service_without_selector, set_ready_condition, sim_with_two_pods,
     trigger_times,
 };
-use super::server::Sim;
+use super::server::{Sim, pod, service};
 
 #[test]
 fn a_mirror_is_not_reconciled_when_the_labels_of_its_service_change() {
@@ -54,6 +54,20 @@ fn any_update_of_a_terminating_pod_triggers_a_reconcile() {
 }
 
 #[test]
+fn a_selector_that_returns_gets_the_trigger_time_of_its_new_pod() {
+    let mut sim = sim_with_two_pods();
+    sim.change_service("web", |web| web.spec.selector = None);
+    sim.settle();
+    let mut other = pod("other", "other", "10.1.0.3");
+    set_ready_condition(&mut other, true, "2031-01-01T00:00:05Z");
+    sim.pod(other);
+    sim.service(service("web", "other"));
+    sim.settle();
+    let expected = Some("2031-01-01T00:00:05Z".to_owned());
+    assert_eq!(trigger_times(&sim, "web"), [expected.clone(), expected]);
+}
+
+#[test]
 fn work_is_flagged_as_first_endpoint_only_if_the_service_had_no_ready_endpoint() {
     let mut sim = sim_with_two_pods();
     for name in ["p1", "p2"] {
@@ -71,7 +85,7 @@ fn work_is_flagged_as_first_endpoint_only_if_the_service_had_no_ready_endpoint()
 #[test]
 fn an_empty_namespace_is_dropped() {
     let mut sim = Sim::new(100);
-    sim.pod(super::server::pod("p", "web", "10.0.0.1"));
+    sim.pod(pod("p", "web", "10.0.0.1"));
     assert_eq!(sim.context.state.lock().index.namespaces.len(), 1);
     sim.remove_pod("p");
     assert!(sim.context.state.lock().index.namespaces.is_empty());

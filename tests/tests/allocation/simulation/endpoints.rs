@@ -95,6 +95,11 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     if cluster.run.server.state().objects.get("nodes", SPARE_NODE).is_none() {
         cluster.add_node(SPARE_NODE);
     }
+    // It would also delete Endpoints that a restore brought back without their Service.
+    let has_scratch = cluster.run.server.state().objects.get("services", SCRATCH).is_some();
+    if cluster.run.faults.contains(&Fault::Restore) && !has_scratch {
+        cluster.add_service("default", "scratch", "web").await;
+    }
     cluster.run.settle().await;
     cluster.run.compare_with_a_fresh_process().await;
 }
@@ -149,9 +154,13 @@ impl Cluster {
         format!("{namespace}/{name}")
     }
 
-    /// Creates a headless Service. The Services `web` and `scratch` randomly get topology hints and two IP families.
+    /// Creates a Service. The Services `web` and `scratch` randomly get topology hints and two IP families.
     pub(super) async fn add_service(&mut self, namespace: &str, name: &str, label: &str) {
         let mut spec = json!({"clusterIP": "None", "selector": {label: "true"}, "ports": [{"port": 80}]});
+        // These Services may lose their selector. A mirror never replaces the pods of a headless Service.
+        if name.starts_with("restored-") {
+            spec["clusterIP"] = Value::Null;
+        }
         if matches!(name, "web" | "scratch") {
             if self.run.rng.random_bool(0.5) {
                 spec["trafficDistribution"] = "PreferSameZone".into();

@@ -34,6 +34,8 @@ pub(super) struct Published {
     earliest_state_index: BTreeMap<(&'static str, String, String), usize>,
     /// The anchor pod addresses that have been published as ready. Each entry has the resource, the Service and the address.
     ready_anchors: BTreeSet<(&'static str, String, &'static str)>,
+    /// A restore can bring back Endpoints whose Service is gone. As with upstream, they stay until the controller starts again.
+    was_restored: bool,
 }
 
 pub(super) fn is_mirrored(slice: &Value) -> bool {
@@ -137,6 +139,9 @@ impl Published {
     /// The pending work on one resource of a Service. Each address is a separate piece of work, so that a write for one pod does not reset
     /// the deadline of another pod.
     fn pending_of(&self, objects: &Objects, resource: &'static str, key: &str) -> Vec<Work> {
+        if self.was_restored && resource == "endpoints" && objects.get("services", key).is_none() {
+            return Vec::new();
+        }
         let Some(desired) = desired(objects, resource, key) else { return Vec::new() };
         let published = published(objects, resource, key);
         let has_selector =
@@ -281,6 +286,10 @@ impl Invariants for Published {
             _ => {}
         }
         Ok(())
+    }
+
+    fn restored(&mut self) {
+        self.was_restored = true;
     }
 
     fn pending(&self, objects: &Objects) -> BTreeSet<Work> {

@@ -45,6 +45,8 @@ const FLOOD_PERIOD: Duration = Duration::from_secs(10);
 pub(super) trait Invariants: Send {
     /// Checks a revision, which `objects` already includes.
     fn check(&mut self, objects: &Objects, change: &Change) -> Result<(), String>;
+    /// Records that the revisions so far were restored from a snapshot.
+    fn restored(&mut self) {}
     /// The work that the controllers have yet to do.
     fn pending(&self, objects: &Objects) -> BTreeSet<Work>;
     /// Summarizes an object for the trace.
@@ -409,6 +411,7 @@ impl State {
             // Only rebuild the state of the invariants. Each change was already checked when it was first stored.
             let _ = invariants.check(&self.objects, change);
         }
+        invariants.restored();
         self.invariants = Some(invariants);
         self.changed_at = Instant::now();
         self.changes += 1;

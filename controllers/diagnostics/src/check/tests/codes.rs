@@ -85,6 +85,22 @@ fn what_the_controllers_leave_on_purpose_is_one_warning(
     assert!(!format!("{findings:?}").contains("controller"), "{findings:#?}");
 }
 
+#[rstest]
+fn the_old_objects_of_an_external_name_are_not_a_fault(
+    #[values("", "selector: {app: web}, ")] selector: &str,
+) {
+    let labeled = "uid: o => uid: o, labels: {endpoints.kubernetes.io/managed-by: endpoint-controller}";
+    let endpoints = edited(&[ENDPOINTS], &[STORED_ENDPOINTS, labeled]);
+    let service = format!(
+        "{{apiVersion: v1, kind: Service, metadata: {{name: web, namespace: default, uid: s}}, \
+         spec: {{{selector}type: ExternalName, externalName: db.example}}}}"
+    );
+    let explanation =
+        explain_web(&edited(&[&service, POD, &edited(&[SLICE], &OWNED_SLICE), &endpoints], &[]));
+    let codes: Vec<_> = explanation.findings.iter().map(|finding| finding.reason).collect();
+    assert_eq!(codes, ["ExternalName"], "{:#?}", explanation.findings);
+}
+
 /// With `publishNotReadyAddresses`, an old endpoint gets traffic although it is not serving.
 #[rstest]
 #[case("ready: true, serving: true", false)]

@@ -41,7 +41,7 @@ pub(super) fn check(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
         }
         check_external_name(case, name, findings);
         findings.push(
-            Code::ExternalName.note(format!("The Service is a DNS alias for {name} and has no endpoints.")),
+            Code::ExternalName.note(format!("The Service is a DNS alias for {name} and uses no endpoints.")),
         );
     } else if case.service.selector.is_none() {
         findings.push(

@@ -1,4 +1,4 @@
-//! Plans the slices that are left over when a Service loses its selector or becomes an ExternalName.
+//! Plans the slices that are left over when a Service loses its selector.
 //!
 //! The "mirror" is the set of slices that the mirroring controller generates from the Endpoints object of a Service without a selector.
 
@@ -9,26 +9,36 @@ use foldhash::HashSet;
 use super::SlicePlan;
 use super::writes::with_trigger_time;
 use crate::cache::{Endpoint, Port, Service, Slice};
+use crate::index::Index;
 use crate::keys;
 use crate::requests::slices::SliceWrite;
+
+/// [`without_selector_in`] for a Service whose traffic policies are `Cluster`, and whose pods are unknown.
+#[must_use]
+pub fn without_selector(service: &Service, slices: &[Arc<Slice>], mirror: &[Arc<Slice>]) -> SlicePlan {
+    without_selector_in(&Index::default(), service, slices, mirror)
+}
 
 /// Removes the pods that the `mirror` of the Service's Endpoints object replaces, and deletes the slices that become empty. Every other
 /// endpoint stays, as with upstream's controller, because it may be the only one that works.
 ///
 /// The mirrored pods stay too. If they were removed, readers would see them move from one slice to another.
 #[must_use]
-pub fn without_selector(service: &Service, slices: &[Arc<Slice>], mirror: &[Arc<Slice>]) -> SlicePlan {
-    if service.external_name {
-        return without_pods(service, slices);
-    }
+pub fn without_selector_in(
+    index: &Index,
+    service: &Service,
+    slices: &[Arc<Slice>],
+    mirror: &[Arc<Slice>],
+) -> SlicePlan {
     let mut plan = SlicePlan::default();
-    if slices.is_empty() {
+    if slices.is_empty() || keeps_all_pods(index, service) {
         return plan;
     }
     // A pod that the mirror lists with another address stays too, because an Endpoints object usually has only one IP family.
     let pods: HashSet<_> = endpoints_of(mirror).filter_map(Endpoint::pod).collect();
     for (old, mut unmirrored) in unmirrored_pods(service, slices, mirror) {
         unmirrored.retain(|endpoint| endpoint.pod().is_some_and(|pod| !pods.contains(pod)));
+        unmirrored.retain(|endpoint| !is_overwritten(index, service, endpoint));
         if unmirrored.is_empty() || !can_replace(mirror, old) {
             continue;
         }
@@ -46,7 +56,20 @@ pub fn without_selector(service: &Service, slices: &[Arc<Slice>], mirror: &[Arc<
     plan
 }
 
-/// Deletes all slices that the Service owns.
+/// Whether no other address can stand in for the Service's pods. The clients of a headless Service resolve individual pods, and with a
+/// `Local` policy, each pod serves its own Node. An ExternalName does not use its mirror, and may be rolled back.
+fn keeps_all_pods(index: &Index, service: &Service) -> bool {
+    let details = index.service_details(&service.namespace, &service.name);
+    service.external_name || service.headless || details.is_some_and(|details| details.has_local_policy)
+}
+
+/// Whether an endpoint has an address that its pod does not have. A user who overwrites an address in a slice often leaves the `targetRef`.
+fn is_overwritten(index: &Index, service: &Service, endpoint: &Endpoint) -> bool {
+    let pod = endpoint.pod().and_then(|name| index.namespace(&service.namespace)?.pods.get(name));
+    pod.is_some_and(|(pod, _)| endpoint.addresses.iter().any(|address| !pod.ips.contains(address)))
+}
+
+/// Deletes all slices that the Service owns. The running controllers never do this.
 #[must_use]
 pub fn without_pods(service: &Service, slices: &[Arc<Slice>]) -> SlicePlan {
     let mut plan = SlicePlan::default();
@@ -83,7 +106,7 @@ fn owned<'a>(service: &Service, slices: &'a [Arc<Slice>]) -> impl Iterator<Item 
 }
 
 /// Whether the mirror has a ready address in the IP family of `old`, for each of its ports. A truncated Endpoints object omits pods that
-/// no one has removed, so its mirror replaces nothing.
+/// no one has removed, so its mirror replaces nothing. Endpoints objects also omit the pods of a slice without ports.
 fn can_replace(mirror: &[Arc<Slice>], old: &Slice) -> bool {
     let usable = mirror.iter().filter(|slice| {
         slice.family == old.family
@@ -96,5 +119,5 @@ fn can_replace(mirror: &[Arc<Slice>], old: &Slice) -> bool {
         let mut ports = usable.clone().flat_map(|slice| slice.ports.iter());
         ports.any(|other| other.name == port.name && other.protocol == port.protocol)
     };
-    usable.clone().next().is_some() && old.ports.iter().all(is_served)
+    !old.ports.is_empty() && old.ports.iter().all(is_served)
 }

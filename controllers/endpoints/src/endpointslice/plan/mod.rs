@@ -21,7 +21,7 @@ use smallvec::SmallVec;
 use self::desired::DesiredEndpoints;
 use self::draft::Draft;
 use self::hints::HintOutcome;
-pub use self::leftover::{unmirrored_pods, without_pods, without_selector};
+pub use self::leftover::{unmirrored_pods, without_pods, without_selector, without_selector_in};
 use super::inputs::{Inputs, Scope};
 use crate::cache::{AddressType, Slice};
 #[allow(deprecated)]
