@@ -60,6 +60,8 @@ extended=(
     an_interface_without_an_address_works_with_the_settings_of_the_guide
     # This tests our expectations, not our proxy.
     the_same_session_on_kube_proxy
+    # These test our expectations, not our controllers.
+    {pods_replace_a_mirror_that_fills_the_quota,endpoints_without_a_service_survive_a_restart_of_the_server}::case_2_upstream
     # The test of the kind guide installs the same components on a cluster, with Helm.
     installs_carries_traffic_survives_power_cuts_and_uninstalls
     # Unit tests cover how `probe` chooses a cause.
@@ -197,7 +199,7 @@ for stage; do
         step guest guest::
         READER_SEEDS=50 step run --tests -- --ignored --skip=admission::control:: "${extended[@]}"
         step run --test=allocation -- --ignored simulation::
-        EDIT_SEEDS=1000 step run --test=controllers -- --ignored differential::
+        EDIT_SEEDS=200 step run --test=controllers -- --ignored --nocapture differential::
         TIMELINE_SEEDS=1000 step run --test=controllers -- timeline::
         CONTROL_SEEDS=100 step run --test=allocation -- --ignored --nocapture --test-threads=1 control::
         ANNOUNCER_SEEDS=100 step run --test=network -- --ignored announce::experiment::

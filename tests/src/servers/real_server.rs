@@ -159,6 +159,14 @@ impl RealServer {
         Ok(Self { target, processes: vec![server], setup: None, _dir: dir })
     }
 
+    /// Kills kube-apiserver, and starts it again on the same port.
+    pub async fn restart(&mut self) -> Result<(), LaunchError> {
+        let setup = self.setup()?;
+        self.processes.remove(0).kill().await?;
+        self.processes.insert(0, setup.start_api_server()?);
+        wait_ready(&mut self.processes[0], &self.target).await
+    }
+
     /// Saves a snapshot of etcd for [`Self::restore`].
     pub async fn snapshot(&self) -> Result<(), LaunchError> {
         self.setup()?.etcdctl(&["snapshot", "save", "snapshot"]).await

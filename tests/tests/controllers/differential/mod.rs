@@ -1,161 +1,159 @@
-//! Checks that no ordinary edit makes our controllers take away an address that upstream's controllers keep.
+//! Checks that no sequence of ordinary edits leaves a Service worse off with our controllers than with upstream's.
 //!
-//! Each program has its own kube-apiserver. A trial is a namespace on both servers that gets the same two edits, one in each step. When a
-//! step has settled, each ready address that upstream lists must be ready in ours too, unless `is_intended` says otherwise.
+//! Each program has its own kube-apiserver. A trial is a namespace on both servers that gets the same edits, one in each step. When a step
+//! has settled, the trial fails in either of these cases, unless a row of `docs/differences.md` covers it:
+//!
+//! * Only upstream lists a ready address, and that address belongs to a live pod or was written by a user.
+//! * Only we list a ready address, and that address belongs to a dead pod or was written by a user.
+//!
+//! A pod is dead if it is gone, finished, unready or outside the last selector of the Service.
 
-mod edits;
+mod model;
+mod objects;
 mod published;
+mod script;
+mod trial;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use rand::SeedableRng as _;
-use rand::rngs::StdRng;
-use rand::seq::SliceRandom as _;
 use service_tests::eventually::eventually;
 use service_tests::faults::seeds::seeds_in;
 use service_tests::servers::api_server::ApiServer;
+use tokio::time::{Instant, sleep};
 
-use self::edits::{ADDED_ADDRESS, Edit, OWN_ADDRESS, Objects, PODS};
-use self::published::{Address, Published};
+use self::model::{Edit, Model, Service, pod_ip};
+use self::objects::Objects;
+use self::published::Published;
+use self::script::{STEPS, Script};
+use self::trial::Trial;
 use crate::faults::server;
 use crate::readers::Program;
 
-const CONTROLLERS: &str =
+pub(crate) const CONTROLLERS: &str =
     "--controllers=endpoints-controller,endpointslice-controller,endpointslice-mirroring-controller";
-const CONCURRENT_TRIALS: usize = 16;
-/// Upstream repairs an edited slice after one second.
-const QUIET_PERIOD: Duration = Duration::from_secs(2);
-/// A starved controller can seem settled, so a loss counts only if it remains after this many comparisons.
-const COMPARISONS: usize = 5;
-/// These pairs always run. They belong to rows C2, C3 and C12 of `docs/differences.md`.
-const KNOWN_PAIRS: [[Edit; 2]; 3] = [
-    [Edit::DeleteNodes, Edit::RegisterNode],
-    [Edit::RemoveSelector, Edit::DeleteEndpoints],
-    [Edit::ReplaceAddresses, Edit::RemoveSelector],
-];
+const CONCURRENT_TRIALS: usize = 8;
+/// We debounce a repair for 100 ms.
+const QUIET_PERIOD: Duration = Duration::from_millis(200);
+/// Upstream repairs an edited slice after this time.
+const REPAIR_DELAY: Duration = Duration::from_secs(1);
+/// A starved controller can seem settled, so a difference counts only if it lasts this long.
+const PATIENCE: Duration = Duration::from_secs(10);
+const MARKER: &str = "marker";
 
-/// Returns the edits of each trial. A seed is a position in a shuffled list of all pairs, and each pair runs in both orders.
-fn trials() -> Vec<[Edit; 2]> {
-    let mut pairs = Vec::new();
-    for (index, first) in Edit::ALL.into_iter().enumerate() {
-        pairs.extend(Edit::ALL[index + 1..].iter().map(|second| [first, *second]));
-    }
-    pairs.shuffle(&mut StdRng::seed_from_u64(0));
-    let seeds = seeds_in("EDIT_SEEDS", 30);
-    let chosen = (0..).zip(pairs).filter(|(seed, _)| seeds.contains(seed)).map(|(_, pair)| pair);
-    chosen.chain(KNOWN_PAIRS).flat_map(|[first, second]| [[first, second], [second, first]]).collect()
+/// A Service that gains a pod after each step. Once that pod is published, the controllers are running and have seen the step.
+struct Marker {
+    model: Model,
+    objects: [Objects; 2],
 }
 
-fn namespace(trial: usize) -> String {
-    format!("trial-{trial}")
-}
-
-/// Whether `docs/differences.md` says that we do not list `address` after these edits.
-fn is_intended(address: &Address, edits: &[Edit], upstream: &Published, ours: &Published) -> bool {
-    let is_pod = PODS.iter().any(|(_, _, ip, _)| *ip == address.ip);
-    // Row C4: an ExternalName loses the slices that it owns, and Endpoints that still have the controller's label.
-    let is_external_name = edits.ends_with(&[Edit::ExternalName])
-        && address.ip != OWN_ADDRESS
-        && (address.is_in_slice || edits[0] != Edit::ReplaceEndpoints);
-    // Row C3: the mirror replaces the pod on each of its ports.
-    let mut pod_ports = upstream.ready.iter().filter(|other| other.is_in_slice && other.ip == address.ip);
-    let is_replaced = address.is_in_slice
-        && is_pod
-        && ours.mirrored.iter().all(|mirrored| mirrored.ip != address.ip)
-        && pod_ports.all(|port| ours.mirrored.iter().any(|mirrored| mirrored.port_name == port.port_name));
-    // Either row has deleted the old slice, so the second edit found none to write to.
-    let was_never_written = address.ip == ADDED_ADDRESS
-        && matches!(edits, [Edit::MoveToEndpoints | Edit::ExternalName, Edit::AddToSlice]);
-    is_external_name || is_replaced || was_never_written
-}
-
-/// Waits until neither program changes an address any more. Returns the addresses of upstream's namespaces and of ours.
-async fn settled(servers: &[ApiServer; 2]) -> [BTreeMap<String, Published>; 2] {
-    let read =
-        async || [published::by_namespace(&servers[0]).await, published::by_namespace(&servers[1]).await];
-    eventually("controllers that have settled", async || {
-        let before = read().await;
-        tokio::time::sleep(QUIET_PERIOD).await;
-        (read().await == before).then_some(before)
-    })
-    .await
-}
-
-/// Describes each trial in which we lack an address after `step`. `intended` keeps each trial's intended removals for the next step.
-async fn losses(
-    servers: &[ApiServer; 2],
-    trials: &[[Edit; 2]],
-    step: usize,
-    intended: &mut [BTreeSet<Address>],
-) -> Vec<String> {
-    let [mut upstream, mut ours] = settled(servers).await;
-    let mut losses = Vec::new();
-    for (trial, (edits, intended)) in trials.iter().zip(intended).enumerate() {
-        let edits = &edits[..=step];
-        let upstream = upstream.remove(&namespace(trial)).unwrap_or_default();
-        let ours = ours.remove(&namespace(trial)).unwrap_or_default();
-        let missing = &upstream.ready - &ours.ready;
-        // The pods must return when the Service is no longer an ExternalName.
-        if edits == [Edit::ExternalName, Edit::NodePort] {
-            intended.clear();
-        }
-        intended
-            .extend(missing.iter().filter(|address| is_intended(address, edits, &upstream, &ours)).cloned());
-        let lost = &missing - intended;
-        if !lost.is_empty() {
-            losses.push(format!("after {edits:?}, only upstream lists {lost:?}"));
-        }
-    }
-    losses
-}
-
-#[tokio::test]
-#[ignore = "needs kube-apiserver and kube-controller-manager"]
-async fn no_pair_of_edits_removes_an_address_that_upstream_keeps() {
-    let trials = trials();
-    let servers: [_; 2] = tokio::join!(server(), server()).into();
-    let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let mut objects = Vec::new();
-    for server in &servers {
-        let created = stream::iter(0..trials.len()).map(|trial| Objects::create(server, namespace(trial)));
-        objects
-            .extend(created.buffered(CONCURRENT_TRIALS).zip(stream::iter(&trials)).collect::<Vec<_>>().await);
-    }
-    let mut processes = [
-        Program::Upstream.start(&servers[0], dirs[0].path(), &[CONTROLLERS]),
-        Program::Ours.start(&servers[1], dirs[1].path(), &[CONTROLLERS]),
-    ];
-    for server in &servers {
-        eventually("both pods in the slices and in the Endpoints of each trial", async || {
-            let all = published::by_namespace(server).await;
-            let is_complete =
-                |trial| all.get(&namespace(trial)).is_some_and(|published| published.ready.len() == 4);
-            (0..trials.len()).all(is_complete).then_some(())
-        })
-        .await;
+impl Marker {
+    async fn create(servers: &[ApiServer; 2]) -> Self {
+        let model = Model::new(Service { selector: Some("web"), ..Service::default() });
+        let create = |side: usize| Objects::create(&servers[side], MARKER, &model);
+        Self { objects: tokio::join!(create(0), create(1)).into(), model }
     }
 
-    let mut failures = Vec::new();
-    let mut intended = vec![BTreeSet::new(); trials.len()];
-    for step in 0..2 {
-        stream::iter(&objects)
-            .for_each_concurrent(CONCURRENT_TRIALS, |(objects, edits)| objects.apply(edits[step]))
-            .await;
-        let mut remaining = Vec::new();
-        for _ in 0..COMPARISONS {
-            remaining = losses(&servers, &trials, step, &mut intended).await;
-            if remaining.is_empty() {
-                break;
+    async fn wait(&mut self, servers: &[ApiServer; 2]) {
+        self.model.apply(Edit::AddPod);
+        let add = |side: usize| self.objects[side].apply(Edit::AddPod, &self.model, &serde_json::Value::Null);
+        tokio::join!(add(0), add(1));
+        let ip = pod_ip(self.model.pods.len() - 1);
+        for server in servers {
+            for collection in [
+                "/api/v1/namespaces/marker/endpoints",
+                "/apis/discovery.k8s.io/v1/namespaces/marker/endpointslices",
+            ] {
+                server.until("the marker", collection, |list| list.to_string().contains(&ip)).await.unwrap();
             }
         }
-        failures.extend(remaining);
+    }
+}
+
+/// Waits until neither program changes an address any more, and gives each trial its addresses.
+async fn settle(servers: &[ApiServer; 2], trials: &mut [Trial]) {
+    let read = async || -> [BTreeMap<String, Published>; 2] {
+        tokio::join!(published::by_namespace(&servers[0]), published::by_namespace(&servers[1])).into()
+    };
+    let mut sides = eventually("controllers that have settled", async || {
+        let before = read().await;
+        sleep(QUIET_PERIOD).await;
+        (read().await == before).then_some(before)
+    })
+    .await;
+    for trial in trials {
+        trial.published = sides.each_mut().map(|side| side.remove(&trial.script.name).unwrap_or_default());
+    }
+}
+
+/// Runs the scripts of one batch on new servers. Returns the trials that passed, and adds the others to `failures`.
+async fn run(batch: u64, scripts: Vec<Script>, failures: &mut Vec<String>) -> Vec<Trial> {
+    let servers: [_; 2] = tokio::join!(server(), server()).into();
+    let created = stream::iter(scripts).map(|script| Trial::create(&servers, script));
+    let mut trials: Vec<_> = created.buffered(CONCURRENT_TRIALS).collect().await;
+    let mut marker = Marker::create(&servers).await;
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let start = || {
+        [(0, Program::Upstream), (1, Program::Ours)]
+            .map(|(side, program)| program.start(&servers[side], dirs[side].path(), &[CONTROLLERS]))
+    };
+    let mut processes = start();
+    marker.wait(&servers).await;
+    settle(&servers, &mut trials).await;
+
+    for step in 0..STEPS {
+        let is_restart = script::restarts_at(batch, step);
+        let edit_of = |trial: &Trial| {
+            if is_restart { Some(Edit::Restart) } else { trial.script.edits.get(step).copied() }
+        };
+        let edits = trials.iter_mut().filter_map(|trial| Some((edit_of(trial)?, trial)));
+        stream::iter(edits).for_each_concurrent(CONCURRENT_TRIALS, |(edit, trial)| trial.apply(edit)).await;
+        if is_restart {
+            for process in processes {
+                process.kill().await.unwrap();
+            }
+            processes = start();
+        }
+        marker.wait(&servers).await;
+        // A restart also makes the repair, so a step before a restart need not wait for it.
+        let edits_slices = trials.iter().any(|trial| matches!(edit_of(trial), Some(Edit::Slice(_))));
+        if edits_slices && !script::restarts_at(batch, step + 1) {
+            sleep(REPAIR_DELAY).await;
+        }
+        let began = Instant::now();
+        settle(&servers, &mut trials).await;
+        while began.elapsed() < PATIENCE && trials.iter().any(|trial| trial.judge().is_err()) {
+            settle(&servers, &mut trials).await;
+        }
+        trials.retain_mut(|trial| {
+            let verdict = trial.judge().map_err(|failure| failures.push(failure));
+            verdict.map(|exceptions| trial.exceptions.extend(exceptions)).is_ok()
+        });
     }
     for process in &mut processes {
         process.check_running().unwrap();
     }
-    failures.sort();
-    failures.dedup();
+    trials
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver and kube-controller-manager"]
+async fn no_sequence_of_edits_leaves_a_service_worse_off_than_with_upstream() {
+    let mut batches = BTreeMap::<u64, Vec<Script>>::new();
+    for seed in seeds_in("EDIT_SEEDS", 12) {
+        batches.entry(script::batch_of(seed)).or_default().push(script::generated(seed));
+    }
+    batches.entry(0).or_default().extend(script::fixed());
+    let (mut passed, mut failures) = (Vec::new(), Vec::new());
+    for (batch, scripts) in batches {
+        passed.extend(run(batch, scripts, &mut failures).await);
+    }
+    let edits: usize = passed.iter().map(|trial| trial.applied.len()).sum();
+    println!("{} sequences with {edits} edits passed, and {} failed", passed.len(), failures.len());
+    for exception in trial::EXCEPTIONS {
+        let count = passed.iter().filter(|trial| trial.exceptions.contains(exception)).count();
+        println!("{exception}: {count} sequences");
+    }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

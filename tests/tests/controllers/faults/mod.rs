@@ -1,6 +1,7 @@
 //! Tests how the `run` command handles faults of a real control plane. The controllers run with the RBAC roles from the manifests.
 
 pub(crate) mod admission;
+mod compared;
 mod connection;
 mod etcd;
 mod server;

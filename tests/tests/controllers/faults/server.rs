@@ -290,6 +290,24 @@ async fn a_writer_that_undoes_repairs_is_named_and_slowed_down() {
 }
 
 #[tokio::test]
+async fn endpoints_that_are_deleted_again_and_again_are_recreated_more_slowly() {
+    let cluster = ExternalControllers::start(BINARY, Account::Controllers, &[], &["--leader-elect=false"])
+        .await
+        .unwrap();
+    Namespace::of(&cluster.server).add_service("web", "web").await;
+    let (path, began) = (format!("{ENDPOINTS}/web"), Instant::now());
+    for _ in 0..7 {
+        cluster.until("the Endpoints", &path, |object| object["kind"] == "Endpoints").await.unwrap();
+        cluster.send("DELETE", &path, &Value::Null).await.unwrap();
+    }
+    // The first three of the six repairs are immediate, and the limit for the others is one a second.
+    assert!(began.elapsed().as_secs() >= 2, "the controller repaired too often");
+    let has_event =
+        |list: &Value| elements(&list["items"]).any(|event| event["reason"] == "ConflictingWriter");
+    cluster.until("the Event", EVENTS, has_event).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_process_waits_unready_for_a_server_that_is_down() {
     let dir = tempfile::tempdir().unwrap();
     let kubeconfig = dir.path().join("kubeconfig");
