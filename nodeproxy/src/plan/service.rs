@@ -27,18 +27,18 @@ pub fn plan_service(
     slices: Option<&Slices>,
     view: View<'_>,
 ) -> Fragment {
-    plan_service_in(RuleLayout::KubeProxy, Mode::Nftables, key, service, slices, &BTreeSet::new(), view).0
+    plan_service_in(RuleLayout::KubeProxy, Mode::Nftables, key, service, slices, |_| false, view).0
 }
 
-/// Like [`plan_service`], for any rule layout and mode. `ips_without_node` holds the addresses of the endpoints that have no `nodeName`.
-/// Such an endpoint may be on this node.
+/// Like [`plan_service`], for any rule layout and mode. `may_be_local` returns whether an endpoint's address may be on this node, although
+/// its `nodeName` does not say so.
 pub(crate) fn plan_service_in(
     layout: RuleLayout,
     mode: Mode,
     key: &ServiceKey,
     service: &ServiceInfo,
     slices: Option<&Slices>,
-    ips_without_node: &BTreeSet<IpAddr>,
+    may_be_local: impl Fn(IpAddr) -> bool,
     view: View<'_>,
 ) -> (Fragment, SharedPart) {
     let (mut fragment, mut shared) = (Fragment::default(), SharedPart::default());
@@ -48,9 +48,11 @@ pub(crate) fn plan_service_in(
         let endpoints = of_port(slices, port, view.family);
         let choice = choose(&endpoints, service, port, &view.node.info).in_mode(mode, service);
         set_elements.insert((Container::ClusterIps, Key::Address(cluster_ip)));
-        // A connection from an endpoint to itself must be masqueraded, or the replies would bypass the node.
-        let possibly_local = choice.cluster.iter().filter(|endpoint| ips_without_node.contains(&endpoint.ip));
-        let hairpins: BTreeSet<Place> = possibly_local.chain(&choice.here).copied().collect();
+        // A connection from an endpoint to itself must be masqueraded, or the replies would bypass the node. Under
+        // `externalTrafficPolicy: Local`, that also applies to another node's pod, which can connect to this node's port unmasqueraded.
+        let others =
+            choice.cluster.iter().filter(|endpoint| service.external_local || may_be_local(endpoint.ip));
+        let hairpins: BTreeSet<Place> = others.chain(&choice.here).copied().collect();
         for endpoint in &hairpins {
             set_elements.insert((
                 Container::HairpinConnections,
@@ -114,7 +116,7 @@ struct PortPlan<'a> {
     cluster_ip: IpAddr,
     view: View<'a>,
     choice: Choice,
-    /// The endpoints that may be on this node, and so may reach themselves through the Service.
+    /// The endpoints that this node may send to themselves.
     hairpins: BTreeSet<Place>,
     /// Computed on demand: most ports have no chain in the shared layout.
     names: OnceCell<PortNames>,
@@ -260,10 +262,15 @@ impl PortPlan<'_> {
     }
 
     /// Returns the rules that choose one of the endpoints. With session affinity, a known client gets its previous endpoint.
+    ///
+    /// The last rule needs no map. A packet reaches it only while a transaction replaces the chain's rules: the packet still passes through
+    /// the old rules, but the kernel has already emptied their map.
     fn endpoint_selection_rules(&self, endpoint_addresses: &[Place]) -> Vec<Rule> {
         if self.service.affinity.is_none() {
-            let protocol = Statement::ProtocolIs(self.port.protocol);
-            return vec![Rule::new([protocol, Statement::SendToOneOf(endpoint_addresses.to_vec())])];
+            let choice = Statement::SendToOneOf(endpoint_addresses.to_vec());
+            let fallback = endpoint_addresses.first().copied().map(Statement::SendTo);
+            let rule = |action| Rule::new([Statement::ProtocolIs(self.port.protocol), action]);
+            return std::iter::once(choice).chain(fallback).map(rule).collect();
         }
         let (mut rules, mut chains) = (Vec::new(), Vec::new());
         for endpoint in endpoint_addresses {
@@ -272,7 +279,9 @@ impl PortPlan<'_> {
             rules.push(Rule::new([is_known_client, Statement::Goto(chain.clone())]));
             chains.push(chain);
         }
+        let fallback = chains.first().map(|chain| Rule::new([Statement::Goto(chain.clone())]));
         rules.push(Rule::new([Statement::GotoOneOf(chains)]));
+        rules.extend(fallback);
         rules
     }
 

@@ -174,6 +174,7 @@ fn all_traffic_is_rejected_without_endpoints(
 #[case::cluster_ip_is_unaffected(local_and_remote_endpoints(), POD, "10.96.0.1:80", &["10.7.0.2", "10.7.1.2"])]
 #[case::no_local_endpoint(remote_endpoint(), OUTSIDE, "192.168.7.1:30080", &["dropped"])]
 #[case::no_local_endpoint_from_a_pod(remote_endpoint(), POD, "192.168.7.1:30080", &["10.7.1.2"])]
+#[case::remote_pod_to_itself(local_and_remote_endpoints(), "10.7.1.2", "192.168.7.1:30080", &["10.7.0.2", "10.7.1.2 masqueraded"])]
 #[case::external_address(local_and_remote_endpoints(), OUTSIDE, "192.0.2.4:80", &["10.7.0.2"])]
 #[case::external_address_without_local_endpoint(remote_endpoint(), OUTSIDE, "192.0.2.4:80", &["dropped"])]
 #[case::load_balancer(local_and_remote_endpoints(), OUTSIDE, "192.0.2.5:80", &["10.7.0.2"])]
@@ -401,6 +402,14 @@ fn the_usable_endpoint_is_chosen_among_duplicates_of_an_address(
 ) {
     let endpoints = conditions.map(|conditions| endpoint(1, "two", conditions, &json!(null)));
     assert_eq!(fixture(&json!({}), &json!(endpoints)).all_outcomes(POD, "10.96.0.1:80"), ["10.7.9.1"]);
+}
+
+#[test]
+fn hairpin_traffic_is_masqueraded_for_an_address_in_the_pod_cidr_of_the_node() {
+    let mut fixture = fixture(&json!({}), &json!([{"addresses": ["10.7.0.2"], "nodeName": "two"}]));
+    let node = json!({"metadata": {"name": "one"}, "spec": {"podCIDRs": ["10.7.0.0/24"]}});
+    fixture.cluster.on_node(Seen::Object(serde_json::from_value(node).unwrap()));
+    assert_eq!(fixture.all_outcomes("10.7.0.2", "10.96.0.1:80"), ["10.7.0.2 masqueraded"]);
 }
 
 #[test]

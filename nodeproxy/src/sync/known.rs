@@ -75,6 +75,11 @@ impl<'a> Known<'a> {
         let service = self.cluster.service(key).filter(|service| service.cluster_ip(family).is_some())?;
         let (slices, addresses_without_node) =
             (self.cluster.slices(key), self.cluster.addresses_without_node(key));
+        // If the Node was not found, this proxy may have the wrong node name, so any endpoint may be local.
+        let may_be_local = |ip| {
+            addresses_without_node.contains(&ip)
+                || self.cluster.node().is_none_or(|node| node.pod_cidrs.iter().any(|net| net.contains(&ip)))
+        };
         let scheduler = match self.cluster.scheduler(key) {
             Scheduler::SourceHash if table.missing.contains(&Feature::Hash) => Scheduler::Random,
             scheduler => scheduler,
@@ -88,7 +93,7 @@ impl<'a> Known<'a> {
             key,
             service,
             slices,
-            &addresses_without_node,
+            may_be_local,
             self.view(family),
         );
         if scheduler == Scheduler::RoundRobin {

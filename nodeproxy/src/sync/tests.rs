@@ -69,8 +69,10 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
+        let mut cluster = Cluster::new("one");
+        cluster.on_node(Seen::Object(serde_json::from_value(json!({"metadata": {"name": "one"}})).unwrap()));
         Self {
-            cluster: Cluster::new("one"),
+            cluster,
             node: NodeView::default(),
             settings: RuleSettings::default(),
             syncer: Syncer::new(RejectingKernel::default(), &[Family::V4]),
@@ -140,7 +142,7 @@ fn transactions_are_capped_and_a_change_writes_only_the_affected_service() {
     assert_eq!(fixture.service_chain_count(), 2000);
     fixture.set_service(7, 2);
     let report = fixture.settle();
-    assert_eq!((report.transactions, report.steps), (1, 2));
+    assert_eq!((report.transactions, report.steps), (1, 3));
 }
 
 #[test]
@@ -166,8 +168,8 @@ fn the_chains_of_a_deleted_service_are_removed_after_a_delay() {
     fixture.set_service(1, 2);
     fixture.settle();
     fixture.set_service(2, 2);
-    // Two chains with three rules, and elements for the cluster IP, the Service and the node port.
-    assert_eq!(fixture.settle().steps, 2 + 3 + 3);
+    // Two chains with four rules, and elements for the cluster IP, the Service and the node port.
+    assert_eq!(fixture.settle().steps, 2 + 4 + 3);
     fixture.delete_service(2);
     // The three elements are deleted, and the two chains are flushed.
     assert_eq!(fixture.settle().steps, 3 + 2);

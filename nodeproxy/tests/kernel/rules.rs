@@ -15,6 +15,7 @@ use service_nodeproxy::{
 use crate::{
     load_balancers,
     namespace::Namespace,
+    network::{Network, request},
     proxy::{BOTH_FAMILIES, start_syncer, sync_until_idle},
     scene::{ready_endpoint, sample_fixture},
     schedulers,
@@ -97,7 +98,7 @@ fn a_restart_writes_nothing_and_foreign_edits_are_repaired() {
 
 #[test]
 #[ignore = "needs root, ip and nft"]
-fn a_readiness_change_is_one_transaction_of_two_steps() {
+fn a_readiness_change_is_one_transaction_of_three_steps() {
     let namespace = Namespace::new();
     let mut fixture = sample_fixture();
     namespace.enter(|| {
@@ -109,7 +110,7 @@ fn a_readiness_change_is_one_transaction_of_two_steps() {
         let touched: Touched = fixture.set_slice("plain", "TCP", &one_unready);
         syncer.touch(&touched, fixture.known());
         let report = sync_until_idle(&mut syncer, &fixture, now);
-        assert_eq!((report.transactions, report.steps), (1, 2), "{report:?}");
+        assert_eq!((report.transactions, report.steps), (1, 3), "{report:?}");
         let chain = namespace.run("nft", &["list", "table", "ip", "kube-proxy"]);
         assert!(chain.contains("numgen random mod 1 map { 0 : 10.7.0.2 . 8080 }"), "{chain}");
         syncer.touch(&fixture.delete_service("plain"), fixture.known());
@@ -119,4 +120,28 @@ fn a_readiness_change_is_one_transaction_of_two_steps() {
         syncer.clean_up().unwrap();
         assert_eq!(namespace.run("nft", &["list", "tables"]), "");
     });
+}
+
+/// A packet that is in a chain's old rules during a commit finds their map empty. Deleting the rules that have such a map gives every packet
+/// that experience.
+#[test]
+#[ignore = "needs root, ip and nft"]
+fn a_connection_that_misses_the_map_of_endpoints_still_reaches_an_endpoint() {
+    let network = Network::new();
+    start_syncer(&network.node, RuleLayout::KubeProxy, &sample_fixture());
+    for family in ["ip", "ip6"] {
+        let listing = list_table(&network.node, family);
+        let kept: Vec<&str> = listing.lines().filter(|line| !line.contains("numgen")).collect();
+        network.node.load(&format!("delete table {family} kube-proxy\n{}\n", kept.join("\n")));
+    }
+    for (from, to, source) in [
+        (&network.client, "10.96.0.1:80", "10.7.0.9"),
+        (&network.client, "[fd00:96::1]:80", "fd00:70::9"),
+        (&network.client, "10.96.0.6:80", "10.7.0.9"),
+        (&network.outside, "192.168.7.1:30081", "203.0.113.9"),
+    ] {
+        assert_eq!(request(from, to), format!("pod from {source}"), "{to}");
+    }
+    let table = list_table(&network.node, "ip");
+    assert!(table.contains("10.7.0.9 "), "session affinity must record the client: {table}");
 }

@@ -69,6 +69,25 @@ async fn a_proxy_is_ready_only_once_it_knows_its_node() {
     assert!(from_client(NODE_PORT).is_some());
 }
 
+#[rstest]
+#[case::wrong_node_name("--hostname-override=n1.example.internal", "Cluster", CLUSTER_IP)]
+#[case::local_node_port_of_another_node("", "Local", NODE_PORT)]
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn a_pod_that_seems_to_be_remote_reaches_itself(
+    #[case] flags: &str,
+    #[case] policy: &str,
+    #[case] address: &'static str,
+) {
+    let node = Node::start().await;
+    node.lab.ok(&format!(r#"patch service web -p {{"spec":{{"externalTrafficPolicy":"{policy}"}}}}"#)).await;
+    node.lab
+        .ok(r#"patch endpointslice web -p {"endpoints":[{"addresses":["10.244.1.2"],"nodeName":"n2"}]}"#)
+        .await;
+    let _ours = node.start_our_proxy(&format!("{CLUSTER_CIDR_FLAG} {flags}")).await;
+    assert_eq!(in_namespace("pod", || connect(address)).join().unwrap().unwrap(), "10.244.1.1");
+}
+
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
 async fn the_soft_limit_on_open_files_is_raised() {

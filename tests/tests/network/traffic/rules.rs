@@ -15,7 +15,7 @@ const CONDITIONS: &str = "kubectl -n demo get endpointslice -l kubernetes.io/ser
 const READY: &str = "{ip} ready=true serving=true terminating=false\n";
 const CHAIN: &str = "service-VSI2YVQZ-demo/hello/tcp/http";
 
-/// The expected listing of a chain whose only rule balances over this many endpoints.
+/// The expected listing of a chain that balances over this many endpoints.
 fn expected_chain(chain: &str, endpoints: usize) -> String {
     let map: Vec<String> = (0..endpoints).map(|number| format!("{number} : {{ip}} . 8080")).collect();
     format!(
@@ -23,6 +23,7 @@ fn expected_chain(chain: &str, endpoints: usize) -> String {
 table ip kube-proxy {{
 	chain {chain} {{
 		meta l4proto tcp dnat ip to numgen random mod {endpoints} map {{ {} }}
+		meta l4proto tcp dnat to {{ip}}:8080
 	}}
 }}",
         map.join(", ")
