@@ -177,6 +177,13 @@ impl Dataplane {
         syncer.notified(Instant::now());
     }
 
+    /// Whether another process may have changed the proxy's nftables tables since this data plane was opened.
+    pub(super) fn has_seen_interference(&mut self) -> bool {
+        let Self::Nftables { syncer, .. } = self else { return false };
+        syncer.notified(Instant::now());
+        syncer.kernel().has_seen_interference()
+    }
+
     /// Deletes emptied chains before the process exits. kube-proxy does not rewrite an existing endpoint chain, so after a rollback to
     /// kube-proxy, an empty chain would lose that endpoint's traffic.
     pub(super) async fn finish(&mut self) {

@@ -96,7 +96,8 @@ pub struct Options {
     pub primary_node_ports: bool,
     /// Whether to ignore the `externalIPs` of all Services.
     pub ignore_external_ips: bool,
-    /// Whether to take kube-proxy's place among the iptables rules: maintain `KUBE-FORWARD`, and apply NAT before the table `nat`.
+    /// Whether to take kube-proxy's place among the iptables rules: maintain `KUBE-FORWARD` and `KUBE-NODEPORTS` in the table `filter`,
+    /// and apply NAT before the table `nat`.
     pub forward_chain: bool,
     /// How the virtual servers of kube-proxy's mode `ipvs` are removed.
     pub ipvs: DrainSettings,

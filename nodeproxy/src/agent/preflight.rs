@@ -157,6 +157,7 @@ pub(super) fn replacement<'a>(
         sysctls: &options.sysctls,
         drain: &options.ipvs,
         writes_forward_chain: options.forward_chain,
+        opens_health_ports: options.forward_chain,
     })
 }
 

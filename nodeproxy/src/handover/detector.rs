@@ -48,8 +48,12 @@ impl Detector {
     }
 
     /// Returns the strongest sign since the last call. `own_transactions` is the number of transactions that this proxy has committed
-    /// since then.
-    pub(super) fn check(&mut self, own_transactions: usize) -> Option<Sign> {
+    /// since then. `has_seen_interference` returns whether another process may have changed this proxy's tables.
+    pub(super) fn check(
+        &mut self,
+        own_transactions: usize,
+        mut has_seen_interference: impl FnMut() -> bool,
+    ) -> Option<Sign> {
         let reader = self.reader.as_mut()?;
         let generation = reader.generation().ok()?;
         let commits =
@@ -70,7 +74,8 @@ impl Detector {
                 && own_transactions > 0
                 && before.base_chain.is_none()
                 && handles.base_chain.is_some()
-                && commits > Some(own_transactions);
+                && commits > Some(own_transactions)
+                && has_seen_interference();
             let sign = handles.sign(before, self.backend, own_transactions > 0);
             strongest = strongest.max(sign).max(may_be_recreated.then_some(Sign::Disturbed));
         }

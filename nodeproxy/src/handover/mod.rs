@@ -16,7 +16,7 @@ use std::{
 };
 
 use service_api::address::Family;
-use tokio::{net::UnixListener, runtime::Handle, task::JoinHandle, time::timeout};
+use tokio::{net::UnixListener, runtime::Handle, task::JoinHandle, time::timeout_at};
 
 use crate::{config::Backend, migrate, names};
 use detector::Detector;
@@ -29,7 +29,7 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 /// How long this proxy waits for kube-proxy to bind a released port. kube-proxy retries the bind every five seconds.
 const BIND_GRACE_PERIOD: Duration = Duration::from_secs(8);
 /// How long this proxy, before it exits, waits for kube-proxy to appear and to finish its first sync.
-const EXIT_LIMIT: Duration = Duration::from_secs(15);
+pub(crate) const EXIT_LIMIT: Duration = Duration::from_secs(15);
 
 /// The proxy's role on the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -152,12 +152,21 @@ impl Handover {
             && (has_chains || migrate::has_ipvs_interface())
     }
 
-    /// Checks the kernel for signs of kube-proxy. Call it before and after each write, with the number of transactions that this proxy has
-    /// committed since the previous call.
-    pub(crate) fn check(&mut self, own_transactions: usize) {
+    /// Checks the kernel for signs of kube-proxy. Call it before each write.
+    pub(crate) fn check(&mut self) {
+        self.check_after_write(0, || false);
+    }
+
+    /// Like [`Self::check`], with the number of transactions that this proxy has committed since the previous check.
+    /// `has_seen_interference` returns whether another process may have changed this proxy's tables.
+    pub(crate) fn check_after_write(
+        &mut self,
+        own_transactions: usize,
+        has_seen_interference: impl FnMut() -> bool,
+    ) {
         if self.proxy_name.is_none() {
             let had_chains = self.has_iptables_chains();
-            let sign = self.detector.check(own_transactions);
+            let sign = self.detector.check(own_transactions, has_seen_interference);
             self.handle_sign(sign);
             let is_first_sync = self.backend == Backend::Nftables
                 && sign.is_none()
@@ -210,7 +219,7 @@ impl Handover {
 
     /// Decides the role after a search.
     pub(crate) async fn decide(&mut self, SearchResult { found, began }: SearchResult) {
-        self.check(0);
+        self.check();
         // A single search that finds nothing may have coincided with a restart of kube-proxy.
         let absent = std::mem::replace(&mut self.kube_proxy, found).is_none() && self.kube_proxy.is_none();
         let present = self.kube_proxy.is_some();
@@ -252,7 +261,7 @@ impl Handover {
     }
 
     /// Completes a hand-over that is in progress, so that an exit leaves no rule that overrides kube-proxy.
-    pub(crate) async fn finish(&mut self) {
+    pub(crate) async fn finish(&mut self, deadline: Instant) {
         let finish_handover = async {
             while !matches!(self.role, Role::Starting | Role::Serving | Role::Waiting)
                 || self.has_rules_to_clean()
@@ -265,7 +274,7 @@ impl Handover {
                 }
             }
         };
-        let _ = timeout(EXIT_LIMIT, finish_handover).await;
+        let _ = timeout_at(deadline.into(), finish_handover).await;
         if self.kube_proxy.is_none() || !self.has_served {
             return;
         }

@@ -38,6 +38,13 @@ impl Handover {
         self.kube_proxy.as_ref().map(|found| found.uses_ipvs || found.backend.is_none())
     }
 
+    /// Whether kube-proxy is known to use a mode that does not maintain the chain `KUBE-NODEPORTS`.
+    pub(crate) fn kube_proxy_ignores_node_ports_chain(&self) -> bool {
+        self.kube_proxy
+            .as_ref()
+            .is_some_and(|found| found.uses_ipvs || found.backend == Some(Backend::Nftables))
+    }
+
     pub(super) fn kube_proxy_has_failed(&self) -> bool {
         self.kube_proxy.as_ref().is_some_and(|found| found.has_failed)
     }

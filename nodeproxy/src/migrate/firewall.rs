@@ -1,49 +1,82 @@
-//! Lets Service traffic through an iptables firewall, as kube-proxy does in the modes `iptables` and `ipvs`.
+//! Lets Service traffic and health checks through an iptables firewall, as kube-proxy does in the modes `iptables` and `ipvs`.
 //!
 //! A packet must be accepted by every table, so a rule in the proxy's own table cannot override the firewall.
 
-use std::io::{Error, Result};
+use std::{
+    collections::BTreeSet,
+    io::{Error, Result},
+};
 
 use service_api::address::Family;
 
 use super::{
-    forward_chain, has_legacy_table, netlink,
-    plan::{Inventory, KUBE_FORWARD},
+    filter_chain::{FilterChain, Placement},
+    has_legacy_table, netlink,
+    plan::{Inventory, KUBE_NODEPORTS},
 };
 use crate::{iptables::Tool, nft::wire::Socket};
 
 const KUBELET_CHAIN: &str = "KUBE-KUBELET-CANARY";
 
-/// Writes the chain `KUBE-FORWARD` and the jump to it from `FORWARD`. The jump is written even if nothing drops packets yet. A rule that
-/// another program inserts later then comes before the jump.
-///
-/// With `append`, the jump goes below the existing rules of `FORWARD`, unless that chain drops packets by default.
-pub(crate) async fn allow_forwarding(
+/// The table `filter` to which the proxy writes. Like kube-proxy, the proxy uses only one variant of iptables.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FilterTable {
     family: Family,
-    mark: u32,
-    is_startup: bool,
-    append: bool,
-) -> Result<()> {
-    let legacy = read_legacy(family, "filter").await.ok().flatten().unwrap_or_default();
-    // Like kube-proxy, this uses only one variant of iptables. It chooses the variant that has the kubelet's chain (nft if both have it),
-    // or else the variant on `PATH`.
-    if !netlink::has_chain(family, "filter", KUBELET_CHAIN)
-        && (legacy.chains.iter().any(|chain| chain == KUBELET_CHAIN)
-            || matches!(Tool::system(family).uses_nftables().await, Ok(false)))
-    {
-        if is_startup || !legacy.has_forward_chain() {
-            Tool::legacy(family).restore(&forward_chain::script(mark, &legacy, append)).await?;
-            log_written(Tool::legacy(family), &legacy, is_startup);
+    pub(super) is_legacy: bool,
+}
+
+impl FilterTable {
+    /// Chooses the variant that has the kubelet's chain (nft if both have it), or else the variant on `PATH`.
+    pub(crate) async fn of(family: Family) -> Self {
+        let has_kubelet_chain =
+            |filter: Inventory<String>| filter.chains.iter().any(|chain| chain == KUBELET_CHAIN);
+        let is_legacy = !netlink::has_chain(family, "filter", KUBELET_CHAIN)
+            && (read_legacy(family, "filter").await.ok().flatten().is_some_and(has_kubelet_chain)
+                || matches!(Tool::system(family).uses_nftables().await, Ok(false)));
+        Self { family, is_legacy }
+    }
+
+    /// Writes a chain and the jump to it, unless they are up to date. With `is_startup`, the chain is written in any case.
+    ///
+    /// The jump is written even if nothing drops packets yet. A rule that another program inserts later then comes before the jump.
+    pub(crate) async fn maintain(
+        self,
+        chain: &FilterChain,
+        placement: Placement,
+        is_startup: bool,
+    ) -> Result<()> {
+        let family = self.family;
+        if self.is_legacy {
+            let filter = read_legacy(family, "filter").await?.unwrap_or_default();
+            if is_startup || !chain.is_in(&filter) {
+                Tool::legacy(family).restore(&chain.script(&filter, placement)).await?;
+                log_written(Tool::legacy(family), chain, &filter, is_startup || placement != Placement::Top);
+            }
+            return Ok(());
         }
-        return Ok(());
+        let filter = netlink::read_filter_chain(family, chain.built_in()).map_err(Error::other)?;
+        if is_startup || !chain.is_in(&filter) {
+            let transaction = chain.transaction(family, &filter, placement);
+            Socket::netfilter().and_then(|mut socket| socket.transact(&transaction)).map_err(Error::other)?;
+            log_written(Tool::system(family), chain, &filter, is_startup || placement != Placement::Top);
+        }
+        Ok(())
     }
-    let filter = netlink::read_filter_chain(family, "FORWARD").map_err(Error::other)?;
-    if is_startup || !filter.has_forward_chain() {
-        let transaction = forward_chain::transaction(family, mark, &filter, append);
-        Socket::netfilter().and_then(|mut socket| socket.transact(&transaction)).map_err(Error::other)?;
-        log_written(Tool::system(family), &filter, is_startup);
+
+    /// Empties `KUBE-NODEPORTS`, if that chain exists.
+    pub(crate) async fn close_health_ports(self) -> Result<()> {
+        let exists = if self.is_legacy {
+            read_legacy(self.family, "filter")
+                .await?
+                .is_some_and(|filter| filter.has_jump("INPUT", KUBE_NODEPORTS))
+        } else {
+            netlink::has_chain(self.family, "filter", KUBE_NODEPORTS)
+        };
+        if exists {
+            self.maintain(&FilterChain::NodePorts(BTreeSet::new()), Placement::BelowBans, false).await?;
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 /// Reads a table of legacy iptables, but only if the table exists. Listing a missing table would create it.
@@ -55,14 +88,23 @@ pub(super) async fn read_legacy(family: Family, table: &str) -> Result<Option<In
     Ok(Inventory::parse(&saved).remove(table))
 }
 
-fn log_written<Id>(tool: Tool, before: &Inventory<Id>, is_startup: bool) {
-    if is_startup || before.has_jump("FORWARD", KUBE_FORWARD) || before.jumps.is_empty() {
-        tracing::info!(tool = tool.name(), "wrote {KUBE_FORWARD} to accept Service traffic");
-    } else {
+fn log_written<Id>(tool: Tool, chain: &FilterChain, before: &Inventory<Id>, is_expected: bool) {
+    let (tool, name, built_in) = (tool.name(), chain.name(), chain.built_in());
+    let may_bypass_rules = !is_expected && !before.has_jump(built_in, name) && !before.jumps.is_empty();
+    let traffic = match chain {
+        FilterChain::Forward { .. } => "node ports or load balancers",
+        FilterChain::NodePorts(ports) if ports.is_empty() => {
+            return tracing::debug!(tool, "wrote {name} without ports");
+        }
+        FilterChain::NodePorts(_) => "health check node ports",
+    };
+    if may_bypass_rules {
         tracing::warn!(
-            tool = tool.name(),
-            "another program removed {KUBE_FORWARD}; the jump to it is at the top of FORWARD again, so the other rules of \
-             FORWARD do not block node ports or load balancers; to ban a client, use the chain PREROUTING of the table raw"
+            tool,
+            "another program removed {name}; the jump to it is at the top of {built_in} again, so the other rules of \
+             {built_in} do not block {traffic}; to ban a client, use the chain PREROUTING of the table raw"
         );
+    } else {
+        tracing::info!(tool, "wrote {name} to accept Service traffic");
     }
 }

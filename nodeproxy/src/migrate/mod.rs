@@ -4,8 +4,8 @@
 //! Rules that are no longer updated keep sending traffic to deleted pods. The old rules are removed only once the new rules are complete,
 //! so traffic is not interrupted.
 
+mod filter_chain;
 mod firewall;
-mod forward_chain;
 mod ipvs;
 mod netlink;
 mod node_ports;
@@ -27,18 +27,27 @@ use crate::{
     },
     sync::Syncer,
 };
-pub(crate) use firewall::allow_forwarding;
+pub(crate) use filter_chain::{FilterChain, Placement};
+pub(crate) use firewall::FilterTable;
 pub(crate) use ipvs::{Drain, DrainError, has_ipvs_interface};
 pub use ipvs::{DrainSettings, remove_ipvs};
 pub(crate) use netlink::has_chain;
 pub(crate) use node_ports::{CLOSED_ADDRESSES, closed_addresses};
-use plan::Inventory;
+use plan::{Inventory, KUBE_FORWARD, KUBE_NODEPORTS};
 pub(crate) use warnings::Replacement;
 
 /// Removes all Service rules except the rules of the back end in use. With `None`, no back end keeps its rules.
 pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, _mark: u32) -> io::Result<()> {
+    remove_previous_rules(families, in_use, false).await
+}
+
+/// Like [`remove_rules`]. With `opens_health_ports`, `KUBE-NODEPORTS` stays in the table `filter` to which this proxy writes.
+pub(crate) async fn remove_previous_rules(
+    families: &[Family],
+    in_use: Option<Backend>,
+    opens_health_ports: bool,
+) -> io::Result<()> {
     let has_nftables = has_nftables();
-    let is_takeover = in_use.is_some();
     let mut results = Vec::new();
     for &family in families {
         let system = Tool::system(family);
@@ -50,6 +59,14 @@ pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, _mark: u
             },
             _ => None,
         };
+        let own_table = if opens_health_ports { Some(FilterTable::of(family).await) } else { None };
+        let [kept_in_nft, kept_in_legacy] = [false, true].map(|is_legacy| -> &'static [&'static str] {
+            match (in_use, own_table) {
+                (None, _) => &[],
+                (_, Some(table)) if table.is_legacy == is_legacy => &[KUBE_FORWARD, KUBE_NODEPORTS],
+                _ => &[KUBE_FORWARD],
+            }
+        });
         if has_nftables && in_use != Some(Backend::Nftables) {
             results.push(remove_table(family, None));
         }
@@ -59,13 +76,18 @@ pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, _mark: u
             }
         };
         if has_nftables && writes_nft != Some(true) {
-            let removed = tokio::task::spawn_blocking(move || netlink::remove(family, is_takeover)).await?;
+            let removed = tokio::task::spawn_blocking(move || netlink::remove(family, kept_in_nft)).await?;
             results.push(removed.map(|chains| log(system, chains)).map_err(io::Error::other));
         }
-        if writes_nft != Some(false) && has_legacy_nat(family) {
+        let has_nat = has_legacy_nat(family);
+        if writes_nft != Some(false) && (has_nat || has_legacy_table(family, "filter")) {
             let legacy = Tool::legacy(family);
-            match remove_with(legacy, is_takeover).await {
+            match remove_with(legacy, kept_in_legacy).await {
                 Ok(chains) => log(legacy, chains),
+                // Without the table `nat`, no stale rule can redirect traffic.
+                Err(error) if !has_nat => {
+                    tracing::debug!(%error, "cannot check the table filter of legacy iptables")
+                }
                 Err(error) => tracing::warn!(
                     %error,
                     "cannot check legacy iptables for stale rules; if `{}-save` shows KUBE-SERVICES, run \
@@ -88,7 +110,7 @@ pub async fn remove_named_rules(families: &[Family], name: &str, in_use: Option<
         // If the iptables programs do not work, the iptables back end cannot have written any rules.
         if in_use != Some(Backend::Iptables) && tool.check().await.is_ok() {
             let saved = tool.save_table("filter").await? + &tool.save_table("nat").await?;
-            let (script, _) = removal_script(&saved, false);
+            let (script, _) = removal_script(&saved, &[]);
             tool.restore(&script).await?;
         }
     }
@@ -137,17 +159,17 @@ fn has_legacy_table(family: Family, table: &str) -> bool {
     names.lines().any(|name| name == table)
 }
 
-async fn remove_with(tool: Tool, is_takeover: bool) -> io::Result<usize> {
-    let (script, deleted) = removal_script(&tool.save().await?, is_takeover);
+async fn remove_with(tool: Tool, kept: &[&str]) -> io::Result<usize> {
+    let (script, deleted) = removal_script(&tool.save().await?, kept);
     tool.restore(&script).await?;
     Ok(deleted)
 }
 
 /// Returns the script that removes kube-proxy's chains from the tables in `saved`, and the number of chains that the script deletes.
-fn removal_script(saved: &str, is_takeover: bool) -> (String, usize) {
+fn removal_script(saved: &str, kept: &[&str]) -> (String, usize) {
     let (mut script, mut deleted) = (String::new(), 0);
     for (table, inventory) in Inventory::parse(saved).iter().rev() {
-        let removal = inventory.removal(is_takeover);
+        let removal = inventory.removal(table, kept);
         deleted += removal.delete.len();
         let steps: Vec<String> =
             (removal.delete_jumps.iter().map(|jump| format!("-D {} {}", jump.chain, jump.id)))

@@ -8,7 +8,7 @@ use netlink_bindings::{
 };
 use service_api::address::Family;
 
-use super::plan::{Destination, Inventory, Jump, KUBE_FORWARD};
+use super::plan::{Destination, Inventory, Jump, KUBE_FORWARD, KUBE_NODEPORTS};
 use crate::{
     addresses::from_bytes,
     iptables::is_proxy_chain,
@@ -42,9 +42,10 @@ pub(super) const NFTA_DATA_VERDICT: u16 = 2;
 pub(super) const NFTA_VERDICT_CODE: u16 = 1;
 pub(super) const NFTA_VERDICT_CHAIN: u16 = 2;
 pub(super) const NFTA_MATCH_NAME: u16 = 1;
+pub(super) const NFTA_MATCH_INFO: u16 = 3;
 const NFTA_BITWISE_MASK: u16 = 4;
-const NFTA_CMP_DATA: u16 = 3;
-const NFTA_DATA_VALUE: u16 = 1;
+pub(super) const NFTA_CMP_DATA: u16 = 3;
+pub(super) const NFTA_DATA_VALUE: u16 = 1;
 const NF_DROP: &[u8] = &[0; 4];
 pub(super) const NF_ACCEPT: &[u8] = &[0, 0, 0, 1];
 // From `linux/netfilter/nf_conntrack_common.h`.
@@ -56,15 +57,15 @@ const TABLES: [&str; 3] = ["nat", "filter", "mangle"];
 const BATCH: usize = 1000;
 const READ_ATTEMPTS: usize = 5;
 
-/// Removes kube-proxy's chains, and returns the number of deleted chains.
-pub(super) fn remove(family: Family, is_takeover: bool) -> Result<usize, SocketError> {
+/// Removes kube-proxy's chains except those in `kept` of the table `filter`, and returns the number of deleted chains.
+pub(super) fn remove(family: Family, kept: &[&str]) -> Result<usize, SocketError> {
     let mut socket = Socket::netfilter()?;
     let header = of_family(family_number(family));
     let mut batch_header = Nfgenmsg::new();
     batch_header.set_res_id(NFNL_SUBSYS_NFTABLES);
     let mut deleted = 0;
     for (table, inventory) in TABLES.into_iter().zip(read(&mut socket, &header)?) {
-        let removal = inventory.removal(is_takeover);
+        let removal = inventory.removal(table, kept);
         let steps: Vec<_> =
             (removal.delete_jumps.iter().map(|jump| (Kind::DeleteRule, jump.chain.as_str(), Some(jump.id))))
                 .chain(removal.flush.iter().map(|chain| (Kind::DeleteRule, *chain, None)))
@@ -135,7 +136,8 @@ pub(super) fn read_filter_chain(family: Family, built_in: &str) -> Result<Invent
     let mut inventory = Inventory::default();
     let mut pending = vec![built_in.to_owned()];
     while let Some(chain) = pending.pop() {
-        if inventory.chains.contains(&chain) || (is_proxy_chain(&chain) && chain != KUBE_FORWARD) {
+        let is_skipped = is_proxy_chain(&chain) && chain != KUBE_FORWARD && chain != KUBE_NODEPORTS;
+        if is_skipped || inventory.chains.contains(&chain) {
             continue;
         }
         let Some(attrs) = read_chain(&mut socket, &header, "filter", &chain)? else { continue };
@@ -305,7 +307,25 @@ fn parse_jump(chain: &str, body: &[u8]) -> Option<Jump<u64>> {
         _ => return None,
     };
     let is_unconditional = !items(expressions).any(is_condition);
-    Some(Jump { chain: chain.to_owned(), target: target.to_owned(), is_unconditional, id })
+    let tcp_port = items(expressions).find_map(parse_tcp_port);
+    Some(Jump {
+        chain: chain.to_owned(),
+        target: target.to_owned(),
+        is_unconditional,
+        tcp_port,
+        number: 0,
+        id,
+    })
+}
+
+/// Returns the destination port of iptables' match `tcp`, if it matches only one.
+fn parse_tcp_port(expression: &[u8]) -> Option<u16> {
+    let data = find_attr(expression, NFTA_EXPR_DATA)?;
+    if text(expression, NFTA_EXPR_NAME)? != "match" || text(data, NFTA_MATCH_NAME)? != "tcp" {
+        return None;
+    }
+    let (first, last) = find_attr(data, NFTA_MATCH_INFO)?.get(4..8)?.split_first_chunk()?;
+    (first == last).then_some(u16::from_ne_bytes(*first))
 }
 
 fn is_condition(expression: &[u8]) -> bool {

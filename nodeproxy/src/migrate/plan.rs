@@ -8,7 +8,10 @@ use std::{
 use crate::iptables::{self, is_built_in, is_proxy_chain};
 
 pub(super) const KUBE_FORWARD: &str = "KUBE-FORWARD";
+pub(super) const KUBE_NODEPORTS: &str = "KUBE-NODEPORTS";
 pub(super) const KUBE_MARK_MASQ: &str = "KUBE-MARK-MASQ";
+/// This chain of ufw ends with `DROP`, but first returns every packet that is addressed to the node.
+const UFW_NOT_LOCAL: &str = "ufw-not-local";
 
 /// A rule that has a target; `id` identifies it for deletion.
 #[derive(Debug, Default)]
@@ -16,6 +19,10 @@ pub(super) struct Jump<Id> {
     pub(super) chain: String,
     pub(super) target: String,
     pub(super) is_unconditional: bool,
+    /// The TCP destination port, if the rule matches only one.
+    pub(super) tcp_port: Option<u16>,
+    /// The rule's position in its chain, counted from 1. It is zero for a rule that was read over netlink.
+    pub(super) number: usize,
     pub(super) id: Id,
 }
 
@@ -47,7 +54,9 @@ impl Inventory<String> {
             let mut inventory =
                 Self { chains_with_drop_policy: chains_with_drop_policy.clone(), ..Self::default() };
             for (chain, rules) in chains {
-                inventory.jumps.extend(rules.into_iter().filter_map(|rule| Jump::parse(&chain, rule)));
+                inventory
+                    .jumps
+                    .extend((1..).zip(rules).filter_map(|(number, rule)| Jump::parse(&chain, number, rule)));
                 inventory.chains.push(chain);
             }
             tables.insert(table, inventory);
@@ -57,14 +66,18 @@ impl Inventory<String> {
 }
 
 impl Jump<String> {
-    fn parse(chain: &str, rule: String) -> Option<Self> {
+    fn parse(chain: &str, number: usize, rule: String) -> Option<Self> {
         // A comment with spaces is in quotes.
         let unquoted = rule.split('"').step_by(2).collect::<Vec<_>>().join("text");
         let matches: Vec<&str> =
             unquoted.split(' ').take_while(|word| !matches!(*word, "-j" | "-g")).collect();
         let is_unconditional = matches!(matches[..], [] | ["-m", "comment", "--comment", _]);
         let target = iptables::target(&rule)?.to_owned();
-        Some(Self { chain: chain.to_owned(), target, is_unconditional, id: rule })
+        let tcp_port = matches.windows(3).find_map(|words| match words {
+            ["tcp", "--dport", port] => port.parse().ok(),
+            _ => None,
+        });
+        Some(Self { chain: chain.to_owned(), target, is_unconditional, tcp_port, number, id: rule })
     }
 }
 
@@ -86,13 +99,18 @@ impl<Id> Inventory<Id> {
     pub(super) fn drops(&self, chain: &str) -> bool {
         matches!(chain, "DROP" | "REJECT")
             || self.chains_with_drop_policy.iter().any(|name| name == chain)
-            || self.rules_of(chain).any(|jump| jump.is_unconditional && self.drops(&jump.target))
+            || self.rules_of(chain).any(|jump| self.drops_all(jump))
     }
 
-    /// Whether `FORWARD` jumps to `KUBE-FORWARD`, and `KUBE-FORWARD` has both of its accepting rules.
-    pub(super) fn has_forward_chain(&self) -> bool {
-        let accepting = self.rules_of(KUBE_FORWARD).filter(|jump| jump.target == "ACCEPT").count();
-        self.has_jump("FORWARD", KUBE_FORWARD) && accepting == 2
+    /// Whether a rule drops the packets that reach it, or sends them all to a chain that drops packets by default.
+    pub(super) fn drops_all(&self, jump: &Jump<Id>) -> bool {
+        jump.is_unconditional && jump.target != UFW_NOT_LOCAL && self.drops(&jump.target)
+    }
+
+    /// Whether `chain` has a jump to `target`, but drops packets before it.
+    pub(super) fn drops_before(&self, chain: &str, target: &str) -> bool {
+        let mut earlier = self.rules_of(chain).take_while(|jump| jump.target != target);
+        self.has_jump(chain, target) && earlier.any(|jump| self.drops_all(jump))
     }
 
     /// Returns a NAT rule of `chain` that acts on packets before the jump to `KUBE-SERVICES`, if there is such a rule.
@@ -108,20 +126,18 @@ impl<Id> Inventory<Id> {
             || self.rules_of(target).any(|jump| self.affects_routing(&jump.target))
     }
 
-    /// Plans the removal of kube-proxy's chains.
-    ///
-    /// Two chains may stay, and neither refers to a Service:
+    /// Plans the removal of kube-proxy's chains from `table`. These chains stay:
     ///
     /// - `KUBE-MARK-MASQ` stays if another program jumps to it.
-    /// - `KUBE-FORWARD` stays if this proxy takes over the node. The position of the jump to this chain decides which of the firewall's
-    ///   rules apply to Services.
-    pub(super) fn removal(&self, is_takeover: bool) -> Removal<'_, Id> {
+    /// - The chains in `kept` stay in the table `filter`. The position of the jump to such a chain decides which of the firewall's rules
+    ///   apply to Services.
+    pub(super) fn removal(&self, table: &str, kept: &[&str]) -> Removal<'_, Id> {
         let (hooks, foreign): (Vec<_>, Vec<_>) =
             self.foreign_jumps().partition(|jump| is_built_in(&jump.chain) && jump.target != KUBE_MARK_MASQ);
         let in_use: HashSet<&str> = foreign.iter().map(|jump| jump.target.as_str()).collect();
         let is_removed = |chain: &str| match chain {
             KUBE_MARK_MASQ => !in_use.contains(chain),
-            KUBE_FORWARD => !is_takeover,
+            _ if table == "filter" && kept.contains(&chain) => false,
             _ => is_proxy_chain(chain),
         };
         let flush: Vec<&str> =
@@ -165,6 +181,7 @@ mod tests {
     #[case::nested("-A FORWARD -j zone\n-A zone -j LOG\n-A zone -j DROP", true)]
     #[case::comment("-A FORWARD -m comment --comment \"all the rest\" -j DROP", true)]
     #[case::ban("-A FORWARD -s 192.0.2.2/32 -m comment --comment ban -j DROP", false)]
+    #[case::ufw("-A FORWARD -j ufw-not-local\n-A ufw-not-local -j DROP", false)]
     #[case::one_interface("-A FORWARD -i cali+ -j pods\n-A pods -j DROP", false)]
     fn drops_detects_a_chain_that_drops_packets_by_default(#[case] rules: &str, #[case] drops: bool) {
         let filter = &Inventory::parse(&format!("*filter\n{rules}\nCOMMIT\n"))["filter"];
@@ -191,9 +208,9 @@ mod tests {
                 .into(),
             chains_with_drop_policy: Vec::new(),
         };
-        let removal = inventory.removal(true);
+        let removal = inventory.removal("filter", &[KUBE_FORWARD]);
         assert_eq!(removal.flush, ["KUBE-SERVICES", "KUBE-SVC-A"]);
         assert_eq!((removal.delete, removal.delete_jumps.len()), (vec!["KUBE-SERVICES"], 1));
-        assert_eq!(inventory.removal(false).delete, ["KUBE-FORWARD", "KUBE-SERVICES"]);
+        assert_eq!(inventory.removal("filter", &[]).delete, ["KUBE-FORWARD", "KUBE-SERVICES"]);
     }
 }

@@ -5,11 +5,11 @@ use std::path::Path;
 use service_api::address::Family;
 
 use super::{
-    firewall::read_legacy,
+    firewall::{FilterTable, read_legacy},
     has_nftables,
     ipvs::{self, DrainSettings, has_ipvs_interface},
     netlink,
-    plan::{Inventory, Jump, KUBE_MARK_MASQ},
+    plan::{Inventory, Jump, KUBE_MARK_MASQ, KUBE_NODEPORTS},
 };
 use crate::{
     addresses,
@@ -31,6 +31,7 @@ pub(crate) struct Replacement<'a> {
     pub(crate) sysctls: &'a Sysctls,
     pub(crate) drain: &'a DrainSettings,
     pub(crate) writes_forward_chain: bool,
+    pub(crate) opens_health_ports: bool,
 }
 
 impl Replacement<'_> {
@@ -153,11 +154,11 @@ impl Replacement<'_> {
             let (tool, legacy) = (Tool::system(family).name(), Tool::legacy(family).name());
             let read = |chain| netlink::read_filter_chain(family, chain).unwrap_or_default();
             warnings.extend(self.forwarding_warning(tool, &read("FORWARD")));
-            warnings.extend(self.health_check_warning(tool, &read("INPUT")));
+            warnings.extend(self.health_check_warning(family, false, &read("INPUT")).await);
             match read_legacy(family, "filter").await.map(Option::unwrap_or_default) {
                 Ok(filter) => {
                     warnings.extend(self.forwarding_warning(legacy, &filter));
-                    warnings.extend(self.health_check_warning(legacy, &filter));
+                    warnings.extend(self.health_check_warning(family, true, &filter).await);
                 }
                 Err(error) => warnings.push(format!(
                     "cannot check the firewall in legacy iptables ({error}). kube-proxy's rules in that firewall last only until a \
@@ -183,10 +184,23 @@ impl Replacement<'_> {
         ))
     }
 
-    fn health_check_warning<Id>(self, tool: &str, filter: &Inventory<Id>) -> Option<String> {
+    /// Warns if `INPUT` drops packets in one variant of iptables, and this proxy does not open the health check node ports there.
+    async fn health_check_warning<Id: Sync>(
+        self,
+        family: Family,
+        is_legacy: bool,
+        filter: &Inventory<Id>,
+    ) -> Option<String> {
         let services = self.known.cluster.services();
         let (key, port) = services.filter_map(|(key, service)| Some((key, service.health_port?))).min()?;
-        (self.backend == Backend::Nftables && filter.drops("INPUT")).then_some(format!(
+        if self.backend != Backend::Nftables || !filter.drops("INPUT") {
+            return None;
+        }
+        let is_open = self.opens_health_ports
+            && !filter.drops_before("INPUT", KUBE_NODEPORTS)
+            && FilterTable::of(family).await.is_legacy == is_legacy;
+        let tool = if is_legacy { Tool::legacy(family) } else { Tool::system(family) }.name();
+        (!is_open).then_some(format!(
             "the INPUT chain of {tool} drops packets by default, and this proxy does not open health check node ports, such as \
              {port} of {key}; if load balancers check these ports, open the ports for TCP in the node's firewall; {WARNING_PERSISTS}"
         ))

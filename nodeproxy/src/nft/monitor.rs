@@ -36,12 +36,15 @@ pub(super) struct Monitor {
     /// The last generation whose notifications were read or are known to be lost. Every nftables transaction increments the generation.
     generation: Option<u32>,
     pending: [(Family, Interference); 2],
+    /// Whether another process may have changed the tables at any time since the monitor was opened.
+    pub(super) has_seen_interference: bool,
 }
 
 impl Monitor {
     pub(super) fn open(own_port: u32) -> Result<Self, SocketError> {
         let pending = [Family::V4, Family::V6].map(|family| (family, Interference::None));
-        Ok(Self { socket: Socket::subscribe(NFTABLES_GROUP)?, own_port, generation: None, pending })
+        let socket = Socket::subscribe(NFTABLES_GROUP)?;
+        Ok(Self { socket, own_port, generation: None, pending, has_seen_interference: false })
     }
 
     #[allow(
@@ -59,6 +62,7 @@ impl Monitor {
             if head.r#type == Kind::NewGeneration.number() {
                 self.generation = generation_of(body);
             } else if head.pid != self.own_port && is_our_table(body, table) {
+                self.has_seen_interference = true;
                 for (family, pending) in &mut self.pending {
                     if body.first() == Some(&family_number(*family)) {
                         *pending = Interference::Certain;
@@ -75,6 +79,7 @@ impl Monitor {
     pub(super) fn resume(&mut self, generation: Option<u32>, after_own_commit: bool) {
         let next = self.generation.map(|generation| generation.wrapping_add(1));
         if !(after_own_commit && next.is_some() && next == generation) {
+            self.has_seen_interference = true;
             for (_, pending) in &mut self.pending {
                 *pending = Interference::Possible.max(*pending);
             }

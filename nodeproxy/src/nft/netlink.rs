@@ -107,6 +107,11 @@ impl Netlink {
         self.monitor.as_ref().ok_or_else(denied)?.notifications().map_err(|error| request_error(error.into()))
     }
 
+    /// Whether another process may have changed the proxy's tables, according to all notifications that this connection has read.
+    pub(crate) fn has_seen_interference(&self) -> bool {
+        self.monitor.as_ref().is_none_or(|monitor| monitor.has_seen_interference)
+    }
+
     fn drain_notifications(&mut self, after_own_commit: bool) {
         if self.monitor.as_mut().is_none_or(|monitor| monitor.drain(&self.table)) {
             return;

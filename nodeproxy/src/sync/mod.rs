@@ -66,6 +66,10 @@ impl<K: Kernel> Syncer<K> {
         self
     }
 
+    pub(crate) const fn kernel(&self) -> &K {
+        &self.kernel
+    }
+
     /// The planned table of a family.
     pub fn table(&self, family: Family) -> Option<&Table> {
         self.families.iter().find(|sync| sync.family == family).map(|sync| &sync.table)

@@ -138,7 +138,8 @@ async fn migration_loses_no_connection_and_leaves_no_rule(#[case] mode: &str, #[
     upstream.terminate().await.unwrap();
     for flags in ["--rule-layout=shared", ""] {
         node.start_our_proxy(flags).await.terminate().await.unwrap();
-        assert_no_iptables_rules_except(&["KUBE-FIREWALL", "KUBE-FORWARD"]);
+        assert_no_iptables_rules_except(&["KUBE-FIREWALL", "KUBE-FORWARD", "KUBE-NODEPORTS"]);
+        assert!(!sh(&format!("iptables-{variant}-save -t nat")).contains("KUBE-NODEPORTS"));
         has(&sh(&format!("{BINARY} proxy --show-endpoints default/web")), &["10.244.1.2:8080"]);
     }
     if mode == "iptables" {
@@ -227,7 +228,7 @@ async fn mode_ipvs_replaces_the_leftovers_of_kube_proxy() {
     has(&ours.output(), &["removed kube-ipvs0", "answering ARP"]);
     assert_eq!(sh("cd /proc/sys/net/ipv4/conf/all; cat arp_ignore arp_announce"), "1\n2\n");
     assert_eq!(ours.output().matches("using round robin").count(), 1);
-    let state = sh("ip addr; iptables-save | grep -v KUBE-FORWARD");
+    let state = sh("ip addr; iptables-save | grep -v -e KUBE-FORWARD -e KUBE-NODEPORTS");
     assert!(!state.contains("kube-ipvs0") && !state.contains("KUBE-"), "{state}");
     has(&sh("nft list table ip kube-proxy"), &["numgen inc mod 1"]);
     assert!([CLUSTER_IP, NODE_PORT, "192.0.2.9:30077"].into_iter().all(|to| from_client(to).is_some()));

@@ -1,16 +1,12 @@
 //! Handles the state that kube-proxy left behind. The event loop drains kube-proxy's IPVS virtual servers, which means that it removes each
-//! server once the server is idle. It also maintains kube-proxy's firewall chain `KUBE-FORWARD`.
+//! server once the server is idle.
 
 use std::time::{Duration, Instant};
 
-use service_api::address::Family;
-
 use super::{Agent, takeover::Takeover};
 use crate::{
-    config::Backend,
     handover::Role,
-    migrate::{self, Drain, DrainError},
-    names::TABLE,
+    migrate::{Drain, DrainError},
     sync::Known,
 };
 
@@ -18,16 +14,6 @@ use crate::{
 const DRAIN_PERIOD: Duration = Duration::from_secs(5);
 /// The maximum delay between a sync and the next step of the drain. Each step reads all virtual servers, so the delay batches changes.
 pub(super) const DRAIN_DELAY: Duration = Duration::from_secs(1);
-
-/// Whether all NAT chains in the proxy's table have the standard priority. That is the case if the node was served by release 0.4.0 of
-/// this proxy, or by this proxy in mode `nftables`.
-///
-/// Such a node may have been running without the chain `KUBE-FORWARD`. A new jump to `KUBE-FORWARD` must then go below the existing rules
-/// of `FORWARD`. At the top, the jump would bypass the firewall bans and network policies that are in force.
-pub(super) fn has_standard_nat_chains(family: Family) -> bool {
-    let has = |chain| migrate::has_chain(family, TABLE, chain);
-    has("nat-prerouting") && !has("early/nat-prerouting")
-}
 
 impl Agent {
     /// Looks for IPVS state to drain, and takes the first step. Call this whenever the proxy starts to serve the node.
@@ -89,27 +75,6 @@ impl Agent {
             self.reporter.warn_once(format!(
                 "a step of the IPVS drain failed: {error}; if kube-ipvs0 stays, reboot the node"
             ));
-        }
-    }
-
-    /// Maintains the `KUBE-FORWARD` chain for the nftables back end. The iptables back end writes this chain together with its other rules.
-    pub(super) async fn allow_forwarding(&mut self, is_startup: bool) {
-        let is_main_proxy = self.settings.proxy_name.is_none();
-        if !(is_main_proxy && self.options.forward_chain && self.options.backend == Backend::Nftables) {
-            return;
-        }
-        let (mark, append) = (self.settings.rules.mark, is_startup && self.appends_jump);
-        // A family that could not be synced keeps the previous proxy's rules unchanged.
-        for &family in self.settings.families.iter().filter(|family| !self.lagging_families.contains(family))
-        {
-            if let Err(error) = migrate::allow_forwarding(family, mark, is_startup, append).await
-                && self.cluster.has_services(family)
-            {
-                self.reporter.warn_once(format!(
-                    "cannot maintain KUBE-FORWARD for {family}: {error}; if the FORWARD chain drops packets, make the node's \
-                     firewall accept packets with the conntrack state DNAT"
-                ));
-            }
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The event loop, which handles watch events and timers, syncs the rules, and does the work that follows a sync.
 
+mod firewall;
 mod leftovers;
 mod roles;
 mod takeover;
@@ -36,13 +37,14 @@ use crate::{
     config::{NodePortAddresses, NodeView, RuleSettings},
     conntrack::{Cleaner, Front, UdpServices},
     endpoint::ServiceKey,
-    handover::{Handover, Role, Search},
+    handover::{EXIT_LIMIT, Handover, Role, Search},
     health::{Health, HealthPorts, Wanted},
     metrics::Series,
     migrate::{self, Drain},
     sync::{Known, Report},
     track::{Cluster, Seen, Touched},
 };
+use firewall::Firewall;
 use takeover::Takeover;
 
 /// The maximum number of watch events that are handled between two syncs.
@@ -93,8 +95,7 @@ pub(super) struct Agent {
     /// When the drain takes its next step.
     drain_due: Instant,
     sysctls_applied: bool,
-    /// Where the jump to `KUBE-FORWARD` is added if it is missing at startup: below the existing rules if true, and otherwise above them.
-    appends_jump: bool,
+    firewall: Firewall,
 }
 
 impl Agent {
@@ -141,7 +142,7 @@ impl Agent {
             drain: None,
             drain_due: Instant::now(),
             sysctls_applied: false,
-            appends_jump: settings.families.iter().copied().any(leftovers::has_standard_nat_chains),
+            firewall: Firewall::new(&settings.families),
             client,
             settings,
             options,
@@ -160,7 +161,8 @@ impl Agent {
             timer
         });
         self.update_node_view();
-        loop {
+        let mut exit_deadline = None;
+        while self.keeps_running(exit_deadline) {
             let writes_rules = self.role.writes_rules();
             if writes_rules && !self.dataplane.is_settled() {
                 self.health.queued(Instant::now());
@@ -168,14 +170,18 @@ impl Agent {
             let has_ports_to_retry = self.health_ports.failures() > 0 || self.port_handback.is_pending();
             let due = self.next_wakeup();
             tokio::select! {
-                () = shutdown.cancelled() => break,
+                () = shutdown.cancelled(), if exit_deadline.is_none() => {
+                    exit_deadline = Some(Instant::now() + EXIT_LIMIT);
+                    self.handover.check();
+                    self.handover.check_legacy_iptables().await;
+                }
                 input = inputs.next() => match input {
                     Some(input) => self.handle_input(input),
                     None => break,
                 },
                 () = sleep_until(due.into()), if writes_rules && self.synced.complete() => {
                     let report = self.dataplane.run_overdue_work();
-                    self.handover.check(report.transactions);
+                    self.check_after_write(&report);
                     self.report(&report);
                 }
                 () = self.dataplane.notified(), if self.role != Role::Waiting => {}
@@ -185,7 +191,7 @@ impl Agent {
                 () = sleep_until(self.drain_due.into()), if self.drain.is_some() => {
                     // Check first whether kube-proxy has returned, because a drain step would delete the virtual servers that it has just
                     // created.
-                    self.handover.check(0);
+                    self.handover.check();
                     if self.first_synced_at.is_some() {
                         self.handover.check_legacy_iptables().await;
                     }
@@ -194,6 +200,9 @@ impl Agent {
                 _ = resync.tick() => self.resync().await,
                 _ = rebind.tick(), if has_ports_to_retry => self.retry_health_ports().await,
             }
+            if !self.keeps_running(exit_deadline) {
+                break;
+            }
             for _ in 0..MAX_EVENTS_PER_BATCH {
                 let Some(Some(input)) = inputs.next().now_or_never() else { break };
                 self.handle_input(input);
@@ -201,7 +210,7 @@ impl Agent {
             if self.synced.complete() {
                 self.handover.set_used_families(|family| self.cluster.has_services(family));
             }
-            self.handover.check(0);
+            self.handover.check();
             self.apply_role_change().await?;
             if !self.synced.complete() {
                 continue;
@@ -216,8 +225,12 @@ impl Agent {
                 self.apply_role_change().await?;
             }
         }
-        self.prepare_exit().await;
+        self.prepare_exit(exit_deadline.unwrap_or_else(|| Instant::now() + EXIT_LIMIT)).await;
         Ok(())
+    }
+
+    fn check_after_write(&mut self, report: &Report) {
+        self.handover.check_after_write(report.transactions, || self.dataplane.has_seen_interference());
     }
 
     /// The earliest time at which the minimum sync period allows the next sync.
@@ -338,15 +351,17 @@ impl Agent {
             self.step_drain();
         }
         let mut report = self.dataplane.run_overdue_work();
-        self.handover.check(report.transactions);
+        self.check_after_write(&report);
         let mut stepped = false;
-        while self.dataplane.has_work() && self.handover.role().writes_rules() && !shutdown.is_cancelled() {
+        let may_write =
+            |role: Role| role == Role::Suspecting || (role.writes_rules() && !shutdown.is_cancelled());
+        while self.dataplane.has_work() && may_write(self.handover.role()) {
             let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
             let step = self.dataplane.step(known).await;
             stepped = true;
             // Lets the task that waits for signals run.
             tokio::task::yield_now().await;
-            self.handover.check(step.transactions);
+            self.check_after_write(&step);
             let failed = step.stopped.is_some();
             report.merge(step);
             if failed {
@@ -384,12 +399,15 @@ impl Agent {
         let (full, took) = (self.is_full_sync, start.elapsed());
         if self.first_synced_at.is_none() || caught_up || became_complete {
             self.first_synced_at.get_or_insert(now);
+            // This comes first, because one of its jumps takes the position of a jump that `migrate` removes.
+            self.maintain_firewall(true).await;
             // Try several times, because another program's transaction can interrupt the read of the previous proxy's rules.
             for _ in 0..3 {
                 self.migrate().await;
             }
             self.step_drain();
-            self.allow_forwarding(true).await;
+        } else if self.have_health_ports_changed() {
+            self.maintain_firewall(false).await;
         }
         self.drain_due = self.drain_due.min(Instant::now() + leftovers::DRAIN_DELAY);
         self.after_sync().await;
@@ -427,14 +445,14 @@ impl Agent {
             .copied()
             .filter(|family| !self.lagging_families.contains(family))
             .collect();
-        self.handover.check(0);
+        self.handover.check();
         let is_replaced = self.first_synced_at.is_some() && self.takeover != Takeover::Partial;
         if families.is_empty() || !is_replaced || self.handover.role() != Role::Serving {
             return;
         }
         let backend = Some(self.options.backend);
         let result = match &self.settings.proxy_name {
-            None => migrate::remove_rules(&families, backend, self.settings.rules.mark).await,
+            None => migrate::remove_previous_rules(&families, backend, self.maintains_firewall()).await,
             Some(name) => {
                 let mut result = migrate::remove_named_rules(&families, name, backend).await;
                 // In release 0.1, a proxy with `--service-proxy-name` wrote to the main proxy's table.
@@ -529,8 +547,8 @@ impl Agent {
             return;
         }
         self.handover.check_legacy_iptables().await;
+        self.maintain_firewall(false).await;
         self.migrate().await;
-        self.allow_forwarding(false).await;
         self.dataplane.resync();
         let everything = self.update_node_view();
         self.mark_changed(Touched { everything, ..Touched::default() });

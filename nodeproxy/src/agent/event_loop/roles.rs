@@ -1,5 +1,7 @@
 //! The actions of the event loop when the proxy takes over the node, waits for another proxy, or exits.
 
+use std::time::Instant;
+
 use super::{Agent, takeover::Takeover};
 use crate::{
     agent::{AgentError, backend::Dataplane, port_handback::PortHandback},
@@ -37,6 +39,7 @@ impl Agent {
         }
         if role == Role::Waiting {
             self.end_or_cancel_drain();
+            self.hand_firewall_over().await;
         }
         if role == Role::Serving {
             self.families_to_migrate.clone_from(&self.settings.families);
@@ -106,24 +109,30 @@ impl Agent {
         }
     }
 
+    /// Whether the event loop continues. `exit_deadline` is set once the proxy has been told to stop. A proxy that suspects kube-proxy then
+    /// keeps serving until it knows whether it must hand the node over.
+    pub(super) fn keeps_running(&self, exit_deadline: Option<Instant>) -> bool {
+        exit_deadline
+            .is_none_or(|deadline| self.handover.role() == Role::Suspecting && Instant::now() < deadline)
+    }
+
     /// Prepares the exit. The proxy either leaves its rules in place for a successor, or hands the node back to kube-proxy.
-    pub(super) async fn prepare_exit(&mut self) {
-        if self.role == Role::Waiting && !self.health_ports.is_empty() {
+    pub(super) async fn prepare_exit(&mut self, deadline: Instant) {
+        if self.handover.role() == Role::Waiting && !self.health_ports.is_empty() {
             tracing::warn!(
                 "kube-proxy has not bound all health check node ports, and does so only when a Service or its endpoints \
                  change; restart kube-proxy to open them now"
             );
         }
-        self.handover.check(0);
-        self.handover.check_legacy_iptables().await;
         if self.handover.role() != Role::Serving {
             // Stopping servers cannot fail.
             let _ = self.listeners.apply_role(Role::Waiting);
             self.health_ports.close_all();
         }
-        self.handover.finish().await;
+        self.handover.finish(deadline).await;
         if self.handover.role() == Role::Waiting {
             self.end_or_cancel_drain();
+            self.hand_firewall_over().await;
         }
         if self.handover.role().writes_rules() {
             self.dataplane.finish().await;

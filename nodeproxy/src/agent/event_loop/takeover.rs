@@ -99,7 +99,8 @@ impl Agent {
     /// time.
     pub(super) async fn log_firewall_warnings(&mut self) {
         let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-        let Some(replacement) = replacement(known, &self.settings, &self.options) else { return };
+        let Some(mut replacement) = replacement(known, &self.settings, &self.options) else { return };
+        replacement.opens_health_ports &= !self.firewall.has_failed;
         for warning in replacement.firewall_warnings().await {
             self.reporter.warn_once(warning);
         }

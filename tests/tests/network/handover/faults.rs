@@ -226,6 +226,42 @@ async fn health_ports_stay_open_when_saved_kube_proxy_rules_are_restored(
 
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
+async fn health_ports_stay_open_until_the_exit_after_a_firewall_reload() {
+    let node = Node::start().await;
+    make_local_load_balancer(&node).await;
+    let ours = node.start_our_proxy(CLUSTER_CIDR_FLAG).await;
+    sh("nft flush ruleset");
+    // The proxy releases this port while it suspects that kube-proxy has started.
+    until_status(METRICS, "000").await;
+    ours.signal("TERM").await.unwrap();
+    until("the proxy exits", || {
+        let responses = [HEALTH_CHECK, "127.0.0.1:10256/healthz"].map(get);
+        let has_exited = ours.output().contains("leaving the rules in place");
+        assert!(has_exited || responses.iter().all(|response| response.ends_with("200")), "{responses:?}");
+        has_exited
+    })
+    .await;
+    assert!(ours.ended().await.unwrap().0.success());
+    assert!(from_client(NODE_PORT).is_some());
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn changes_to_another_table_are_no_sign_of_kube_proxy() {
+    const SUSPICION: &str = "kube-proxy may have started";
+    let node = Node::start().await;
+    let mut command = tokio::process::Command::new("sh");
+    command.args(["-c", "for n in $(seq 5000); do nft add table ip other-$n; done"]);
+    let neighbour = Process::start(command, &node.dir.path().join("neighbour")).unwrap();
+    let mut ours = node.start_our_proxy(&format!("{CLUSTER_CIDR_FLAG} --v=4")).await;
+    drop(neighbour);
+    assert!(!ours.output().contains(SUSPICION), "{}", ours.output());
+    sh("nft delete table ip kube-proxy");
+    until_logged(&mut ours, SUSPICION).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
 async fn a_leftover_canary_chain_does_not_stop_updates_to_legacy_iptables() {
     let node = Node::start().await;
     node.use_iptables("legacy");

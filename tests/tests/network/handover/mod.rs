@@ -87,6 +87,7 @@ async fn a_waiting_proxy_responds_on_a_health_port_of_its_own() {
 #[rstest]
 #[case::stopped_immediately("nft", "", true)]
 #[case::legacy("legacy", "", false)]
+#[case::stopped_during_a_suspicion("legacy", "", true)]
 #[case::legacy_back_end("legacy", "--backend=iptables --sync-period=1s", false)]
 #[tokio::test]
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]

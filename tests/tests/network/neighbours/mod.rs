@@ -3,6 +3,7 @@
 //!
 //! The module `guest` tests mode `ipvs`.
 
+mod health_ports;
 mod site;
 mod warnings;
 
@@ -32,7 +33,6 @@ const fn program(start: &'static str, effect: (Probe, &'static str)) -> Program 
 
 const UFW: Program = Program {
     reload: "ufw reload",
-    difference: Some((&[Probe::HealthCheck], "health check node ports, such as 30079 of default/local")),
     drops_forwarded: true,
     ..program("start_ufw", (Probe::HostPort, BLOCKED))
 };
@@ -114,6 +114,7 @@ fn assert_no_needless_warning(log: &str, program: Program, mode: Mode) {
     const FORWARD: &str = "the FORWARD chain drops packets";
     assert_eq!(log.contains(FORWARD), program.drops_forwarded && mode == Mode::Nftables, "{log}");
     let mut expected = vec![crate::node::WAITING, FORWARD];
+    expected.extend((mode == Mode::Nftables && program.start == UFW.start).then_some(health_ports::CLOSED));
     expected.extend(program.difference.map(|(_, warning)| warning));
     for line in log.lines().filter(|line| line.contains("WARN")) {
         assert!(expected.iter().any(|warning| line.contains(warning)), "{line}");

@@ -51,7 +51,10 @@ start_portmap() {
 END
 }
 
-start_ban() { iptables -I FORWARD -s 192.0.2.2 -j DROP; }
+start_ban() {
+    iptables -I FORWARD -s 192.0.2.2 -j DROP
+    iptables -I INPUT -s 192.0.2.2 -j DROP
+}
 
 start_nat_ban() { iptables -t nat -I PREROUTING -s 192.0.2.2 -j RETURN; }
 

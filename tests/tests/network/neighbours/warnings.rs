@@ -12,11 +12,12 @@ const CLUSTER_CIDR_CONFIG: &str = "clusterCIDR: 10.244.0.0/16";
 async fn changes_after_the_start_are_reported() {
     let node = Node::start().await;
     node.configure(CLUSTER_CIDR_CONFIG, "");
-    sh(
-        "iptables -N zone; iptables -A zone -j REJECT; iptables -A INPUT -i lo -j ACCEPT; iptables -A INPUT -j zone",
-    );
     let mut ours = node.start_our_proxy("--sync-period=1s").await;
     assert!(!ours.output().contains("WARN"), "{}", ours.output());
+    // This firewall comes before the jump to `KUBE-NODEPORTS`.
+    sh(
+        "iptables -N zone; iptables -A zone -j REJECT; iptables -I INPUT -i lo -j ACCEPT; iptables -I INPUT 2 -j zone",
+    );
     let spec =
         r#"{"spec":{"type":"LoadBalancer","externalTrafficPolicy":"Local","healthCheckNodePort":30078}}"#;
     node.lab.ok(&format!("patch service web -p {spec}")).await;

@@ -1,0 +1,128 @@
+//! Decides when kube-proxy's chains `KUBE-FORWARD` and `KUBE-NODEPORTS` are written to the iptables table `filter`. This applies only to the
+//! nftables back end, because the iptables back end writes these chains together with its other rules.
+
+use std::collections::HashMap;
+
+use service_api::address::Family;
+
+use super::Agent;
+use crate::{
+    config::Backend,
+    endpoint::ServiceKey,
+    migrate::{self, FilterChain, FilterTable, Placement},
+    names::TABLE,
+    track::ServiceInfo,
+};
+
+/// The state of the two chains.
+///
+/// A node that was served from the table `kube-proxy` may have been running without a chain. A new jump to that chain must go below the
+/// existing rules. At the top, the jump would bypass the bans and network policies that are in force.
+pub(super) struct Firewall {
+    /// Whether the node was served without `KUBE-FORWARD`: by release 0.4.0 of this proxy, or in mode `nftables`.
+    appends_forward_jump: bool,
+    /// The families that may have been served without `KUBE-NODEPORTS`, until that chain has been written.
+    upgraded_families: Vec<Family>,
+    /// The health check node ports at the last write.
+    health_ports: HashMap<ServiceKey, Vec<(Family, u16)>>,
+    /// Whether the last write failed for a family that has Services.
+    pub(super) has_failed: bool,
+}
+
+impl Firewall {
+    /// Call this before the first sync, which changes the table that the previous proxy left.
+    pub(super) fn new(families: &[Family]) -> Self {
+        let has = |family, chain| migrate::has_chain(family, TABLE, chain);
+        let upgraded_families: Vec<Family> =
+            families.iter().copied().filter(|family| has(*family, "nat-prerouting")).collect();
+        Self {
+            appends_forward_jump: upgraded_families
+                .iter()
+                .any(|family| !has(*family, "early/nat-prerouting")),
+            upgraded_families,
+            health_ports: HashMap::new(),
+            has_failed: false,
+        }
+    }
+
+    fn node_ports_chain(&self, family: Family) -> FilterChain {
+        let ports = self.health_ports.values().flatten().filter(|(of, _)| *of == family);
+        FilterChain::NodePorts(ports.map(|(_, port)| *port).collect())
+    }
+}
+
+/// Returns a Service's health check node port in each of its families.
+fn health_ports_of(service: &ServiceInfo) -> Option<Vec<(Family, u16)>> {
+    let port = service.health_port?;
+    Some(service.cluster_ips.iter().map(|ip| (Family::of(*ip), port)).collect())
+}
+
+impl Agent {
+    pub(super) fn maintains_firewall(&self) -> bool {
+        self.settings.proxy_name.is_none()
+            && self.options.forward_chain
+            && self.options.backend == Backend::Nftables
+    }
+
+    /// Whether one of the changed Services has gained, changed or lost a health check node port.
+    pub(super) fn have_health_ports_changed(&self) -> bool {
+        self.changed_services.iter().any(|key| {
+            self.cluster.service(key).and_then(health_ports_of).as_ref()
+                != self.firewall.health_ports.get(key)
+        })
+    }
+
+    /// Writes each chain that is missing or outdated. With `is_startup`, it writes both chains in any case.
+    pub(super) async fn maintain_firewall(&mut self, is_startup: bool) {
+        if !self.maintains_firewall() {
+            return;
+        }
+        let (firewall, mut failure) = (&mut self.firewall, None);
+        let services = self.cluster.services();
+        firewall.health_ports =
+            services.filter_map(|(key, service)| Some((key.clone(), health_ports_of(service)?))).collect();
+        // A family that could not be synced keeps the previous proxy's rules unchanged.
+        for &family in self.settings.families.iter().filter(|family| !self.lagging_families.contains(family))
+        {
+            let table = FilterTable::of(family).await;
+            let forward = FilterChain::Forward { mark: self.settings.rules.mark };
+            for (chain, is_upgrade) in [
+                (forward, is_startup && firewall.appends_forward_jump),
+                (firewall.node_ports_chain(family), firewall.upgraded_families.contains(&family)),
+            ] {
+                let placement = if is_upgrade { Placement::BelowBans } else { Placement::Top };
+                match table.maintain(&chain, placement, is_startup).await {
+                    Ok(()) if matches!(chain, FilterChain::NodePorts(_)) => {
+                        firewall.upgraded_families.retain(|upgraded| *upgraded != family);
+                    }
+                    Err(error) if self.cluster.has_services(family) => {
+                        failure
+                            .get_or_insert(format!("cannot maintain {} for {family}: {error}", chain.name()));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        let had_failed = std::mem::replace(&mut firewall.has_failed, failure.is_some());
+        if let Some(failure) = failure.filter(|_| !had_failed) {
+            self.reporter.warn_once(format!(
+                "{failure}; if the node's firewall drops packets, make it accept packets with the conntrack state DNAT in FORWARD, \
+                 and the health check node ports in INPUT"
+            ));
+        }
+    }
+
+    /// Empties `KUBE-NODEPORTS` if kube-proxy will not update it, because its ports would otherwise stay open after their Services are
+    /// deleted. Call this once another proxy serves the node.
+    pub(super) async fn hand_firewall_over(&mut self) {
+        let has_open_ports = !std::mem::take(&mut self.firewall.health_ports).is_empty();
+        if !(has_open_ports && self.handover.kube_proxy_ignores_node_ports_chain()) {
+            return;
+        }
+        for &family in &self.settings.families {
+            if let Err(error) = FilterTable::of(family).await.close_health_ports().await {
+                tracing::warn!(%family, %error, "cannot empty KUBE-NODEPORTS; flush that chain of the table filter");
+            }
+        }
+    }
+}
