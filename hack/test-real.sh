@@ -51,7 +51,11 @@ extended=(
     # This also runs with two seeds.
     the_lab_does_what_was_predicted::case_2_more_seeds
     # These mostly wait for the announcers' timers. CI keeps their failovers, planned moves and established connections.
-    announce::{experiment,forwarding,hosts,migration,ranks}::
+    announce::{forwarding,hosts,migration,ranks}::
+    no_connection_hangs_or_is_reset_without_a_cause
+    no_neighbour_entry_makes_a_packet_loop::case_2_kube_proxy
+    one_upgraded_node_of_a_pair_ends_a_loop
+    an_announced_address_is_not_checked_again_after_its_service_got_another_address
     the_condition_explains_why_an_address_is_not_announced
     an_address_conflict_is_reported_but_does_not_stop_a_working_service
     # This also runs on kube-apiserver.
@@ -200,9 +204,10 @@ for stage; do
         READER_SEEDS=50 step run --tests -- --ignored --skip=admission::control:: "${extended[@]}"
         step run --test=allocation -- --ignored simulation::
         EDIT_SEEDS=200 step run --test=controllers -- --ignored --nocapture differential::
+        PORT_SEEDS=20 step run --test=lab -- --ignored --nocapture port_changes::
         TIMELINE_SEEDS=1000 step run --test=controllers -- timeline::
         CONTROL_SEEDS=100 step run --test=allocation -- --ignored --nocapture --test-threads=1 control::
-        ANNOUNCER_SEEDS=100 step run --test=network -- --ignored announce::experiment::
+        ANNOUNCER_SEEDS=100 step run --test=network -- --ignored no_connection_hangs_or_is_reset_without_a_cause
         ;;
     esac
 done

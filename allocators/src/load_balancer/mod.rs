@@ -45,8 +45,9 @@ pub use pool::{Advertisement, Labels, Pool, PoolKind};
 pub use problem::{Problem, Reason};
 pub use range::AddressRange;
 pub use request::{
-    ANNOUNCED_CONDITION, ANNOUNCED_RECORD, ASSIGNED_CONDITION, POOL_RECORDS, condition, has_request, ingress,
-    is_load_balancer, is_served, recorded_pools, virtual_addresses,
+    ANNOUNCED_CONDITION, ANNOUNCED_RECORD, ASSIGNED_CONDITION, POOL_RECORDS, announced_addresses, condition,
+    explain_single_family, has_request, ingress, is_load_balancer, is_served, recorded_pools,
+    virtual_addresses,
 };
 pub use usage::{Fault, Usage};
 

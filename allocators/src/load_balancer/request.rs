@@ -69,6 +69,36 @@ pub fn condition<'a>(service: &'a Service, type_: &str) -> Option<&'a Condition>
     service.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == type_)
 }
 
+/// Returns the addresses of a Service that have already been announced.
+///
+/// The `announced-ips` annotation is ignored if the Service has no `Announced` condition, because the annotation may then come from a
+/// copied manifest.
+pub fn announced_addresses(service: &Service) -> Vec<IpAddr> {
+    let Some(stored) = condition(service, ANNOUNCED_CONDITION) else { return Vec::new() };
+    match service.metadata.annotations.as_ref().and_then(|by_key| by_key.get(ANNOUNCED_RECORD)) {
+        _ if stored.status == "True" => virtual_addresses(service),
+        Some(annotation) => annotation.split(',').filter_map(|address| address.parse().ok()).collect(),
+        // Releases before 0.5 write no annotation.
+        None if stored.reason == "NoAnnouncer" => virtual_addresses(service),
+        None => Vec::new(),
+    }
+}
+
+/// Explains why a dual-stack Service has only one address, if that is because it requests only that address.
+pub fn explain_single_family(service: &Service, addresses: &[IpAddr]) -> Option<String> {
+    let request = Request::of(service).ok()?;
+    let [address] = *addresses else { return None };
+    let is_cause =
+        request.families.len() > 1 && !request.needs_all_families && request.addresses == [address];
+    is_cause.then(|| {
+        format!(
+            "the Service has only an {} address, because it requests one address and has the policy PreferDualStack; to get both \
+             families, request both addresses or set RequireDualStack",
+            Family::of(address).as_str()
+        )
+    })
+}
+
 /// Whether a Service requests an address or a pool.
 pub fn has_request(service: &Service) -> bool {
     Request::of(service).is_ok_and(|request| !request.addresses.is_empty() || request.pool.is_some())

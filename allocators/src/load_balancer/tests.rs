@@ -100,6 +100,42 @@ fn plan_follows_the_request_of_a_new_service(#[case] fields: Json, #[case] expec
 }
 
 #[test]
+fn a_service_that_prefers_dual_stack_reports_a_full_pool_and_takes_a_freed_address() {
+    let mut allocator =
+        allocator_with(load_balancer_pools(&json!({"lan": {"addresses": ["10.0.0.1", "fd00::1-fd00::9"]}})));
+    let fields = json!({"ipFamilies": ["IPv4", "IPv6"], "ipFamilyPolicy": "PreferDualStack"});
+    assert_eq!(assign(&mut allocator, "first", &fields), "10.0.0.1 fd00::1");
+    assert_eq!(assign(&mut allocator, "second", &fields), "fd00::2 PoolFull");
+    allocator.remove_service(&ServiceKey::new("shop", "first"), 0);
+    assert_eq!(assign(&mut allocator, "second", &fields), "fd00::2 10.0.0.1");
+}
+
+#[rstest]
+#[case(json!({}), false, Some("10.0.0.2"))]
+#[case(json!({"metallb.io/allow-shared-ip": "key"}), false, Some("10.0.0.2"))]
+#[case(json!({"metallb.io/allow-shared-ip": "key"}), true, None)]
+#[case(json!({"loadBalancerIP": "10.0.0.1"}), false, None)]
+fn an_address_is_replaced_unless_it_is_requested_or_shared(
+    #[case] fields: Json,
+    #[case] is_shared: bool,
+    #[case] expected: Option<&str>,
+) {
+    let mut allocator =
+        allocator_with(load_balancer_pools(&json!({"lan": {"addresses": ["10.0.0.1-10.0.0.9"]}})));
+    let address = assign(&mut allocator, "web", &fields).parse().unwrap();
+    if is_shared {
+        assign(
+            &mut allocator,
+            "other",
+            &json!({"metallb.io/allow-shared-ip": "key", "ports": [{"port": 81}]}),
+        );
+    }
+    allocator.avoid(address, 60);
+    let replacement = allocator.replacement(&service("web", &fields), address, &Labels::new(), 0);
+    assert_eq!(replacement, expected.map(|address| address.parse().unwrap()));
+}
+
+#[test]
 fn plan_skips_excluded_addresses_and_chooses_subnet_edges_and_requested_addresses_last() {
     let mut allocator = LoadBalancers::default();
     let exclusions = vec![

@@ -7,14 +7,13 @@ use k8s_openapi::api::core::v1::{Node, NodeAddress, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use service_allocators::load_balancer::{
-    ANNOUNCED_CONDITION, ANNOUNCED_RECORD, ASSIGNED_CONDITION, Labels, condition, is_served, recorded_pools,
-    virtual_addresses,
+    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, Labels, announced_addresses, condition, is_served,
+    recorded_pools, virtual_addresses,
 };
 use service_api::service::spec_of;
 use service_client::watch::cache::ObjectName;
 
 use crate::plan::candidates::{CachedNode, EndpointState, ServiceInputs};
-use crate::plan::condition::NO_ANNOUNCER;
 use crate::plan::model::NodeId;
 
 const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
@@ -123,21 +122,6 @@ impl Scope {
             is_ready: condition_is_true("Ready") != Some(false),
             labels,
         }
-    }
-}
-
-/// Returns the addresses of a Service that have already been announced.
-///
-/// The `announced-ips` annotation is ignored if the Service has no `Announced` condition, because the annotation may then come from a
-/// copied manifest.
-fn announced_addresses(service: &Service) -> Vec<IpAddr> {
-    let Some(stored) = condition(service, ANNOUNCED_CONDITION) else { return Vec::new() };
-    match service.metadata.annotations.as_ref().and_then(|by_key| by_key.get(ANNOUNCED_RECORD)) {
-        _ if stored.status == "True" => virtual_addresses(service),
-        Some(annotation) => annotation.split(',').filter_map(|address| address.parse().ok()).collect(),
-        // Releases before 0.5 write no annotation.
-        None if stored.reason == NO_ANNOUNCER => virtual_addresses(service),
-        None => Vec::new(),
     }
 }
 

@@ -73,7 +73,6 @@ pub(super) fn start(
         let mut ipv6 = TableWriter::open(&name, Ipv6Addr::UNSPECIFIED.into());
         let mut families = Families { ipv4: ipv4.is_ok(), ipv6: ipv6.is_ok() };
         notify(Input::CanForward(families));
-        // An administrator may have withheld the capability on purpose, so this is not a warning.
         if let (Err(error), _) | (_, Err(error)) = (&ipv4, &ipv6) {
             let families = if ipv4.is_ok() {
                 "IPv6"
@@ -82,11 +81,18 @@ pub(super) fn start(
             } else {
                 "IPv4 and IPv6"
             };
-            tracing::info!(
-                %error,
-                "moving an address to this node will reset established connections over {families}; to keep those connections, grant \
-                 the capability NET_ADMIN and use Linux 5.12 or later with CONFIG_NFT_DUP_IPV4, CONFIG_NFT_FIB_IPV4 and their IPv6 counterparts"
+            let effect = format!(
+                "moving an address to this node will reset established connections over {families}; to keep those connections"
             );
+            if error.kind() == io::ErrorKind::PermissionDenied {
+                // An administrator may have withheld the capability on purpose, so this is not a warning.
+                tracing::info!(%error, "{effect}, grant the capability NET_ADMIN");
+            } else {
+                tracing::warn!(
+                    %error,
+                    "{effect}, use Linux 5.12 or later with CONFIG_NFT_DUP_IPV4, CONFIG_NFT_FIB_IPV4 and their IPv6 counterparts"
+                );
+            }
         }
         let mut forwarding_rules = Vec::new();
         loop {
@@ -168,7 +174,7 @@ impl Counts {
 
 impl TableWriter {
     /// Opens the socket, and fails unless the kernel accepts a sample rule.
-    /// That rule matches no packet, because no interface has the index 0.
+    /// That rule matches no packet, because no packet is routed to the unspecified address.
     fn open(name: &str, unspecified: IpAddr) -> io::Result<Self> {
         let socket =
             socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, Some(NETFILTER))?;
@@ -191,6 +197,7 @@ impl TableWriter {
             link: 0,
             previous: vec![(NodeId(0), unspecified)],
             holder: None,
+            is_holder: true,
         }])?;
         writer.install_rules(&[])?;
         Ok(writer)

@@ -12,8 +12,9 @@ use nix::libc::ARPHRD_ETHER;
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::{LinkAddr, SockaddrStorage};
 use rtnetlink::packet_core::{NetlinkMessage, NetlinkPayload};
-use rtnetlink::packet_route::RouteNetlinkMessage;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
 use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType};
+use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::{Handle, MulticastGroup, RouteMessageBuilder};
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -35,7 +36,9 @@ pub(crate) async fn follow_interfaces(inputs: &UnboundedSender<Input>) -> io::Re
     let follow = async {
         let mut last_sent = None;
         loop {
-            let interfaces = read_interfaces(&routes(&handle).await.map_err(io::Error::other)?)?;
+            let routes = routes(&handle).await.map_err(io::Error::other)?;
+            let duplicates = duplicate_addresses(&handle).await.map_err(io::Error::other)?;
+            let interfaces = read_interfaces(&routes, &duplicates)?;
             if last_sent.as_ref() != Some(&interfaces) {
                 // A send error can be ignored: if the packet thread has exited, that thread's result reports the cause.
                 let _ = inputs.send(Input::Interfaces(last_sent.insert(interfaces).clone()));
@@ -152,7 +155,25 @@ async fn routes(handle: &Handle) -> Result<Routes, rtnetlink::Error> {
     Ok(found)
 }
 
-fn read_interfaces(routes: &Routes) -> io::Result<Vec<(Interface, LinkAddr)>> {
+/// Returns the IPv6 addresses that failed duplicate address detection. `getifaddrs` does not report that.
+async fn duplicate_addresses(handle: &Handle) -> Result<Vec<(LinkId, IpAddr)>, rtnetlink::Error> {
+    let duplicate = |AddressMessage { header, attributes, .. }| {
+        attributes.iter().find_map(|attribute| match attribute {
+            AddressAttribute::Address(address) if header.flags.contains(AddressHeaderFlags::Dadfailed) => {
+                Some((header.index, *address))
+            }
+            _ => None,
+        })
+    };
+    let mut request = handle.address().get();
+    request.message_mut().header.family = AddressFamily::Inet6;
+    request.execute().try_filter_map(|message| std::future::ready(Ok(duplicate(message)))).try_collect().await
+}
+
+fn read_interfaces(
+    routes: &Routes,
+    duplicates: &[(LinkId, IpAddr)],
+) -> io::Result<Vec<(Interface, LinkAddr)>> {
     let entries: Vec<InterfaceAddress> = getifaddrs()?.collect();
     let mut subnets: BTreeMap<&str, Vec<IpNet>> = BTreeMap::new();
     for entry in &entries {
@@ -173,6 +194,7 @@ fn read_interfaces(routes: &Routes) -> io::Result<Vec<(Interface, LinkAddr)>> {
             mac: Mac(link.addr()?),
             has_carrier: entry.flags.contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING),
             subnets: subnets.remove(&*entry.interface_name).unwrap_or_default(),
+            duplicates: duplicates.iter().filter(|(link, _)| *link == index).map(|(_, own)| *own).collect(),
             routed_subnets: routed_subnets.map(|(subnet, _)| *subnet).collect(),
             gateways: routes.default.iter().filter(|(link, _)| *link == index).map(|(_, hop)| *hop).collect(),
         };

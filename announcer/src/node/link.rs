@@ -117,8 +117,8 @@ pub(super) fn link_identity(cluster: ClusterId, interface: &Interface) -> LinkId
         ipv4: Ipv4Addr::UNSPECIFIED,
         ipv6: Ipv6Addr::UNSPECIFIED,
     };
-    for subnet in interface.subnets.iter().rev() {
-        match subnet.addr() {
+    for address in interface.usable_addresses().rev() {
+        match address {
             IpAddr::V4(address) if !address.is_link_local() || identity.ipv4.is_unspecified() => {
                 identity.ipv4 = address;
             }

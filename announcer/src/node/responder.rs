@@ -353,6 +353,8 @@ impl Responder {
             links: used.clone().map(|interface| interface.index).collect(),
             link_names: used.clone().map(|interface| interface.name.clone()).collect(),
             attachment: open.map(|(_, attachment)| *attachment).max().unwrap_or_default(),
+            lacks_link_local_address: address.is_ipv6()
+                && !used.clone().all(Interface::has_link_local_address),
             is_broadcast: used.clone().any(|interface| interface.has_broadcast_address(address)),
             is_direct_route_only: entry.eligibility.interfaces.is_direct_route_only(address, used.clone()),
             configured_on: self

@@ -13,7 +13,7 @@ use super::model::{Caveat, ElectionResult, Host, Membership, NodeId};
 pub(crate) const ANNOUNCED: &str = "Announced";
 pub(crate) const ADDRESS_CONFLICT: &str = "AddressConflict";
 pub(crate) const NO_ADVERTISEMENT: &str = "NoAdvertisement";
-pub(crate) const NO_ANNOUNCER: &str = "NoAnnouncer";
+const NO_ANNOUNCER: &str = "NoAnnouncer";
 const NO_INTERFACE: &str = "NoInterface";
 /// The reason of the warning Event that is emitted if a holder may be unable to serve its address.
 const DEGRADED: &str = "AnnouncerDegraded";
@@ -26,6 +26,8 @@ const DEFAULT_ROUTE_INTERFACE: &str =
     "the interface of its default route, because the node has no interface in the address's subnet";
 const DIRECT_ROUTE_INTERFACE: &str =
     "the interface of a direct route, because the node has no interface in the address's subnet";
+const NO_LINK_LOCAL_ADDRESS: &str = ", although it has no usable IPv6 link-local address on that link, and needs one to reach \
+    clients; add one, or replace the one that `ip address` shows as dadfailed";
 const OTHER_LINK_HINT: &str =
     "(if the clients are on another link, name its interface in the pool or L2Advertisement)";
 
@@ -95,7 +97,9 @@ pub(crate) fn decide_condition(
             ElectionResult::Held {
                 caveat: Some(Caveat::ReceivesNothing | Caveat::UnhealthyProxy | Caveat::BroadcastAddress),
                 ..
-            } => Some(DEGRADED),
+            }
+            | ElectionResult::Held { caveat: Some(Caveat::NoLinkLocalAddress), .. }
+            | ElectionResult::HeldBy(_, Some(Caveat::NoLinkLocalAddress)) => Some(DEGRADED),
             _ => None,
         }),
         is_doubtful: match first.election_result {
@@ -138,6 +142,7 @@ fn describe(state: &AddressState<'_>, writer: &WritingProcess<'_>) -> Option<(&'
                     ", although it receives nothing on that link, not even from the gateway"
                 }
                 Some(Caveat::UnhealthyProxy) => ", although its Service proxy fails its health check",
+                Some(Caveat::NoLinkLocalAddress) => NO_LINK_LOCAL_ADDRESS,
                 Some(Caveat::BroadcastAddress) => {
                     ", although this is the subnet's broadcast address, to which hosts cannot connect; request another address"
                 }
@@ -155,6 +160,7 @@ fn describe(state: &AddressState<'_>, writer: &WritingProcess<'_>) -> Option<(&'
         (None, ElectionResult::HeldBy(holder, caveat)) => {
             let holder = (writer.name_of)(*holder)?;
             let place = match caveat {
+                Some(Caveat::NoLinkLocalAddress) => NO_LINK_LOCAL_ADDRESS,
                 Some(Caveat::DefaultRouteOnly) => &format!(" on {DEFAULT_ROUTE_INTERFACE} {OTHER_LINK_HINT}"),
                 Some(Caveat::DirectRouteOnly) => {
                     &format!(", to which node {node} has only a direct route {OTHER_LINK_HINT}")

@@ -16,6 +16,8 @@ pub(crate) struct Interface {
     pub(crate) has_carrier: bool,
     /// The interface's addresses, each with its prefix length.
     pub(crate) subnets: Vec<IpNet>,
+    /// Those of its IPv6 addresses that failed duplicate address detection. The kernel does not use them.
+    pub(crate) duplicates: Vec<IpAddr>,
     /// The subnets that the kernel routes through the interface. If several interfaces are in the same subnet, only one of them has that
     /// subnet in this list.
     pub(crate) routed_subnets: Vec<IpNet>,
@@ -43,6 +45,16 @@ impl Interface {
 
     pub(crate) fn owns(&self, address: IpAddr) -> bool {
         self.subnets.iter().any(|subnet| subnet.addr() == address)
+    }
+
+    /// The addresses that this node may use as a source.
+    pub(crate) fn usable_addresses(&self) -> impl DoubleEndedIterator<Item = IpAddr> {
+        self.subnets.iter().map(IpNet::addr).filter(|address| !self.duplicates.contains(address))
+    }
+
+    /// A tentative address counts, because duplicate address detection normally ends within two seconds.
+    pub(crate) fn has_link_local_address(&self) -> bool {
+        self.usable_addresses().any(|own| matches!(own, IpAddr::V6(own) if own.is_unicast_link_local()))
     }
 
     fn has_subnet_of(&self, address: IpAddr) -> bool {
@@ -143,6 +155,7 @@ pub(crate) fn restore_down_interfaces(interfaces: &mut [Interface], before: &[In
     for interface in interfaces.iter_mut().filter(|interface| !interface.has_carrier) {
         if let Some(old) = before.iter().find(|old| old.index == interface.index) {
             interface.subnets.clone_from(&old.subnets);
+            interface.duplicates.clone_from(&old.duplicates);
             interface.routed_subnets.clone_from(&old.routed_subnets);
             interface.gateways.clone_from(&old.gateways);
         }

@@ -64,7 +64,7 @@ impl Neighbour {
 }
 
 /// A rule for packets to `address` that arrive on `link`. It says where this node sends such a packet if the packet's connection is
-/// unknown.
+/// unknown. A rule without any target only keeps packets from looping.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ForwardingRule {
     pub(crate) address: IpAddr,
@@ -73,11 +73,17 @@ pub(crate) struct ForwardingRule {
     pub(crate) previous: Vec<(NodeId, IpAddr)>,
     /// On a previous holder: the MAC and IP address of the current holder, to which packets are sent back.
     pub(crate) holder: Option<(Mac, IpAddr)>,
+    /// Whether this node holds the address or is about to take it. Its kernel must then route no packet to the address.
+    pub(crate) is_holder: bool,
 }
 
 impl ForwardingRule {
     /// The largest number of previous holders. It is limited because a packet's TTL records which of them have seen the packet.
     pub(crate) const MAX_PREVIOUS: usize = 6;
+
+    pub(crate) const fn without_targets(address: IpAddr, link: LinkId, is_holder: bool) -> Self {
+        Self { address, link, previous: Vec::new(), holder: None, is_holder }
+    }
 }
 
 /// A set of IP families.
@@ -202,6 +208,8 @@ pub(crate) enum Caveat {
     ReceivesNothing,
     /// The node's Service proxy fails its health check.
     UnhealthyProxy,
+    /// The interface has no usable link-local address, which the kernel needs to resolve the IPv6 addresses of clients.
+    NoLinkLocalAddress,
     /// The holder has no interface in the address's subnet, and uses the interface of its default route.
     DefaultRouteOnly,
     /// The interface was chosen only because it has a direct route to the address. If that route covers a large subnet, it might
@@ -225,7 +233,7 @@ pub(crate) enum ElectionResult {
     },
     /// This process held the address, and is exiting without a successor.
     Abandoned,
-    /// Another node answers for the address. The second field is set if that node's interface might not lead to the clients.
+    /// Another node answers for the address. The second field is set if that node's interface might not reach the clients.
     HeldBy(NodeId, Option<Caveat>),
     /// No announcer answers for the address, but the address is configured on an interface of this node. The field is the name of that
     /// interface.

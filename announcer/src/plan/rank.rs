@@ -44,6 +44,8 @@ pub(crate) struct Placement {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     pub(crate) attachment: Attachment,
+    /// False if the address is an IPv6 address, and the node lacks a usable link-local address on its link.
+    pub(crate) can_resolve_clients: bool,
     /// Frames from other hosts arrive on the address's link.
     pub(crate) receives_frames: bool,
     pub(crate) health: Health,
@@ -57,13 +59,14 @@ impl Rank {
     pub(crate) fn takeover_delay(self, holder: Self, timers: Timers) -> Option<Millis> {
         let own = self.placement;
         let other = holder.placement;
+        let link = |rank: Self| (rank.attachment, rank.can_resolve_clients, rank.receives_frames);
         let has_better_endpoints =
             own.ready_services > other.ready_services || (own.serves_most_ports && !other.serves_most_ports);
         if self <= holder {
             None
         } else if has_better_endpoints || (own.is_schedulable && !other.is_schedulable) {
             Some(0)
-        } else if (self.attachment, self.receives_frames) > (holder.attachment, holder.receives_frames) {
+        } else if link(self) > link(holder) {
             Some(timers.idle_interval())
         } else {
             Some(timers.handover_timeout())

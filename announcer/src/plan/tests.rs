@@ -95,6 +95,7 @@ fn interface(index: u32, addresses: &[&str], gateways: &[&str]) -> Interface {
         has_carrier: true,
         routed_subnets: subnets.iter().map(ipnet::IpNet::trunc).collect(),
         subnets,
+        duplicates: Vec::new(),
         gateways: gateways.iter().map(|gateway| gateway.parse().unwrap()).collect(),
     }
 }

@@ -44,6 +44,8 @@ const IS_NODE_READY: u8 = 2;
 const IS_SCHEDULABLE: u8 = 4;
 /// Releases before 0.7 never set this flag, so an upgrade alone moves no address.
 const LACKS_PORTS: u8 = 32;
+/// Releases before 0.10 never set this flag, so their nodes count as healthy.
+const CANNOT_RESOLVE_CLIENTS: u8 = 64;
 /// The longest lifetime of a heartbeat, in milliseconds. Valid timers never produce a longer lifetime.
 const MAX_LIFETIME: u32 = 60_000;
 
@@ -175,7 +177,9 @@ fn put_rank(out: &mut Vec<u8>, rank: Rank) {
     let node = flag(placement.is_node_ready, IS_NODE_READY)
         | flag(placement.is_schedulable, IS_SCHEDULABLE)
         | flag(!placement.serves_most_ports, LACKS_PORTS);
-    out.put_u8(flag(rank.receives_frames, RECEIVES_FRAMES) | health_flags(rank.health) | node);
+    let link =
+        flag(rank.receives_frames, RECEIVES_FRAMES) | flag(!rank.can_resolve_clients, CANNOT_RESOLVE_CLIENTS);
+    out.put_u8(link | health_flags(rank.health) | node);
     out.put_u8(placement.ready_services);
     out.put_i32(placement.weight);
 }
@@ -188,6 +192,7 @@ fn get_rank(input: &mut &[u8]) -> Result<Rank, Malformed> {
             1 => Attachment::DefaultRoute,
             _ => Attachment::Attached,
         },
+        can_resolve_clients: flags & CANNOT_RESOLVE_CLIENTS == 0,
         receives_frames: flags & RECEIVES_FRAMES != 0,
         health: health_of(flags),
         placement: Placement {

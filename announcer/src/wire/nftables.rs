@@ -15,6 +15,12 @@
 //!         OFFERED  ct state established  counter name received }
 //!     chain offered {
 //!         fib saddr oif missing  jump stray }  # If IP forwarding is off, the jump is unconditional.
+//!     chain forward { type filter hook forward priority 2147483646
+//!         ip daddr @addresses  jump untranslated }  # The set has each ADDRESS.
+//!     chain untranslated {
+//!         ct status dnat  accept  # The address is an endpoint of another Service.
+//!         ip ttl 159-192  drop
+//!         iif LINK  ip daddr ADDRESS  drop }  # Only on the holder.
 //!     chain postrouting { type filter hook postrouting priority 2147483646
 //!         ip ttl 160-193  ct state untracked  jump leaving }
 //!     chain leaving {
@@ -23,8 +29,8 @@
 //!     chain stray {  # Each rule begins with `iif LINK  ip daddr ADDRESS`, and ends with `device LINK  drop`.
 //!         # On a previous holder:
 //!         OFFERED  counter name diverted  dup to HOLDER
-//!         ip ttl 161-191  ether daddr != HOLDER  counter name diverted  dup to HOLDER
-//!         ip ttl != 193  not MARKED  ether daddr != HOLDER  ip ttl set 194  counter name diverted  dup to HOLDER
+//!         RETURNED  ether daddr != HOLDER  counter name diverted  dup to HOLDER
+//!         ip ttl != 160-193  ether daddr != HOLDER  ip ttl set 194  counter name diverted  dup to HOLDER
 //!         # On the holder:
 //!         not MARKED  ip ttl set 192  counter name diverted  dup to FIRST
 //!         ip ttl >= 188  ip ttl set 188  counter name diverted  dup to SECOND }
@@ -37,8 +43,10 @@
 //! * `MARKED` matches the TTLs from 160 to 191. Hosts send packets with a TTL of 64, 128 or 255, so a client's packet is never marked.
 //! * Each previous holder is assigned four of the marked TTLs. An offered packet arrives with the highest of the four, and `OFFERED`
 //!   matches that TTL.
-//! * `dup` subtracts one from the TTL. A marked TTL only ever decreases, so a packet cannot loop.
+//! * `dup` subtracts one from the TTL, so a returned packet arrives with the second highest, which `RETURNED` matches.
 //! * If a previous holder relays a client's packet to the holder, the packet arrives with the TTL 193, which counts as unmarked.
+//! * No rule raises a TTL from 160 to 193. The chain `untranslated` keeps the kernel from routing such a packet on, which could lower its
+//!   TTL until it looks like a client's packet. Decision 0032 explains why no packet can therefore loop.
 //!
 //! `dup` follows the routing table. Without a direct route to the target node, the copy of the packet would go to a router. The router
 //! would send the client an ICMP redirect, which can make connections hang. The chain `leaving` drops such a copy.
@@ -61,6 +69,9 @@ const DELETE_TABLE: u16 = 0xa02;
 const NEW_CHAIN: u16 = 0xa03;
 const NEW_RULE: u16 = 0xa06;
 const DELETE_RULES: u16 = 0xa08;
+const NEW_SET: u16 = 0xa09;
+const NEW_ELEMENTS: u16 = 0xa0c;
+const DELETE_ELEMENTS: u16 = 0xa0e;
 const NEW_OBJECT: u16 = 0xa12;
 const GET_OBJECT: u16 = 0xa13;
 const COUNTER_OBJECT: u32 = 1;
@@ -70,6 +81,7 @@ const APPEND: u16 = 0x800;
 /// A table with this flag belongs to the socket that created it. Only that socket can change the table, and closing the socket deletes it.
 const OWNER: u32 = 2;
 const PREROUTING: u32 = 0;
+const FORWARD: u32 = 2;
 const POSTROUTING: u32 = 4;
 const AFTER_FIREWALLS: i32 = i32::MAX - 1;
 /// After connection tracking, and before the proxy rewrites the destination.
@@ -77,6 +89,13 @@ const PRIORITY: i32 = -150;
 const STRAY: &str = "stray";
 const LEAVING: &str = "leaving";
 const OFFERED_CHAIN: &str = "offered";
+const UNTRANSLATED: &str = "untranslated";
+/// The chains whose rules depend on the addresses.
+const REPLACED_CHAINS: [&str; 4] = [STRAY, LEAVING, OFFERED_CHAIN, UNTRANSLATED];
+const ADDRESSES: &str = "addresses";
+/// With these key types, `nft` prints the elements of a set as addresses.
+const IPV4_KEY: u32 = 7;
+const IPV6_KEY: u32 = 8;
 
 const VERDICT_REGISTER: u32 = 0;
 const REGISTER: u32 = 1;
@@ -107,11 +126,13 @@ const SYN: u8 = 0x02;
 const RST: u8 = 0x04;
 const ACK: u8 = 0x10;
 const CT_STATE: u32 = 0;
+const CT_STATUS: u32 = 2;
 const CT_EXPIRATION: u32 = 5;
 const CT_INVALID: u32 = 1;
 const CT_ESTABLISHED: u32 = 2;
 const CT_NEW: u32 = 8;
 const CT_UNTRACKED: u32 = 64;
+const CT_DESTINATION_NAT: u32 = 32;
 
 /// A conntrack entry with at most this many milliseconds left belongs to a closed connection, because data or an ACK renews the entry of an
 /// open connection for at least two minutes.
@@ -127,6 +148,7 @@ const TTL_STEP: usize = 4;
 /// Sets of TTLs, each as `(mask, value)`. A TTL is in the set if `ttl & mask == value`.
 const MARKED: (u8, u8) = (0b1110_0000, 0b1010_0000);
 const OFFERED: (u8, u8) = (0b1110_0011, 0b1010_0011);
+const RETURNED: (u8, u8) = (0b1110_0011, 0b1010_0010);
 
 /// Counts the packets that the rules have tried to send to another node.
 pub(crate) const DIVERTED: &str = "diverted";
@@ -160,7 +182,7 @@ impl Table {
         if forwarding_rules.is_empty() {
             self.message(&mut out, DELETE_TABLE, 0, |_| {});
         } else {
-            for chain in [STRAY, LEAVING, OFFERED_CHAIN] {
+            for chain in REPLACED_CHAINS {
                 self.message(&mut out, DELETE_RULES, 0, |rules| _ = rules.text(2, chain));
             }
             self.add_rule(&mut out, OFFERED_CHAIN, |rule| {
@@ -169,6 +191,7 @@ impl Table {
                 }
                 rule.jump(STRAY)
             });
+            self.add_loop_guard(&mut out, forwarding_rules);
         }
         self.add_next_hop_check(&mut out, forwarding_rules);
         for forward in forwarding_rules {
@@ -198,12 +221,21 @@ impl Table {
                 object.text(2, name).number(3, COUNTER_OBJECT).nested(4, |values| values);
             });
         }
-        for name in [STRAY, LEAVING, OFFERED_CHAIN] {
+        let (key_type, (offset, length)) =
+            (if self.is_ipv4 { IPV4_KEY } else { IPV6_KEY }, destination_field(self.is_ipv4));
+        // The kernel requires an ID, which is attribute 10, even for a set that has a name.
+        self.message(out, NEW_SET, CREATE, |set| {
+            set.text(2, ADDRESSES).number(4, key_type).number(5, length).number(10, 1);
+        });
+        for name in REPLACED_CHAINS {
             self.message(out, NEW_CHAIN, CREATE, |chain| _ = chain.text(3, name));
         }
-        for (name, number, priority) in
-            [("prerouting", PREROUTING, PRIORITY), ("postrouting", POSTROUTING, AFTER_FIREWALLS)]
-        {
+        // The chain `forward` comes last, because that is also where a proxy rejects the packets of a Service without endpoints.
+        for (name, number, priority) in [
+            ("prerouting", PREROUTING, PRIORITY),
+            ("forward", FORWARD, AFTER_FIREWALLS),
+            ("postrouting", POSTROUTING, AFTER_FIREWALLS),
+        ] {
             self.message(out, NEW_CHAIN, CREATE, |chain| {
                 chain.text(3, name).text(7, "filter");
                 chain.nested(4, |hook| hook.number(1, number).number(2, priority.cast_unsigned()));
@@ -236,6 +268,11 @@ impl Table {
         self.add_rule(out, "prerouting", |rule| {
             self.load_ttl(rule).compare_masked(EQUAL, OFFERED).match_state(CT_ESTABLISHED).count(RECEIVED)
         });
+        self.add_rule(out, "forward", |rule| {
+            rule.load_payload(NETWORK_HEADER, offset, length);
+            rule.expression("lookup", |lookup| lookup.text(1, ADDRESSES).number(2, REGISTER));
+            rule.jump(UNTRANSLATED)
+        });
         self.add_rule(out, "postrouting", |rule| {
             self.load_ttl(rule).compare(AT_LEAST, &[LOWEST_TTL]).compare(AT_MOST, &[RELAYED_TTL]);
             rule.match_state(CT_UNTRACKED).jump(LEAVING)
@@ -255,6 +292,28 @@ impl Table {
         rule.load(REGISTER, &[ttl]).expression("payload", |payload| {
             payload.number(5, REGISTER).number(2, NETWORK_HEADER).number(3, self.ttl_offset()).number(4, 1)
         })
+    }
+
+    /// Adds the rules that drop a packet which no proxy has translated, if routing it could bring it back to this node.
+    fn add_loop_guard(&self, out: &mut Vec<u8>, forwarding_rules: &[ForwardingRule]) {
+        self.message(out, DELETE_ELEMENTS, 0, |set| _ = set.text(2, ADDRESSES));
+        self.add_rule(out, UNTRANSLATED, |rule| {
+            rule.match_conntrack(CT_STATUS, CT_DESTINATION_NAT).set_verdict(ACCEPT)
+        });
+        // The kernel has already subtracted one from the TTL.
+        self.add_rule(out, UNTRANSLATED, |rule| {
+            self.load_ttl(rule).compare(AT_LEAST, &[LOWEST_TTL - 1]).compare(AT_MOST, &[RELAYED_TTL - 1]);
+            rule.set_verdict(DROP)
+        });
+        for forward in forwarding_rules {
+            self.message(out, NEW_ELEMENTS, CREATE, |set| {
+                let key = octets(forward.address);
+                set.text(2, ADDRESSES).nested(3, |list| list.nested(1, |element| element.value(1, &key)));
+            });
+            if forward.is_holder {
+                self.add_rule(out, UNTRANSLATED, |rule| rule.match_arrival(forward).set_verdict(DROP));
+            }
+        }
     }
 
     fn add_next_hop_check(&self, out: &mut Vec<u8>, forwarding_rules: &[ForwardingRule]) {
@@ -279,18 +338,15 @@ impl Table {
         if let Some((mac, holder)) = forward.holder {
             self.add_diversion(out, forward, holder, |ttl| ttl.compare_masked(EQUAL, OFFERED));
             if forward.previous.is_empty() {
-                // The next two rules relay packets from nodes and clients that have not noticed the move yet. They skip frames that are
+                // The next rules relay packets from nodes and clients that have not noticed the move yet. They skip frames that are
                 // addressed to the holder. If the switch floods such a frame, a bridge passes it to this node too. If these frames were
                 // relayed, the previous holders would multiply each other's copies.
                 self.add_diversion(out, forward, holder, |ttl| {
-                    ttl.compare(AT_LEAST, &[LOWEST_TTL + 1])
-                        .compare_masked(EQUAL, MARKED)
-                        .match_frame_not_to(mac)
+                    ttl.compare_masked(EQUAL, RETURNED).match_frame_not_to(mac)
                 });
                 self.add_diversion(out, forward, holder, |rule| {
-                    rule.compare(DIFFERENT, &[RELAYED_TTL])
-                        .compare_masked(DIFFERENT, MARKED)
-                        .match_frame_not_to(mac);
+                    rule.compare(DIFFERENT, &[RELAYED_TTL]).compare(DIFFERENT, &[FIRST_TTL]);
+                    rule.compare_masked(DIFFERENT, MARKED).match_frame_not_to(mac);
                     self.set_ttl(rule, RELAYED_TTL + 1)
                 });
             }
@@ -317,8 +373,7 @@ impl Table {
     ) {
         let link = forward.link.to_ne_bytes();
         self.add_rule(out, STRAY, |rule| {
-            rule.load_meta(META_IIF).compare(EQUAL, &link).match_destination(forward.address);
-            condition(self.load_ttl(rule)).count(DIVERTED);
+            condition(self.load_ttl(rule.match_arrival(forward))).count(DIVERTED);
             rule.load(REGISTER, &octets(next_hop)).load(SECOND_REGISTER, &link);
             rule.expression("dup", |dup| dup.number(1, REGISTER).number(2, SECOND_REGISTER));
             rule.set_verdict(DROP)
@@ -345,6 +400,11 @@ fn attribute(attributes: &[u8], kind: u16) -> Option<&[u8]> {
     let mut position = 0;
     std::iter::from_fn(|| chop_header(attributes, &mut position))
         .find_map(|(header, value)| (header.r#type == kind).then_some(value))
+}
+
+/// The offset and the length of the destination address in an IP header.
+const fn destination_field(is_ipv4: bool) -> (u32, u32) {
+    if is_ipv4 { (16, 4) } else { (24, 16) }
 }
 
 fn octets(address: IpAddr) -> Vec<u8> {
@@ -454,8 +514,15 @@ impl Attributes {
     }
 
     fn match_destination(&mut self, address: IpAddr) -> &mut Self {
-        let (offset, length) = if address.is_ipv4() { (16, 4) } else { (24, 16) };
+        let (offset, length) = destination_field(address.is_ipv4());
         self.load_payload(NETWORK_HEADER, offset, length).compare(EQUAL, &octets(address))
+    }
+
+    /// Matches the packets to a rule's address that have arrived on its link.
+    fn match_arrival(&mut self, forward: &ForwardingRule) -> &mut Self {
+        self.load_meta(META_IIF)
+            .compare(EQUAL, &forward.link.to_ne_bytes())
+            .match_destination(forward.address)
     }
 
     fn match_no_route_to_source(&mut self) -> &mut Self {
@@ -466,8 +533,13 @@ impl Attributes {
     }
 
     fn match_state(&mut self, states: u32) -> &mut Self {
-        self.expression("ct", |ct| ct.number(1, REGISTER).number(2, CT_STATE));
-        self.mask(&states.to_ne_bytes()).compare(DIFFERENT, &[0; 4])
+        self.match_conntrack(CT_STATE, states)
+    }
+
+    /// Matches if a field of the packet's conntrack entry has any of these bits.
+    fn match_conntrack(&mut self, field: u32, bits: u32) -> &mut Self {
+        self.expression("ct", |ct| ct.number(1, REGISTER).number(2, field));
+        self.mask(&bits.to_ne_bytes()).compare(DIFFERENT, &[0; 4])
     }
 
     fn count(&mut self, counter: &str) -> &mut Self {

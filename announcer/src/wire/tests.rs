@@ -62,12 +62,13 @@ fn healths() -> impl Strategy<Value = Health> {
 fn ranks() -> impl Strategy<Value = Rank> {
     let attachments =
         prop::sample::select(&[Attachment::OtherFamily, Attachment::DefaultRoute, Attachment::Attached]);
-    (attachments, healths(), any::<([bool; 4], u8, i32)>()).prop_map(
+    (attachments, healths(), any::<([bool; 5], u8, i32)>()).prop_map(
         |(attachment, health, (flags, ready_services, weight))| {
-            let [receives_frames, is_node_ready, serves_most_ports, is_schedulable] = flags;
+            let [can_resolve_clients, receives_frames, is_node_ready, serves_most_ports, is_schedulable] =
+                flags;
             let placement =
                 Placement { is_node_ready, serves_most_ports, ready_services, is_schedulable, weight };
-            Rank { attachment, receives_frames, health, placement }
+            Rank { attachment, can_resolve_clients, receives_frames, health, placement }
         },
     )
 }
@@ -155,6 +156,7 @@ fn the_heartbeat_encoding_is_compatible_with_earlier_releases() {
     let health = Health { has_healthy_proxy: false, has_fresh_cache: false };
     let rank = Rank {
         attachment: Attachment::Attached,
+        can_resolve_clients: true,
         receives_frames: true,
         health,
         placement: Placement { serves_most_ports: true, ..Placement::default() },

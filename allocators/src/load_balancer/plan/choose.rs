@@ -54,10 +54,13 @@ impl Planner<'_> {
         reserved.filter(|address| Family::of(*address) == family).find(is_in_requested_pool)
     }
 
-    /// The addresses of the Services that have the same `allow-shared-ip` annotation as this Service.
+    /// The addresses of the other Services that have the same `allow-shared-ip` annotation as this Service.
     fn shareable_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let services = self.sharing.key.iter().flat_map(|key| self.allocator.by_sharing_key.get(key));
-        services.flat_map(|service| self.allocator.addresses(service)).copied()
+        services
+            .filter(|service| **service != self.key)
+            .flat_map(|service| self.allocator.addresses(service))
+            .copied()
     }
 
     /// The available addresses of the pools in order, except that the last-resort addresses of all pools come at the end.

@@ -49,8 +49,35 @@ impl LoadBalancers {
                 return Assignment { addresses, problem, is_waiting: false };
             }
         };
+        self.planner(service, request, namespace_labels, now).plan(current)
+    }
+
+    /// Chooses a replacement for a Service's address after [`Self::avoid`] was called for it. Returns `None` if the Service requests or
+    /// shares the address, or if no better address is available.
+    pub fn replacement(
+        &self,
+        service: &Service,
+        address: IpAddr,
+        namespace_labels: &Labels,
+        now: Seconds,
+    ) -> Option<IpAddr> {
+        let request = Request::of(service).ok()?;
+        if request.addresses.contains(&address) || self.holders(address).nth(1).is_some() {
+            return None;
+        }
+        let chosen = self.planner(service, request, namespace_labels, now).choose(Family::of(address));
+        chosen.ok().filter(|chosen| *chosen != address && !self.is_avoided(*chosen, now))
+    }
+
+    fn planner<'a>(
+        &'a self,
+        service: &'a Service,
+        request: Request<'a>,
+        namespace_labels: &'a Labels,
+        now: Seconds,
+    ) -> Planner<'a> {
         let (key, sharing) = (spec::key(service), Sharing::of(service));
-        Planner { allocator: self, service, key, sharing, request, namespace_labels, now }.plan(current)
+        Planner { allocator: self, service, key, sharing, request, namespace_labels, now }
     }
 }
 
@@ -83,6 +110,10 @@ impl Planner<'_> {
                     required_problem.get_or_insert(problem);
                 }
                 Err(problem) => {
+                    // A full pool says more than the lack of a pool for the other family.
+                    optional_problem.take_if(|first: &mut Problem| {
+                        first.reason == Reason::NoPool && problem.reason != Reason::NoPool
+                    });
                     optional_problem.get_or_insert(problem);
                 }
             }
@@ -93,9 +124,10 @@ impl Planner<'_> {
             // A new Service gets all of its addresses or none.
             addresses.clear();
         }
+        // If no pool offers the optional family, the Service has all that it can expect.
         let problem = required_problem
-            .or(optional_problem.filter(|_| addresses.is_empty()))
-            .or_else(|| addresses.iter().find_map(|address| self.check(*address).err()));
+            .or_else(|| addresses.iter().find_map(|address| self.check(*address).err()))
+            .or(optional_problem.filter(|problem| addresses.is_empty() || problem.reason != Reason::NoPool));
         Assignment { addresses, problem, is_waiting }
     }
 

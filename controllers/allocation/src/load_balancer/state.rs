@@ -122,8 +122,8 @@ impl State {
                 }
                 None => Ownership::of(new),
             };
-            for address in ownership.addresses.iter().filter(|_| ownership.should_replace(new, now)) {
-                self.caches.allocator.avoid(*address, now + AVOID_PERIOD);
+            if let Some(address) = ownership.address_to_replace(new, now) {
+                self.caches.allocator.avoid(address, now + AVOID_PERIOD);
             }
             self.caches.ownership.insert(name.clone(), ownership);
         }

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::lan::{V4, V6, responders, until_only_responder, until_reached};
 use super::site::{METALLB, POOLS, SERVICES, Server, Site, condition_of, until_metric};
-use crate::node::{in_namespace, sh, until};
+use crate::node::{BINARY, in_namespace, sh, until};
 
 /// Waits until there has been no API write for longer than the intervals between heartbeats, probes and health checks.
 async fn until_idle(site: &Site) {
@@ -249,4 +249,33 @@ async fn the_last_announcer_corrects_a_condition_that_it_has_not_seen_yet() {
     sh("ip netns exec n1 nft delete table ip delay");
     assert!(announcer.ended().await.unwrap().0.success());
     assert!(site.condition("web").await.starts_with("False NoAnnouncer"));
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn a_service_that_prefers_dual_stack_says_why_it_has_one_address() {
+    let site = Site::without_announcers(Server::Lab, 1).await;
+    site.create_pool(json!({"addresses": [V4, "fd00:1::100-fd00:1::109"]})).await;
+    let kubeconfig = site.kubeconfig();
+    for (name, requested, expected) in [
+        ("requesting", Some(V4), "only an IPv4 address, because it requests one address"),
+        ("late", None, "only the IPv6 address fd00:1::100"),
+    ] {
+        let spec = json!({"ipFamilyPolicy": "PreferDualStack", "loadBalancerIP": requested});
+        site.create_service(name, json!({"spec": spec})).await;
+        let assigned = eventually("the condition", async || {
+            let service = site.get(&format!("{SERVICES}/{name}")).await;
+            service["status"]["conditions"].get(0).cloned()
+        })
+        .await;
+        assert_eq!(assigned["status"], "True");
+        has(assigned["message"].as_str().unwrap(), &[expected]);
+        let explain = format!(
+            "{BINARY} explain service default/{name} --kubeconfig '{}' || true",
+            kubeconfig.display()
+        );
+        let report = tokio::task::spawn_blocking(move || sh(&explain)).await.unwrap();
+        has(&report.split_whitespace().collect::<Vec<_>>().join(" "), &[expected]);
+    }
+    site.until_warning("late", "PoolFull").await;
 }

@@ -142,6 +142,24 @@ pub(super) async fn until_only_responder(address: &str, port: &str) {
     }
 }
 
+/// Starts to count the TCP and UDP packets to the pools' addresses, for [`counted_packets`]. The switch ends a loop after about
+/// 20,000 packets, because it would stall the machine.
+pub(super) fn count_packets() {
+    sh("nft 'table bridge count { counter sent { }; counter passed_on { };
+        chain count { iifname != \"n*\" counter name sent accept;
+            counter name passed_on limit rate over 1000/second burst 20000 packets drop; };
+        chain pre { type filter hook prerouting priority 0; meta l4proto != { tcp, udp } accept;
+            ip daddr 192.0.2.100/31 jump count; ip6 daddr fd00:1::100/127 jump count; }; }'");
+}
+
+/// Returns how many packets the clients have sent and the nodes have passed on since the last call.
+pub(super) fn counted_packets() -> [u64; 2] {
+    ["sent", "passed_on"].map(|name| {
+        let counter = sh(&format!("nft reset counter bridge count {name}"));
+        counter.split_whitespace().skip_while(|word| *word != "packets").nth(1).unwrap().parse().unwrap()
+    })
+}
+
 /// A thread that opens new connections from the client, one after the other.
 pub(super) struct Traffic(mpsc::Sender<()>, thread::JoinHandle<Vec<String>>);
 

@@ -8,6 +8,7 @@ mod failures;
 mod forwarding;
 mod hosts;
 mod lan;
+mod loops;
 mod migration;
 mod moves;
 mod owners;

@@ -76,6 +76,64 @@ async fn conflict_detection_ignores_arp_and_ndp_proxies_but_finds_a_real_owner()
     }
 }
 
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn a_conflict_replaces_only_the_address_that_has_it() {
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    build(&format!("host server; plug server eth0 lan server 192.0.2.104/24 {V6}/64"));
+    sh("for last in 1 2 3; do ip -n server addr add fd00:1::10$last/64 dev eth0; done");
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": ["192.0.2.100-192.0.2.109", "fd00:1::100-fd00:1::109"]})).await;
+    let dual_stack = json!({"ipFamilyPolicy": "RequireDualStack"});
+    let services = [
+        ("ready", dual_stack.clone()),
+        ("late", json!({"ipFamilyPolicy": "RequireDualStack", "externalTrafficPolicy": "Local"})),
+        ("requesting", json!({"ipFamilyPolicy": "RequireDualStack", "loadBalancerIP": "192.0.2.102"})),
+        ("growing", json!({})),
+        ("last", json!({"ipFamilyPolicy": "RequireDualStack", "externalTrafficPolicy": "Local"})),
+    ];
+    let addresses = async |name: &str| {
+        site.get(&format!("{SERVICES}/{name}")).await["status"]["loadBalancer"]["ingress"].clone()
+    };
+    for (name, spec) in &services {
+        site.create_service(name, json!({"spec": spec})).await;
+        eventually("an address", async || addresses(name).await.is_array().then_some(())).await;
+    }
+    let kept_ipv6 = addresses("last").await[1].clone();
+    sh(&format!("ip -n server addr flush dev eth0 to {}", kept_ipv6["ip"].as_str().unwrap()));
+    for name in ["late", "last"] {
+        site.until_condition(name, "False NoLocalEndpoint").await;
+        site.set_endpoints(name, &[("n1", "ready")]).await;
+    }
+    site.until_condition("growing", "True Announced").await;
+    site.send("PATCH", &format!("{SERVICES}/growing"), json!({"spec": dual_stack})).await;
+
+    for ((name, _), last) in services.iter().zip([100, 101, 102, 103, 105]) {
+        site.until_condition(name, "fd00:1::").await;
+        site.until_condition(name, "True Announced").await;
+        assert_eq!(addresses(name).await[0]["ip"], format!("192.0.2.{last}"), "{name}");
+    }
+    assert_eq!(addresses("last").await[1], kept_ipv6);
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn an_announced_address_is_not_checked_again_after_its_service_got_another_address() {
+    let mut site = Site::without_announcers(Server::Lab, 1).await;
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": ["192.0.2.100/31", V6]})).await;
+    site.create_service("web", json!({})).await;
+    site.until_condition("web", "True Announced").await;
+    site.announcers.clear();
+    build(&format!("host server; plug server eth0 lan server {V4}/24 fd00:1::3/64"));
+    let dual_stack = json!({"spec": {"ipFamilyPolicy": "RequireDualStack"}});
+    site.send("PATCH", &format!("{SERVICES}/web"), dual_stack).await;
+    site.until_condition("web", "False NewAddress").await;
+    site.start_announcers("").await;
+    site.until_condition("web", &format!("True Announced: node n1 announces {V4} on eth0, but the host"))
+        .await;
+}
+
 #[rstest]
 #[case::lab(Server::Lab)]
 #[case::kube_apiserver(Server::KubeApiserver)]

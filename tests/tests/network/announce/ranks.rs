@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::lan::{SECONDARY_V4, V4, V6, add_secondary_network, build, until_only_responder, until_reached};
 use super::site::{POOLS, Server, Site, until_metric};
-use crate::node::{exchange, in_namespace, sh, until_logged};
+use crate::node::{exchange, in_namespace, sh, until, until_logged};
 
 /// Serves a fake proxy health check on a node, and returns the flag that decides whether the check passes.
 fn health_check(node: &str) -> Arc<AtomicBool> {
@@ -106,6 +106,39 @@ async fn a_node_answers_only_for_enabled_ip_families_and_on_the_interface_with_t
 
     assert!(site.announcers.remove("n2").unwrap().terminate().await.unwrap().success());
     assert!(site.condition("web").await.starts_with("False NoAnnouncer"));
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn a_node_without_a_usable_link_local_address_holds_an_ipv6_address_only_as_a_last_resort() {
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    sh("ip -n client addr add fe80::99/64 dev eth0
+        for node in n1 n2; do
+            ip netns exec $node sh -ec 'cd /proc/sys/net/ipv6/conf/eth0; echo 1 >accept_dad; echo 255 >dad_transmits'
+            ip -n $node -6 addr flush dev eth0 scope link
+        done
+        ip -n n1 addr add fe80::99/64 dev eth0");
+    until("the failure of the address", || sh("ip -n n1 addr").contains("dadfailed")).await;
+    site.patch_node("n2", json!({"spec": {"unschedulable": true}})).await;
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": [format!("{V4}/32"), format!("{V6}/128")]})).await;
+    site.create_service("web", json!({"spec": {"ipFamilyPolicy": "RequireDualStack"}})).await;
+    let caveat = "although it has no usable IPv6 link-local address";
+    site.until_condition("web", &format!("node n1 announces {V6} on eth0, {caveat}")).await;
+    site.until_warning("web", "AnnouncerDegraded").await;
+
+    // This address stays tentative throughout the test.
+    sh("ip -n n2 addr add fe80::12/64 dev eth0");
+    until_only_responder(V6, "n2").await;
+    assert_eq!(site.until_holder("web", V4).await, "n1");
+    assert!(!site.condition("web").await.contains(caveat));
+
+    // The holder of the IPv4 address writes the condition, so it reports the other holder's fault too.
+    site.patch_node("n2", json!({"spec": {"unschedulable": false}})).await;
+    sh("ip -n n2 addr del fe80::12/64 dev eth0");
+    site.until_condition("web", &format!("node n2 announces {V6}, {caveat}")).await;
+    sh("ip -n n1 addr add fe80::11/64 dev eth0 nodad");
+    until_reached("far", V6, |node| node == "n1").await;
 }
 
 #[tokio::test]

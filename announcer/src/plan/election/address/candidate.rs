@@ -356,10 +356,10 @@ impl AddressElection {
     /// a new address.
     fn delay_until_turn(&self, holder: Option<ProcessId>, probing_time: Millis, round: &Round<'_>) -> Millis {
         let interval = round.timers.interval;
-        // The attachment of the other candidates is unknown. If this node's attachment is worse than the last holder's, a better candidate
-        // may exist, so this node goes last.
-        let is_less_attached = self.setup.attachment < self.last_attachment;
-        let extra_delay = if is_less_attached { (LAST_TURN as Millis + 1) * interval } else { 0 };
+        // The interfaces of the other candidates are unknown. If this node's attachment is worse than the last holder's, or if it lacks a
+        // link-local address, a better candidate may exist. This node then goes last.
+        let goes_last = self.setup.attachment < self.last_attachment || self.setup.lacks_link_local_address;
+        let extra_delay = if goes_last { (LAST_TURN as Millis + 1) * interval } else { 0 };
         // The node that last held the address gets the first chance to take it again, for example after an upgrade or a restart of the
         // switch.
         let head_start = match self.last_holder.filter(|node| self.placement(*node).is_some()) {

@@ -9,6 +9,9 @@
 //! A node is removed from that list after an hour, or about two seconds after its kernel stops answering ARP or NDP. Under the `Local`
 //! policy, it is also removed when its last endpoint is gone.
 //!
+//! While the holder lists any node, every other node has rules that keep the offered packets from looping. The holder keeps its own for an
+//! hour after the move, because its neighbour table may still name a previous holder.
+//!
 //! `docs/decisions/0032-connections-in-a-planned-move.md` describes the main limitations. The following limitations apply only in rare
 //! cases:
 //!
@@ -56,6 +59,8 @@ pub(super) struct Forwarding {
     /// The previous holders. The oldest comes first, because the newest previous holder is the last to install its rule for sending packets
     /// back.
     previous: Vec<PreviousHolder>,
+    /// When the last previous holder expires, even if it was removed from `previous` earlier.
+    last_expiry: Millis,
     /// The most recent non-empty list of the address's links. Rules are kept during a loss of carrier, because packets arrive again before
     /// the kernel reports that the carrier is back.
     pub(super) links: Vec<LinkId>,
@@ -122,6 +127,9 @@ impl AddressElection {
     pub(super) fn update_forwarding(&mut self, address: IpAddr, round: &mut Round<'_>) {
         let own = round.own.node;
         self.forwarding.previous.retain(|previous| !round.is_due(previous.expiry));
+        let expiries = self.forwarding.previous.iter().map(|previous| previous.expiry);
+        self.forwarding.last_expiry = expiries.fold(self.forwarding.last_expiry, Millis::max);
+        let can_forward = round.can_forward.includes(address);
         let mut rules = Vec::new();
         // A new process has not heard all nodes yet, so its rules would differ from the rules of the process that it replaces.
         let is_new_process = round.stage == Stage::Starting && self.forwarding.rules.is_empty();
@@ -131,6 +139,13 @@ impl AddressElection {
             if self.last_holder == Some(own) {
                 self.forwarding.previous = previous;
             }
+            if can_forward && !round.is_due(self.forwarding.last_expiry) {
+                for &link in &self.forwarding.links {
+                    if rules.iter().all(|rule| rule.link != link) {
+                        rules.push(ForwardingRule::without_targets(address, link, true));
+                    }
+                }
+            }
         }
         if matches!(self.phase, Phase::Holding(holder_state) if !round.is_due(holder_state.taken_at + RULE_OVERLAP))
         {
@@ -139,27 +154,29 @@ impl AddressElection {
                     self.forwarding.rules.iter().find(|old| old.link == rule.link).and_then(|old| old.holder);
             }
         }
-        if let Some(holder) = self.last_holder
-            && round.can_forward.includes(address)
-            && self.forwarding.previous_holders().any(|node| node == own)
+        if let Some(holder) = self.last_holder.filter(|holder| *holder != own)
+            && can_forward
+            && !self.forwarding.previous.is_empty()
         {
+            let is_previous_holder = self.forwarding.previous_holders().any(|node| node == own);
             // Send packets back only if the holder reports that it can forward. Release 0.3 does not report this, and would forward a
             // returned packet again.
             //
             // Keep the rule while the address has no holder, because the next holder offers packets before this node learns of the move.
             let is_vacant = self.vacant_since.is_some();
-            for (link, contact) in round
-                .peers
-                .contacts(holder)
-                .filter(|(_, contact)| is_vacant || contact.forwards_at(address, contact.heard))
-            {
+            for (link, contact) in round.peers.contacts(holder) {
+                let returns_packets =
+                    is_previous_holder && (is_vacant || contact.forwards_at(address, contact.heard));
                 // A holder that has no address of its own still answers for the load balancer address, so that address serves as the next
                 // hop.
-                let holder =
-                    Some((contact.neighbour.mac, contact.neighbour.next_hop(address).unwrap_or(address)));
+                let next_hop = contact.neighbour.next_hop(address).unwrap_or(address);
+                let holder = returns_packets.then_some((contact.neighbour.mac, next_hop));
                 match rules.iter_mut().find(|rule| rule.link == link) {
                     Some(rule) => rule.holder = holder,
-                    None => rules.push(ForwardingRule { address, link, previous: Vec::new(), holder }),
+                    None => rules.push(ForwardingRule {
+                        holder,
+                        ..ForwardingRule::without_targets(address, link, false)
+                    }),
                 }
             }
         }
@@ -198,7 +215,13 @@ impl AddressElection {
             }
             targets.extend(non_returning_target);
             if !targets.is_empty() {
-                rules.push(ForwardingRule { address, link, previous: targets, holder: None });
+                rules.push(ForwardingRule {
+                    address,
+                    link,
+                    previous: targets,
+                    holder: None,
+                    is_holder: true,
+                });
             }
         }
         previous.retain(|holder| {

@@ -51,6 +51,8 @@ pub(crate) struct AddressSetup {
     pub(crate) links: Vec<LinkId>,
     pub(crate) link_names: Vec<String>,
     pub(crate) attachment: Attachment,
+    /// Whether the address is an IPv6 address, and one of those links has no usable link-local address.
+    pub(crate) lacks_link_local_address: bool,
     /// Whether the address is the broadcast address of one of those links.
     pub(crate) is_broadcast: bool,
     /// Whether those links were chosen only because they have a direct route to the address.
@@ -286,6 +288,7 @@ impl AddressElection {
     fn rank(&self, round: &Round<'_>) -> Rank {
         Rank {
             attachment: self.setup.attachment,
+            can_resolve_clients: !self.setup.lacks_link_local_address,
             receives_frames: round.links.receives_frames(&self.setup.links),
             health: round.health,
             placement: self.placement(round.own.node).unwrap_or_default(),
@@ -353,6 +356,8 @@ impl AddressElection {
             let is_attached = rank.attachment == Attachment::Attached;
             let caveat = if round.links.is_cut_off(&self.setup.links) {
                 Some(Caveat::ReceivesNothing)
+            } else if !rank.can_resolve_clients {
+                Some(Caveat::NoLinkLocalAddress)
             } else if round.proxy == ProxyState::Failed {
                 Some(Caveat::UnhealthyProxy)
             } else if self.setup.is_broadcast {
@@ -374,7 +379,11 @@ impl AddressElection {
             if attachment >= self.setup.attachment {
                 self.set_holder(holder, attachment, round.now);
             }
-            return ElectionResult::HeldBy(holder.process.node, self.subnet_caveat(attachment));
+            let caveat = match rank {
+                Some(Rank { can_resolve_clients: false, .. }) => Some(Caveat::NoLinkLocalAddress),
+                _ => self.subnet_caveat(attachment),
+            };
+            return ElectionResult::HeldBy(holder.process.node, caveat);
         }
         self.vacant_since.get_or_insert(round.now);
         let has_candidate = self.placement(round.own.node).is_some() || self.has_successor(peers);

@@ -75,7 +75,7 @@ fn inject_fault(world: &mut World, seed: u64) -> String {
     } else if has_rivals(seed) {
         9
     } else {
-        14
+        15
     };
     let kind = world.random.random_range(0..kinds);
     match kind {
@@ -92,7 +92,8 @@ fn inject_fault(world: &mut World, seed: u64) -> String {
         10 => world.edit_node(node, |node| node.cannot_send ^= true),
         11 => world.edit_node(node, |node| node.lacks_second_link_address ^= true),
         12 => world.edit_node(node, |node| node.is_isolated ^= true),
-        _ => world.edit_node(node, |node| node.weight ^= 1),
+        13 => world.edit_node(node, |node| node.weight ^= 1),
+        _ => world.edit_node(node, |node| node.lacks_link_local_address ^= true),
     }
     format!("fault {kind} on node {node} at {}", world.now)
 }
@@ -103,7 +104,7 @@ fn would_deliver(world: &World, number: u64, address: IpAddr) -> bool {
     let service = &world.services[&address];
     world.is_connected(number)
         && (service.link == LAN || (node.has_second_link && !node.lacks_second_link_address))
-        && (address.is_ipv4() || !node.lacks_ipv6)
+        && (address.is_ipv4() || !(node.lacks_ipv6 || node.lacks_link_local_address))
         && !node.has_dead_proxy
         && service.endpoints.as_ref().is_none_or(|all| all.contains_key(&NodeId(number)))
 }

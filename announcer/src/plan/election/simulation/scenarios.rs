@@ -185,6 +185,7 @@ fn planned_moves_leave_no_gap_and_install_forwarding_before_announcing() {
             link: LAN,
             previous: vec![(NodeId(holder), neighbour(holder, LAN).ipv4.into())],
             holder: None,
+            is_holder: true,
         };
         start_move(&mut world, holder);
         world.run_checking(500, |world| {
@@ -201,7 +202,8 @@ fn planned_moves_leave_no_gap_and_install_forwarding_before_announcing() {
         world.kill(holder);
         world.edit_node(holder, |node| node.is_isolated = true);
         world.run(3000);
-        assert!(world.processes.values().all(|process| process.forwarding_rules.is_empty()), "move {index}");
+        let rules: Vec<_> = world.processes.values().flat_map(|process| &process.forwarding_rules).collect();
+        assert_eq!(rules, [&ForwardingRule::without_targets(first_address(), LAN, true)], "move {index}");
     }
 }
 

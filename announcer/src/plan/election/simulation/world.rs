@@ -59,6 +59,7 @@ pub(super) struct Node {
     /// The node's interface on the second link has carrier, but no address.
     pub(super) lacks_second_link_address: bool,
     pub(super) lacks_ipv6: bool,
+    pub(super) lacks_link_local_address: bool,
     pub(super) has_dead_proxy: bool,
     /// The node cannot reach the API server, so its cache is not updated.
     pub(super) is_stale: bool,
@@ -303,6 +304,7 @@ impl World {
                 has_carrier: true,
                 routed_subnets: subnets.clone(),
                 subnets,
+                duplicates: Vec::new(),
                 gateways: if link == LAN { vec![ipv4(LAN, 0xfffe)] } else { Vec::new() },
             }
         };
@@ -350,6 +352,7 @@ impl World {
                 eligibility,
                 links: chosen.iter().map(|(link, _)| *link).collect(),
                 attachment: chosen.iter().map(|(_, attachment)| *attachment).max().unwrap_or_default(),
+                lacks_link_local_address: address.is_ipv6() && node.lacks_link_local_address,
                 ..AddressSetup::default()
             };
             election.set_address(*address, setup, self.now);

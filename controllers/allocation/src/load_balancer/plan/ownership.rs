@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::load_balancer::{
-    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, condition, ingress, virtual_addresses,
+    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, announced_addresses, condition, ingress, virtual_addresses,
 };
 use service_allocators::pools::Seconds;
 
@@ -16,7 +16,7 @@ const RIVAL_REPORT_PERIOD: Seconds = 300;
 /// [`BACKOFF_PERIOD`].
 const OVERWRITES_BEFORE_BACKOFF: u32 = 3;
 const BACKOFF_PERIOD: Seconds = 60;
-/// A Service's addresses are replaced at most this many times after conflicts, because a faulty host may answer for every address.
+/// A Service's address of one IP family is replaced at most this many times after conflicts, because a faulty host may answer for every address.
 const MAX_REPLACEMENTS: u32 = 5;
 /// A new address can be replaced for this long. Later, clients may depend on it: it may be in DNS, or be reachable without the announcers,
 /// for example through BGP.
@@ -32,9 +32,16 @@ pub(crate) struct Ownership {
     /// version of the Service shows whether the patch was stored.
     pub(crate) pending: Option<Vec<IpAddr>>,
     pub(crate) rival: Option<Rival>,
-    /// Until this time, the addresses may be replaced, because we assume that no client depends on them yet. The time is set when this
-    /// process chooses the Service's first addresses. It is cleared as soon as any address may have been announced.
-    replaceable_until: Option<Seconds>,
+    /// The addresses that this process has chosen, and that have never been announced.
+    unannounced: Vec<NewAddress>,
+}
+
+/// An address that may be replaced after a conflict, because we assume that no client depends on it yet.
+#[derive(Debug, Clone)]
+struct NewAddress {
+    address: IpAddr,
+    chosen_at: Seconds,
+    /// How many addresses of its IP family were replaced before it.
     replacements: u32,
 }
 
@@ -80,11 +87,11 @@ impl Ownership {
         if let Some(stored) =
             self.pending.take().filter(|pending| *pending == virtual_addresses(new) && !lost_condition)
         {
-            if stored != self.addresses {
-                self.replacements += u32::from(self.replaceable_until.is_some());
-                if self.addresses.is_empty() && stored != virtual_addresses(old) {
-                    self.replaceable_until = Some(now + REPLACEABLE_PERIOD);
-                }
+            let known = [&self.addresses[..], &virtual_addresses(old)].concat();
+            for &address in stored.iter().filter(|address| !known.contains(address)) {
+                let replaced = self.unannounced.iter().find(|old| old.address.is_ipv4() == address.is_ipv4());
+                let replacements = replaced.map_or(0, |replaced| replaced.replacements + 1);
+                self.unannounced.push(NewAddress { address, chosen_at: now, replacements });
             }
             self.addresses = stored;
         } else if lost_condition || (ips(old).ne(ips(new)) && !self.addresses.is_empty()) {
@@ -92,18 +99,19 @@ impl Ownership {
             let overwrites = earlier.map_or(0, |rival| rival.overwrites).saturating_add(1);
             self.rival = Some(Rival { manager: manager.map(str::to_owned), overwrites, last_overwrite: now });
         }
-        if may_be_announced(new) {
-            self.replaceable_until = None;
-        }
+        let announced = announced_addresses(new);
+        self.unannounced
+            .retain(|new| self.addresses.contains(&new.address) && !announced.contains(&new.address));
     }
 
-    /// Whether another host answers for an address of the Service, and that address can still be replaced without harm.
-    pub(crate) fn should_replace(&self, service: &Service, now: Seconds) -> bool {
-        let has_conflict =
-            condition(service, ANNOUNCED_CONDITION).is_some_and(|found| found.reason == ADDRESS_CONFLICT);
-        has_conflict
-            && self.replaceable_until.is_some_and(|end| now < end)
-            && self.replacements < MAX_REPLACEMENTS
+    /// The address of the Service for which another host answers, if it can still be replaced without harm.
+    pub(crate) fn address_to_replace(&self, service: &Service, now: Seconds) -> Option<IpAddr> {
+        condition(service, ANNOUNCED_CONDITION).filter(|found| found.reason == ADDRESS_CONFLICT)?;
+        // The condition has the reason of the first address that is not announced. A second one may have a different fault.
+        let announced = announced_addresses(service);
+        let address = virtual_addresses(service).into_iter().find(|address| !announced.contains(address))?;
+        let new = self.unannounced.iter().find(|new| new.address == address)?;
+        (now < new.chosen_at + REPLACEABLE_PERIOD && new.replacements < MAX_REPLACEMENTS).then_some(address)
     }
 
     /// Records the planned addresses. Returns whether they are new.
@@ -129,15 +137,6 @@ impl Ownership {
     }
 }
 
-/// Whether an address of the Service may already be announced. With two addresses, a fault of either address makes the condition false,
-/// although the other may be announced.
-fn may_be_announced(service: &Service) -> bool {
-    condition(service, ANNOUNCED_CONDITION).is_some_and(|announced| {
-        announced.status == "True"
-            || (virtual_addresses(service).len() > 1 && announced.reason != ADDRESS_CONFLICT)
-    })
-}
-
 /// The field manager, other than `our_manager`, that wrote the Service's load balancer status.
 pub(crate) fn other_manager(service: &Service, our_manager: &str) -> Option<String> {
     let entries = service.metadata.managed_fields.iter().flatten();
@@ -153,52 +152,52 @@ pub(crate) fn other_manager(service: &Service, our_manager: &str) -> Option<Stri
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use service_allocators::load_balancer::ANNOUNCED_RECORD;
 
     use super::*;
 
-    const SINGLE_STACK: &[&str] = &["192.0.2.1"];
-    const DUAL_STACK: &[&str] = &["192.0.2.1", "2001:db8::1"];
+    const V4: &str = "192.0.2.1";
+    const V6: &str = "2001:db8::1";
 
-    /// A Service with these addresses, and, if `reason` is given, a false `ANNOUNCED_CONDITION` with that reason.
-    fn service(addresses: &[&str], reason: Option<&str>) -> Service {
+    /// A Service with these addresses. `report` has the reason of a false `ANNOUNCED_CONDITION`, and the announced addresses.
+    fn service(addresses: &[&str], report: Option<(&str, &str)>) -> Service {
         let entries: Vec<_> = addresses.iter().map(|address| json!({"ip": address})).collect();
-        let announced = reason.map(|reason| {
+        let announced = report.map(|(reason, _)| {
             json!([{"type": ANNOUNCED_CONDITION, "status": "False", "reason": reason, "message": "",
                 "lastTransitionTime": "2026-01-01T00:00:00Z"}])
         });
+        let metadata = json!({"annotations": report.map(|(_, listed)| json!({ANNOUNCED_RECORD: listed}))});
         let status = json!({"loadBalancer": {"ingress": entries}, "conditions": announced});
-        serde_json::from_value(json!({"spec": {"type": "LoadBalancer"}, "status": status})).unwrap()
+        serde_json::from_value(json!({"metadata": metadata, "status": status})).unwrap()
     }
 
-    /// Assigns the addresses at time 0, and then applies one announcer condition for each of `reasons`. Returns whether the addresses
-    /// would be replaced at `now`.
-    fn is_replaced(addresses: &[&str], reasons: &[&str], now: Seconds) -> bool {
+    /// Assigns both addresses at time 0, and then applies the announcers' reports. Returns the address that would be replaced at `now`.
+    fn replaced(reports: &[(&str, &str)], now: Seconds) -> Option<String> {
         let mut ownership = Ownership::default();
-        let mut current = service(addresses, None);
+        let mut current = service(&[V4, V6], None);
         ownership.claim(virtual_addresses(&current), true);
         ownership.observe(&service(&[], None), &current, None, 0);
-        for reason in reasons {
-            let next = service(addresses, Some(reason));
+        for report in reports {
+            let next = service(&[V4, V6], Some(*report));
             ownership.observe(&current, &next, None, 0);
             current = next;
         }
-        ownership.should_replace(&current, now)
+        ownership.address_to_replace(&current, now).map(|address| address.to_string())
     }
 
     #[test]
-    fn should_replace_keeps_dual_stack_addresses_if_one_may_have_been_announced() {
-        assert!(is_replaced(DUAL_STACK, &["AddressConflict"], 10));
-        for reason in ["NoLocalEndpoint", "NoInterface"] {
-            assert!(is_replaced(SINGLE_STACK, &[reason, "AddressConflict"], 10), "{reason}");
-            assert!(!is_replaced(DUAL_STACK, &[reason, "AddressConflict"], 10), "{reason}");
+    fn only_a_conflicting_address_that_was_never_announced_is_replaced() {
+        for (conflicting, other) in [(V4, V6), (V6, V4)] {
+            let conflict = ("AddressConflict", other);
+            assert_eq!(replaced(&[("NoLocalEndpoint", ""), conflict], 10).as_deref(), Some(conflicting));
+            assert_eq!(replaced(&[("NoInterface", conflicting), conflict], 10), None);
+            assert_eq!(replaced(&[("NoInterface", other)], 10), None);
         }
     }
 
     #[test]
     fn an_address_that_was_chosen_long_ago_is_not_replaced() {
-        for addresses in [SINGLE_STACK, DUAL_STACK] {
-            assert!(is_replaced(addresses, &["AddressConflict"], 299));
-            assert!(!is_replaced(addresses, &["AddressConflict"], 300));
-        }
+        assert_eq!(replaced(&[("AddressConflict", "")], 299).as_deref(), Some(V4));
+        assert_eq!(replaced(&[("AddressConflict", "")], 300), None);
     }
 }

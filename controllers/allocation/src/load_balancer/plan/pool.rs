@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use serde_json::{Value, json};
-use service_allocators::load_balancer::{ASSIGNED_CONDITION, Usage, condition, recorded_pools};
+use service_allocators::load_balancer::{ASSIGNED_CONDITION, Reason, Usage, condition, recorded_pools};
 use service_allocators::pools::Level;
 use service_api::crds::metallb::IPAddressPool;
 use service_api::crds::servicepool::User;
@@ -57,7 +57,10 @@ pub(crate) fn conditions<'a>(
         .filter_map(|service| {
             Some((ObjectName::of(&service.metadata), condition(service, ASSIGNED_CONDITION)?))
         })
-        .filter(|(_, condition)| condition.status == "True" && condition.reason != ASSIGNED)
+        // A Service that waits for a further address breaks no rule.
+        .filter(|(_, condition)| {
+            condition.status == "True" && ![ASSIGNED, Reason::PoolFull.as_str()].contains(&&*condition.reason)
+        })
         .collect();
     let compliant = match violations.first() {
         Some((_, first)) => {

@@ -7,13 +7,16 @@ use std::net::IpAddr;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use serde_json::{Value, json};
+use service_allocators::Family;
 use service_allocators::load_balancer::{
     ANNOUNCED_CONDITION, ANNOUNCED_RECORD, ASSIGNED_CONDITION, Labels, LoadBalancers, POOL_RECORDS, PoolKind,
-    condition, has_request, ingress, recorded_pools, virtual_addresses,
+    announced_addresses, condition, explain_single_family, has_request, ingress, recorded_pools,
+    virtual_addresses,
 };
 use service_allocators::pools::Seconds;
+use service_api::service::spec_of;
 
 use super::ownership::Ownership;
 use crate::allocation::{RESERVATION_UNUSED, WantedCondition, with_condition};
@@ -21,6 +24,8 @@ use crate::allocation::{RESERVATION_UNUSED, WantedCondition, with_condition};
 /// The reason of the condition when nothing is wrong.
 pub(crate) const ASSIGNED: &str = "Assigned";
 pub(crate) const OTHER_CONTROLLER: &str = "OtherController";
+/// The reason of the announcers' condition until they have reported on a new address.
+const NEW_ADDRESS: &str = "NewAddress";
 
 /// What to do for a Service.
 #[derive(Debug, Default)]
@@ -71,9 +76,10 @@ pub(crate) fn decide(
     // A host name alongside our addresses comes from a DNS controller. A host name without any address belongs to a cloud's load balancer.
     let has_only_host_names = with_ip.is_empty() && !host_names.is_empty() && ownership.addresses.is_empty();
     let is_foreign = has_only_host_names || stored.len() < with_ip.len() || !stored.iter().all(is_ours);
-    let plan_from_scratch = || allocator.plan(service, &[], namespace, now_seconds);
     // If the Service requests an address or a pool, and our pools can meet that request, the Service is meant for this controller.
-    let takes_over = is_foreign && has_request(service) && !plan_from_scratch().addresses.is_empty();
+    let takes_over = is_foreign
+        && has_request(service)
+        && !allocator.plan(service, &[], namespace, now_seconds).addresses.is_empty();
     if (is_foreign && !takes_over) || backoff_end.is_some() {
         let message = format!(
             "{}. The Service's addresses are left alone. If the other controller is gone, request an address or a pool, or clear \
@@ -92,27 +98,37 @@ pub(crate) fn decide(
     }
 
     let remembered = if stored.is_empty() || takes_over { &ownership.addresses } else { &stored };
-    let current = ownership.pending.as_ref().unwrap_or(remembered);
-    let is_shared = stored.iter().any(|address| allocator.holders(*address).nth(1).is_some());
-    let is_usable =
-        |address: &IpAddr| !stored.contains(address) && !allocator.is_avoided(*address, now_seconds);
-    let replacement = (ownership.should_replace(service, now_seconds) && *current == stored && !is_shared)
-        .then(plan_from_scratch)
-        .filter(|plan| plan.addresses.len() >= stored.len() && plan.addresses.iter().all(is_usable));
-    let assignment = replacement.unwrap_or_else(|| allocator.plan(service, current, namespace, now_seconds));
+    let mut current = ownership.pending.as_ref().unwrap_or(remembered).clone();
+    if let Some(conflicting) = ownership.address_to_replace(service, now_seconds)
+        && let Some(address) = current.iter_mut().find(|address| **address == conflicting)
+    {
+        *address = allocator.replacement(service, conflicting, namespace, now_seconds).unwrap_or(conflicting);
+    }
+    let assignment = allocator.plan(service, &current, namespace, now_seconds);
     let addresses = assignment.addresses;
     let condition = match (assignment.problem, rival) {
         (Some(problem), _) if addresses.is_empty() => (problem.reason.as_str(), problem.message),
-        (Some(problem), _) => (
-            problem.reason.as_str(),
-            format!("{}. The Service keeps {}", problem.message, list(addresses.iter())),
-        ),
+        (Some(problem), _) => {
+            let is_dual_stack =
+                spec_of(service).ip_families.as_ref().is_some_and(|families| families.len() > 1);
+            let kept = match addresses[..] {
+                [only] if is_dual_stack => {
+                    format!("has only the {} address {only}", Family::of(only).as_str())
+                }
+                _ => format!("keeps {}", list(addresses.iter())),
+            };
+            (problem.reason.as_str(), format!("{}. The Service {kept}", problem.message))
+        }
         (None, Some(_)) => {
             (OTHER_CONTROLLER, format!("{}. The Service has {}", contest_message(), list(addresses.iter())))
         }
         (None, None) => {
             let from = |address: &IpAddr| Some(format!("{address} from {}", allocator.pool_of(*address)?));
-            (ASSIGNED, format!("assigned {}", list(addresses.iter().filter_map(from))))
+            let note = explain_single_family(service, &addresses).map(|note| format!("; {note}"));
+            (
+                ASSIGNED,
+                format!("assigned {}{}", list(addresses.iter().filter_map(from)), note.unwrap_or_default()),
+            )
         }
     };
     let mut decision = condition_decision(service, !addresses.is_empty(), condition, now);
@@ -123,14 +139,7 @@ pub(crate) fn decide(
     if addresses != stored || takes_over {
         let mut entries: Vec<_> = addresses.iter().map(|address| json!({"ip": address})).collect();
         entries.extend(host_names.iter().filter(|_| !takes_over).map(|entry| json!(entry)));
-        let status = &mut decision.patch.get_or_insert_default()["status"];
-        status["loadBalancer"] = json!({"ingress": entries});
-        // What the announcers have reported, whether a conflict or success, does not apply to a new address.
-        if addresses.iter().any(|address| !ownership.addresses.contains(address))
-            && let Some(conditions) = status.get_mut("conditions").and_then(Value::as_array_mut)
-        {
-            conditions.retain(|condition| condition["type"] != ANNOUNCED_CONDITION);
-        }
+        decision.patch.get_or_insert_default()["status"]["loadBalancer"] = json!({"ingress": entries});
     }
     // The annotation names the pool that the addresses originally came from, so it is replaced only when they change. The allocator uses
     // it to tell whether the Service now requests another pool, or whether the pools themselves were edited.
@@ -143,9 +152,38 @@ pub(crate) fn decide(
         decision.patch.get_or_insert_default()["metadata"]["annotations"] =
             pool_annotations(Some((first.kind, names.join(","))));
     }
+    if let Some(patch) = &mut decision.patch
+        && (addresses != stored || takes_over)
+        && addresses.iter().any(|address| !ownership.addresses.contains(address))
+    {
+        reset_announcement(patch, service, &addresses, now);
+    }
     let expiry = allocator.next_expiry(now_seconds).filter(|_| assignment.is_waiting);
     let recheck_at = expiry.into_iter().chain(rival.map(super::ownership::Rival::reported_until)).min();
     Decision { addresses: Some(addresses), is_waiting: assignment.is_waiting, recheck_at, ..decision }
+}
+
+/// Extends the patch that gives a Service a new address. The announcers' condition is removed, because it does not apply to that address.
+///
+/// If the Service keeps an announced address, the condition becomes false instead. Without a condition, the list of announced addresses
+/// would not count, and a restarted announcer would treat the kept address as new.
+fn reset_announcement(patch: &mut Value, service: &Service, addresses: &[IpAddr], now: Timestamp) {
+    let Some(conditions) = patch["status"].get_mut("conditions").and_then(Value::as_array_mut) else {
+        return;
+    };
+    conditions.retain(|condition| condition["type"] != ANNOUNCED_CONDITION);
+    let announced = announced_addresses(service);
+    let (kept, new): (Vec<IpAddr>, Vec<_>) =
+        addresses.iter().partition(|address| announced.contains(address));
+    if let ([kept], [new]) = (&kept[..], &new[..]) {
+        let message =
+            format!("{new} is not announced yet, because it is new; {kept} has been announced before");
+        conditions.push(
+            json!({"type": ANNOUNCED_CONDITION, "status": "False", "reason": NEW_ADDRESS, "message": message,
+            "lastTransitionTime": Time(now)}),
+        );
+        patch["metadata"]["annotations"][ANNOUNCED_RECORD] = json!(kept);
+    }
 }
 
 /// Sets our condition, and decides its Event.

@@ -11,7 +11,8 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use service_allocators::load_balancer::{
     ANNOUNCED_CONDITION, ASSIGNED_CONDITION, Assignment, Labels, LoadBalancers, Pool, PoolKind, Reason,
-    condition, ingress, is_load_balancer, is_served, recorded_pools, virtual_addresses,
+    condition, explain_single_family, ingress, is_load_balancer, is_served, recorded_pools,
+    virtual_addresses,
 };
 
 use super::absence::{Absent, adjust_severity};
@@ -83,7 +84,11 @@ impl<'a> Balancers<'a> {
                     .clone(),
             )
         };
-        let pool = self.pool_of(address).map(|pool| format!("from {pool}")).or_else(assigned)?;
+        let pool = self.pool_of(address).map(|pool| format!("from {pool}"));
+        let pool = match (pool, explain_single_family(service, &virtual_addresses(service))) {
+            (Some(pool), Some(note)) => format!("{pool}; {note}"),
+            (pool, _) => pool.or_else(assigned)?,
+        };
         Some(match condition(service, ANNOUNCED_CONDITION).filter(|stored| stored.status == "True") {
             _ if !virtual_addresses(service).contains(&address) => {
                 format!("{pool}; this address is an example, and the real address is assigned after creation")
@@ -138,6 +143,9 @@ impl<'a> Balancers<'a> {
                 } else {
                     finding
                 }
+            } else if reason == Reason::PoolFull.as_str() {
+                Code::AddressNotAssigned
+                    .warning(format!("The Service waits for an external address ({reason}): {message}."))
             } else {
                 Code::AddressDisputed
                     .warning(format!("The external address is disputed ({reason}): {message}."))

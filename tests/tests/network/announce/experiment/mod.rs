@@ -3,13 +3,14 @@
 //! A script is a sequence of events. Each script runs twice, and each run is a trial. In one trial, the node that takes over an address
 //! forwards the packets of established connections to the previous node. In the other trial, forwarding is off.
 //!
-//! A seed chooses three events, such as a rollout, a crash or a power loss. It also chooses our proxy or kube-proxy in mode `nftables` or
+//! A seed chooses three events, such as a rollout, a crash or a power loss. Every third seed first moves a pod twice around the nodes. It also chooses our proxy or kube-proxy in mode `nftables` or
 //! `iptables`, with `--nodeport-addresses=primary`. The three nodes are network namespaces, and the API server is the lab. Each node runs
 //! an announcer, which answers ARP and NDP requests for load balancer addresses. The upgrade event restarts the announcers with the same
 //! binary.
 //!
 //! Connections are opened before each event, for both traffic policies and both IP families. The test fails if a connection hangs for 30 s,
-//! or if a connection is reset without an accepted cause. Accepted causes include the exit of its pod and a lost conntrack entry.
+//! or if a connection is reset without an accepted cause. Accepted causes include the exit of its pod and a lost conntrack entry. It also
+//! fails if the nodes pass on many more packets than the clients sent.
 //!
 //! A long run needs an otherwise idle machine. The ports of the test's switch should go down together, but under heavy load they go down
 //! seconds apart.
@@ -37,6 +38,16 @@ fn no_connection_hangs_or_is_reset_without_a_cause() {
     let seeds = seeds_in("ANNOUNCER_SEEDS", 0);
     let scripts =
         if seeds.is_empty() { Script::regressions() } else { seeds.map(Script::generate).collect() };
+    assert_no_fault(&scripts);
+}
+
+#[test]
+#[ignore = "needs root and network tools"]
+fn no_packet_loops_in_rollouts_around_the_nodes() {
+    assert_no_fault(&[Script::rollouts()]);
+}
+
+fn assert_no_fault(scripts: &[Script]) {
     let queue = Mutex::new(scripts.iter());
     let next = || queue.lock().next();
     let report = Mutex::new(Report::default());

@@ -8,6 +8,9 @@ use super::script::{Event, Script, Timers};
 use super::traffic::Outcome;
 use super::trial::{Observation, Trial};
 
+/// How often the nodes may pass a packet on: twice for each of two previous holders, and twice for a stale neighbour entry.
+const MAX_HOPS: u64 = 6;
+
 #[derive(Default)]
 pub(super) struct Report {
     /// The names of the scripts with a fault.
@@ -39,6 +42,12 @@ impl Report {
                     println!(
                         "{name}: {fault} after event {step}, {event:?}; holders {holders:?}; other trial: {counterpart:?}; {label:?}"
                     );
+                    has_fault = true;
+                }
+            }
+            for (step, [sent, passed_on]) in trial.packets.iter().enumerate() {
+                if has_forwarding && *passed_on > MAX_HOPS * sent {
+                    println!("{name}: the nodes passed on {passed_on} packets for {sent} after event {step}");
                     has_fault = true;
                 }
             }

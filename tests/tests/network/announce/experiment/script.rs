@@ -118,6 +118,12 @@ impl Script {
         ]
     }
 
+    /// Ordinary rollouts, in which release 0.9.0 made packets loop.
+    pub(super) fn rollouts() -> Self {
+        let (name, events) = ("rollouts".to_owned(), rollouts_around_the_nodes());
+        Self { name, proxy: ServiceProxy::Ours, timers: Timers::Slow, pods: vec![1], events }
+    }
+
     pub(super) fn generate(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let proxy = match seed % 4 {
@@ -127,7 +133,8 @@ impl Script {
         };
         let pods: Vec<_> = NODES.into_iter().filter(|node| *node == 1 || rng.random_bool(0.4)).collect();
         let mut state = State::new(&pods);
-        let mut events = Vec::new();
+        let mut events = if seed.is_multiple_of(3) { rollouts_around_the_nodes() } else { Vec::new() };
+        events.iter().for_each(|event| state.apply(event));
         for _ in 0..EVENTS_PER_SCRIPT {
             let event = state.choose_event(&mut rng);
             let ends_drain = matches!(event, Event::Rollout { .. }) && rng.random();
@@ -141,6 +148,12 @@ impl Script {
         let timers = if has_stall || rng.random() { Timers::Default } else { Timers::Slow };
         Self { name: format!("seed {seed}"), proxy, timers, pods, events }
     }
+}
+
+/// Moves the only pod of the `Local` Service twice around the nodes.
+fn rollouts_around_the_nodes() -> Vec<Event> {
+    let rollout = |node| [Event::Rollout { to: vec![node], has_gap: false }, Event::EndOfDrain];
+    [2, 3, 1, 2, 3, 1].into_iter().flat_map(rollout).collect()
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

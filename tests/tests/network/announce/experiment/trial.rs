@@ -13,7 +13,7 @@ use super::cluster::{Cluster, PORT, SERVICES, set_switch_ports};
 use super::oracle::{Cause, Path};
 use super::script::{Event, NODES, Node, Phase, Policy, Script};
 use super::traffic::{Connection, Outcome};
-use crate::announce::lan::socket;
+use crate::announce::lan::{count_packets, counted_packets, socket};
 use crate::node::sh;
 
 /// After an event, the test first waits until new connections work. An older connection then has this long to get a response or a reset,
@@ -48,6 +48,8 @@ pub(super) struct Observation {
 
 pub(super) struct Trial {
     pub(super) observations: Vec<Observation>,
+    /// For each event, how many packets the clients sent and the nodes passed on.
+    pub(super) packets: Vec<[u64; 2]>,
     pub(super) log: String,
 }
 
@@ -72,13 +74,24 @@ pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
     }
     let mut observations = Vec::new();
     let mut log = Vec::new();
+    let mut packets = Vec::new();
+    let mut forgotten = Vec::new();
+    count_packets();
     for (step, event) in script.events.iter().enumerate() {
         let start = Instant::now();
         log.push(format!("{} {event:?}", jiff::Timestamp::now()));
         cluster.apply(event).await;
         let mut next = connect_all(&cluster, step + 1, has_forwarding).await;
+        // A client closes a forgotten connection only after its pod is gone, when no node may know the connection any more. It repeats
+        // the unanswered FIN during the next events.
+        forgotten.retain(|connection: &Connection| {
+            cluster.pod(connection.greeting).is_some_and(|pod| pod.phase != Phase::Gone)
+        });
+        for address in SERVICES[0].1 {
+            forgotten.extend(Connection::open("client", socket(address, PORT), false).await);
+        }
         // Test that ICMP errors about the path MTU reach the pods. Pods cache the path MTU, so each step needs a lower MTU than the last.
-        sh(&format!("ip -n router link set eth1 mtu {}", 1420 - 10 * step));
+        sh(&format!("ip -n router link set eth1 mtu {}", 1420 - 5 * step));
         // TCP backs off exponentially, so after an interruption the next retransmission can be delayed for as long as the interruption
         // lasted.
         let time_limit = HANG_TIMEOUT + start.elapsed();
@@ -100,13 +113,14 @@ pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
                 next.push(TrackedConnection { checked_holder_index: holders.len() - 1, ..tracked });
             }
         }
+        packets.push(counted_packets());
         connections = next;
     }
     log.push(cluster.logs());
     // Take the ports down to free their neighbour entries. The namespaces last as long as the test process, and their neighbour entries
     // count against a machine-wide limit.
     set_switch_ports("down");
-    Trial { observations, log: log.join("\n") }
+    Trial { observations, packets, log: log.join("\n") }
 }
 
 /// Opens a connection of each kind.
