@@ -172,7 +172,7 @@ impl FilterChain {
         let mut batch = Batch::begin(family_number(family), "filter", &mut names);
         if filter.chains.is_empty() {
             batch.add(Kind::NewTable, CREATE, |body| {
-                drop(PushTableAttrs::new(body).push_name_bytes(b"filter"))
+                PushTableAttrs::new(body).push_name_bytes(b"filter");
             });
             // This sets no policy, in case a firewall has just created the chain.
             batch.add(Kind::NewChain, CREATE, |body| {

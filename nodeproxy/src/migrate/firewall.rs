@@ -90,7 +90,8 @@ pub(super) async fn read_legacy(family: Family, table: &str) -> Result<Option<In
 
 fn log_written<Id>(tool: Tool, chain: &FilterChain, before: &Inventory<Id>, is_expected: bool) {
     let (tool, name, built_in) = (tool.name(), chain.name(), chain.built_in());
-    let may_bypass_rules = !is_expected && !before.has_jump(built_in, name) && !before.jumps.is_empty();
+    let may_bypass_rules =
+        !is_expected && !before.has_jump(built_in, name) && before.rules_of(built_in).next().is_some();
     let traffic = match chain {
         FilterChain::Forward { .. } => "node ports or load balancers",
         FilterChain::NodePorts(ports) if ports.is_empty() => {

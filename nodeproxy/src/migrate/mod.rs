@@ -86,7 +86,7 @@ pub(crate) async fn remove_previous_rules(
                 Ok(chains) => log(legacy, chains),
                 // Without the table `nat`, no stale rule can redirect traffic.
                 Err(error) if !has_nat => {
-                    tracing::debug!(%error, "cannot check the table filter of legacy iptables")
+                    tracing::debug!(%error, "cannot check the table filter of legacy iptables");
                 }
                 Err(error) => tracing::warn!(
                     %error,

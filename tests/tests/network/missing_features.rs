@@ -185,7 +185,7 @@ async fn kube_proxy_rules_are_kept_until_our_proxy_can_program_every_service() {
 async fn the_preflight_reports_each_problem_and_changes_nothing() {
     let node = Node::start().await;
     let serving = node.start_our_proxy(FLAGS).await;
-    let before = sh("nft -a list ruleset");
+    let before = sh("nft -s -a list ruleset");
     for (missing, flags, should_pass, text) in [
         ("nothing", "--rule-layout=shared", true, "the proxy can run on node n1"),
         ("nothing", "--backend=iptables", true, "the proxy can run on node n1"),
@@ -208,6 +208,6 @@ async fn the_preflight_reports_each_problem_and_changes_nothing() {
         node.spawn("env", &format!("PATH=/nowhere {BINARY} proxy --preflight --backend=iptables"));
     let (passed, output) = wait_for_exit(without_tools).await;
     assert!(!passed && output.contains("cannot run iptables-save"), "{output}");
-    assert_eq!(sh("nft -a list ruleset"), before);
+    assert_eq!(sh("nft -s -a list ruleset"), before);
     assert_eq!(warnings(&serving.output()), [""; 0]);
 }
