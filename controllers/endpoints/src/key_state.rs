@@ -22,7 +22,8 @@ pub(crate) struct KeyState {
     changed_pods: Option<BTreeSet<Text>>,
     /// Whether the last plan was stored completely.
     is_synced: bool,
-    publication: Publication,
+    /// Whether the last plan was made from pods and its writes were sent, whatever their result.
+    pub(crate) has_attempted_pods: bool,
     trigger_times: TriggerTimes,
     /// The value of the annotation `last-change-trigger-time` for the next write.
     pub(crate) trigger_time: Option<Seconds>,
@@ -48,16 +49,6 @@ pub(crate) struct KeyState {
     pub(crate) depends_on_all_pods: bool,
 }
 
-/// How far a controller has come with a Service's pods since the Service gained its selector.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Publication {
-    #[default]
-    NotPlanned,
-    Planned,
-    /// The writes of a plan were sent. They may have failed.
-    Attempted,
-}
-
 impl KeyState {
     /// Makes the next plan cover all pods.
     pub(crate) fn plan_all_pods(&mut self) {
@@ -78,18 +69,6 @@ impl KeyState {
         self.repairs.synced();
     }
 
-    /// Records that the writes of the last plan were sent, whatever their result.
-    pub(crate) fn end_attempt(&mut self) {
-        if self.publication == Publication::Planned {
-            self.publication = Publication::Attempted;
-        }
-    }
-
-    /// Whether the controller has tried to publish the pods since the Service gained its selector.
-    pub(crate) fn has_attempted_pods(&self) -> bool {
-        self.publication == Publication::Attempted
-    }
-
     /// Whether there are changes that no plan has covered yet.
     pub(crate) fn has_changes(&self) -> bool {
         self.changed_pods.as_ref().is_none_or(|pods| !pods.is_empty())
@@ -97,7 +76,7 @@ impl KeyState {
 
     /// Resets the state of a deleted Service, so that a new Service of the same name does not inherit it.
     pub(crate) fn service_deleted(&mut self) {
-        self.publication = Publication::NotPlanned;
+        self.has_attempted_pods = false;
         self.trigger_times = TriggerTimes::default();
         self.slice_events = ServiceEvents::default();
         self.depends_on_all_pods = false;
@@ -108,9 +87,7 @@ impl KeyState {
     /// Begins a plan. Returns the pods that the plan has to cover, or `None` if it has to cover all pods. Also updates the trigger time
     /// from those pods.
     pub(crate) fn begin_plan(&mut self, service: &Service, pods: &PodIndex) -> Option<BTreeSet<Text>> {
-        let is_incremental =
-            std::mem::take(&mut self.is_synced) && self.publication != Publication::NotPlanned;
-        self.publication = self.publication.max(Publication::Planned);
+        let is_incremental = std::mem::take(&mut self.is_synced) && self.trigger_times.was_planned();
         let changed = self.changed_pods.replace(BTreeSet::new()).filter(|_| is_incremental);
         let earliest = match &changed {
             Some(changed) => {
@@ -129,7 +106,7 @@ impl KeyState {
     /// Begins a plan for a Service that selects no pods. As with upstream, the trigger times stay in case the selector returns.
     pub(crate) fn begin_plan_without_pods(&mut self) {
         self.changed_pods = Some(BTreeSet::new());
-        self.publication = Publication::NotPlanned;
+        self.has_attempted_pods = false;
     }
 }
 

@@ -38,6 +38,7 @@ struct PlannedWrites {
     /// The numbers of changed endpoints, for the metrics.
     counts: Planned,
     trigger_time: Option<Seconds>,
+    is_from_pods: bool,
     lost_selector: Option<LostSelector>,
 }
 
@@ -72,8 +73,9 @@ impl Reconciler for SliceController {
         }
 
         // 4. Send the writes. If a write fails, the runtime retries the whole reconcile.
+        let is_from_pods = plan.is_from_pods;
         let result = self.apply(attempt, plan).await;
-        context.state.lock().key_state(attempt.key()).end_attempt();
+        context.state.lock().key_state(attempt.key()).has_attempted_pods = is_from_pods;
         result?;
         context.state.lock().synced(attempt.key());
         Ok(None)
@@ -156,7 +158,11 @@ impl SliceController {
             attempt.emit(event);
         }
         log_pods_left_out(index, service);
-        PlannedWrites { trigger_time: inputs.trigger, ..PlannedWrites::new(plan, service) }
+        PlannedWrites {
+            trigger_time: inputs.trigger,
+            is_from_pods: true,
+            ..PlannedWrites::new(plan, service)
+        }
     }
 
     async fn apply(&self, attempt: &Attempt, plan: PlannedWrites) -> Result<(), Error> {

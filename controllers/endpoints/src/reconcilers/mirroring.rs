@@ -13,7 +13,6 @@ use service_controllers_runtime::report::metrics::Planned;
 use service_controllers_runtime::report::note::Note;
 
 use crate::context::Context;
-use crate::key_state::KeyState;
 use crate::mirroring::plan::{self, MirrorPlan};
 use crate::slices::changes_traffic;
 
@@ -123,7 +122,7 @@ impl MirrorController {
     /// attempt need not succeed, because the mirror may hold the quota that the new slices need.
     fn require_attempt_with_pods(&self, key: &Key) -> Result<(), Error> {
         let key = Key { controller: Controller::Slices, ..key.clone() };
-        let is_attempted = self.0.state.lock().keys.get(&key).is_some_and(KeyState::has_attempted_pods);
+        let is_attempted = self.0.state.lock().keys.get(&key).is_some_and(|state| state.has_attempted_pods);
         if is_attempted { Ok(()) } else { Err(Error::Postponed) }
     }
 }

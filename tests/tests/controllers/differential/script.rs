@@ -94,7 +94,7 @@ fn ordinary_edit(rng: &mut StdRng) -> Edit {
     weighted.choose_weighted(rng, |(_, weight)| *weight).unwrap().0
 }
 
-/// The sequences that once lost traffic. They run with the first batch, so each ends with a restart.
+/// The sequences that once lost traffic, or that need a rare exception. They run with the first batch, so a restart follows each.
 pub(super) fn fixed() -> Vec<Script> {
     use Edit::{
         DeleteEndpoints, DeleteNodes, Finish, RegisterNode, RemoveSelector, ToggleExternalName, ToggleReady,
@@ -120,6 +120,11 @@ pub(super) fn fixed() -> Vec<Script> {
         script("headless", Service { is_headless: true, has_named_target: true, ..plain }, &[RemoveSelector]),
         script("finished-pod-and-deleted-node", plain, &[ToggleReady(1), DeleteNodes, Finish(1)]),
         script("finished-pod-and-edit", plain, &[ToggleReady(1), write, Finish(1), RemoveSelector]),
+        script(
+            "repaired-slice",
+            plain,
+            &[DeleteNodes, add_to_slice, RemoveSelector, DeleteEndpoints, Finish(0)],
+        ),
         script("registered-node", plain, &[DeleteNodes, RegisterNode]),
         script("deleted-endpoints", plain, &[RemoveSelector, DeleteEndpoints]),
     ]
