@@ -109,6 +109,13 @@ async fn the_jump_keeps_its_position_through_takeovers() {
     upstream.terminate().await.unwrap();
     until_logged(&mut ours, SERVING).await;
     assert_position().await;
+
+    // This kube-proxy neither updates nor removes the chain, so the port would outlast its Service.
+    let dir = node.dir.path().display();
+    sh(&format!("for program in iptables iptables-restore; do ln -sf /bin/false {dir}/$program; done"));
+    node.configure("mode: nftables", "");
+    let _upstream = node.start_kube_proxy().await;
+    until("the chain is empty", || sh("iptables -S KUBE-NODEPORTS") == "-N KUBE-NODEPORTS\n").await;
 }
 
 #[tokio::test]
