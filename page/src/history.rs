@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use service_controllers_runtime::report::format::WITHOUT_NODES;
 use service_history::captured::CapturedLine;
 use service_history::timeline::{Builder, Millis, OutageList, OutageLog, OutageSummary, Period, Timeline};
 
@@ -79,13 +80,16 @@ pub(crate) fn of_service(
 pub(crate) struct Outages {
     #[serde(flatten)]
     list: OutageList,
-    /// The number of rows that are left out.
+    /// The number of rows that are left out, and the number of their Services that are still down or deleted.
     more: usize,
+    more_open: usize,
     /// The start of the period that the buffer covers, or `None` if it has no line about slices.
     since: Option<Millis>,
     gaps: Vec<Period>,
     /// When the watches stopped, if they have not resumed.
     stopped_at: Option<Millis>,
+    /// Whether shadow mode has started without access to Nodes.
+    lacks_nodes: bool,
     dropped_before: Option<Millis>,
 }
 
@@ -93,7 +97,9 @@ pub(crate) struct Outages {
 pub(crate) fn outages(excerpt: &Excerpt, now: Millis) -> Outages {
     let mut log = OutageLog::with_suspicions();
     let mut summary = OutageSummary::default();
+    let mut lacks_nodes = false;
     for line in excerpt.decoded() {
+        lacks_nodes |= line.fields.contains_key(WITHOUT_NODES);
         for outage in line.read(|line| log.push(line)) {
             summary.add(&outage);
         }
@@ -103,11 +109,19 @@ pub(crate) fn outages(excerpt: &Excerpt, now: Millis) -> Outages {
         summary.add(outage);
     }
     let mut list = summary.finish();
-    let more = list.rows.len().saturating_sub(OUTAGE_ROWS);
-    list.rows.truncate(OUTAGE_ROWS);
+    let omitted = list.fit(OUTAGE_ROWS);
     let since = coverage.period.filter(|_| coverage.has_slices).map(|period| period.start);
     let stopped_at = coverage.period.filter(|_| coverage.is_interrupted).map(|period| period.end);
-    Outages { list, more, since, gaps: coverage.gaps, stopped_at, dropped_before: excerpt.dropped_before }
+    Outages {
+        list,
+        more: omitted.rows,
+        more_open: omitted.open_services,
+        since,
+        gaps: coverage.gaps,
+        stopped_at,
+        lacks_nodes,
+        dropped_before: excerpt.dropped_before,
+    }
 }
 
 /// Returns the leader if it is another replica. A standby logs the holder of the Lease as `leader`, and logs its own `identity` when it

@@ -272,10 +272,19 @@ async fn wait_for_server(client: &Client, url: &str) -> Result<(), ClusterError>
 async fn check_server(client: &Client, url: &str, when_refused: WhenRefused) -> Result<(), ClusterError> {
     let mut deadline = Instant::now() + STARTUP_TIMEOUT;
     let mut first_denied_at = None;
+    let mut should_warn = when_refused == WhenRefused::Wait;
     loop {
         let Ok(response) = timeout_at(deadline, client.apiserver_version()).await else {
             return Err(ClusterError::Silent { url: url.to_owned() });
         };
+        match &response {
+            Err(kube::Error::Api(status)) if matches!(status.code, 403 | 429) => {}
+            Err(error) if std::mem::take(&mut should_warn) => {
+                let why = crate::error::with_causes(error);
+                tracing::warn!(url, why, "cannot connect to the API server yet");
+            }
+            _ => {}
+        }
         match response {
             Ok(version) => {
                 tracing::info!(url, version = version.git_version, "connected to the API server");

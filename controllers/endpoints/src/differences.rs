@@ -22,7 +22,7 @@ pub const ROWS: [&str; 11] = [
     NODE_BOUND_LATE,
     ZONE_SET_LATE,
     NO_SELECTOR,
-    EXTERNAL_NAME,
+    HEADLESS_LABEL,
     TERMINATING_SLICE,
     OTHER_MANAGER,
     EDITED,
@@ -35,7 +35,6 @@ const TERMINAL_PHASE: &str = "C9: Pod becomes Failed or Succeeded with unchanged
 const NODE_BOUND_LATE: &str = "C10: Pod with an IP is bound to its Node later";
 const ZONE_SET_LATE: &str = "C11: Node gets its zone or CPU late";
 const NO_SELECTOR: &str = "C3: Service loses its selector";
-const EXTERNAL_NAME: &str = "C4: Service becomes an ExternalName";
 const TERMINATING_SLICE: &str = "C7: Finalizer holds a deleted slice";
 const OTHER_MANAGER: &str = "C14: Slice's managed-by label is changed";
 const EDITED: &str = "C12: Managed Endpoints are edited or replaced";
@@ -82,11 +81,8 @@ pub fn name(difference: &Difference<'_>, fetched: &RelatedObjects) -> Named {
         | [.., "namespaces", namespace, "endpointslices", _] => {
             Classifier { difference, fetched, namespace }.explain_slice()
         }
-        [.., "namespaces", namespace, "endpoints"] => {
-            Classifier { difference, fetched, namespace }.explain_endpoints("")
-        }
-        [.., "namespaces", namespace, "endpoints", name] => {
-            Classifier { difference, fetched, namespace }.explain_endpoints(name)
+        [.., "namespaces", namespace, "endpoints"] | [.., "namespaces", namespace, "endpoints", _] => {
+            Classifier { difference, fetched, namespace }.explain_endpoints()
         }
         [.., "servicecidrs", _, "status"] => {
             Ok(only_extends_messages(difference).then_some(TERMINATING_CIDR))
@@ -118,16 +114,12 @@ impl<'a> Classifier<'a> {
         self.read(format!("/api/v1/namespaces/{}/{plural}/{name}", self.namespace))
     }
 
-    /// The row that explains the removal of a Service's endpoints, if the Service is an ExternalName or has no selector.
+    /// The row that explains the removal of a Service's endpoints, if the Service has no selector and is not an ExternalName.
     fn explain_by_service(&self, service: &str) -> Result<Option<&'static str>, PathToRead> {
         let Some(service) = self.read_namespaced("services", service)? else { return Ok(None) };
         let spec = &service["spec"];
         let has_selector = spec["selector"].as_object().is_some_and(|selector| !selector.is_empty());
-        Ok(match (spec["type"] == "ExternalName", has_selector) {
-            (true, _) => Some(EXTERNAL_NAME),
-            (false, false) => Some(NO_SELECTOR),
-            (false, true) => None,
-        })
+        Ok((!has_selector && spec["type"] != "ExternalName").then_some(NO_SELECTOR))
     }
 
     fn explain_slice(&self) -> Result<Option<&'static str>, PathToRead> {
@@ -165,11 +157,11 @@ impl<'a> Classifier<'a> {
         }
     }
 
-    fn explain_endpoints(&self, name: &str) -> Result<Option<&'static str>, PathToRead> {
+    fn explain_endpoints(&self) -> Result<Option<&'static str>, PathToRead> {
         let Difference { method, body, live, .. } = *self.difference;
         let Some(live) = live else { return self.explain_missing_endpoints() };
         if method == "DELETE" {
-            return Ok(self.explain_by_service(name)?.filter(|row| *row == EXTERNAL_NAME));
+            return Ok(None);
         }
         if only_headless_label_differs(live, body) && live["subsets"] == body["subsets"] {
             return Ok(Some(HEADLESS_LABEL));
@@ -177,14 +169,10 @@ impl<'a> Classifier<'a> {
         if let Some(row) = self.explain_endpoint_changes(&addresses_of(live), &addresses_of(body))? {
             return Ok(Some(row));
         }
-        let managers = live["metadata"]["managedFields"].as_array();
-        let is_edited_by_others = managers.into_iter().flatten().any(|manager| {
-            let is_controller = CONTROLLER_MANAGERS.iter().any(|name| manager["manager"] == **name);
-            let fields = &manager["fieldsV1"];
-            !is_controller
-                && (fields["f:subsets"].is_object() || fields["f:metadata"]["f:labels"].is_object())
-        });
-        Ok(is_edited_by_others.then_some(EDITED))
+        let (before, after) = (addresses_of(live), addresses_of(body));
+        let is_edited = before.values().any(|address| is_hand_written(address["targetRef"]["kind"].as_str()))
+            || (before.keys().eq(after.keys()) && has_edited_label(live, body));
+        Ok(is_edited.then_some(EDITED))
     }
 
     /// Explains a missing `Endpoints` object. If a selected pod has no Node, the API server rejects the write of upstream's controller.
@@ -239,6 +227,25 @@ impl<'a> Classifier<'a> {
         };
         Ok(self.read(format!("/api/v1/nodes/{node}"))?.is_none().then_some(UNKNOWN_NODE))
     }
+}
+
+/// Whether an address of an Endpoints object proves an edit, given the kind in its `targetRef`. A controller lists only pods. The names
+/// of field managers prove nothing, because distributions rename the controller.
+#[must_use]
+pub fn is_hand_written(target_kind: Option<&str>) -> bool {
+    target_kind != Some("Pod")
+}
+
+/// Whether an Endpoints object has a label that differs from the plan, and whose manager owns neither `subsets` nor the controller's label.
+fn has_edited_label(live: &Value, planned: &Value) -> bool {
+    let managers = live["metadata"]["managedFields"].as_array().into_iter().flatten();
+    managers.map(|manager| &manager["fieldsV1"]).any(|fields| {
+        let owns = |label: &str| fields["f:metadata"]["f:labels"].get(format!("f:{label}")).is_some();
+        let mut labels = live["metadata"]["labels"].as_object().into_iter().flatten();
+        fields["f:subsets"].is_null()
+            && !owns(keys::ENDPOINTS_MANAGED_BY)
+            && labels.any(|(key, value)| owns(key) && planned["metadata"]["labels"][key] != *value)
+    })
 }
 
 /// Whether exactly one of two objects has the headless label, and their other labels are equal.
@@ -331,7 +338,7 @@ mod tests {
     fn every_row_is_in_the_documentation() {
         let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/differences.md"))
             .unwrap();
-        for row in ROWS.into_iter().chain([HEADLESS_LABEL]) {
+        for row in ROWS {
             assert!(page.contains(&format!("| {row}")), "{row}");
         }
     }
@@ -345,15 +352,25 @@ mod tests {
     }
 
     #[test]
-    fn a_label_that_another_client_added_to_endpoints_is_an_edit() {
-        for (manager, expected) in
-            [("kubectl-label", Named::Known(EDITED)), (CONTROLLER_MANAGERS[0], Named::New)]
-        {
-            let entry = json!({"manager": manager, "fieldsV1": {"f:metadata": {"f:labels": {"f:a": {}}}}});
-            let live = json!({"metadata": {"labels": {"a": "b"}, "managedFields": [entry]}});
+    fn endpoints_count_as_edited_by_their_content_whatever_the_managers_are_called() {
+        let label = json!({"f:metadata": {"f:labels": {"f:a": {}}}});
+        let both = json!({"f:metadata": label["f:metadata"], "f:subsets": {}});
+        let subsets = |address: &Value| json!([{"addresses": [address]}]);
+        let pod = |ip: &str| json!({"ip": ip, "targetRef": {"kind": "Pod", "name": "a"}});
+        let body = json!({"subsets": subsets(&pod("10.0.0.1"))});
+        for (address, fields, expected) in [
+            (pod("10.0.0.1"), &label, Named::Known(EDITED)),
+            (json!({"ip": "192.0.2.1"}), &both, Named::Known(EDITED)),
+            (pod("10.0.0.1"), &both, Named::New),
+            (pod("10.0.0.2"), &both, Named::New),
+            (pod("10.0.0.2"), &label, Named::New),
+        ] {
+            let metadata =
+                json!({"labels": {"a": "b"}, "managedFields": [{"manager": "k3s", "fieldsV1": fields}]});
+            let live = json!({"metadata": metadata, "subsets": subsets(&address)});
             let path = "/api/v1/namespaces/shop/endpoints/web";
-            let difference = Difference { method: "PUT", path, body: &json!({}), live: Some(&live) };
-            assert_eq!(name(&difference, &RelatedObjects::new()), expected);
+            let difference = Difference { method: "PUT", path, body: &body, live: Some(&live) };
+            assert_eq!(name(&difference, &RelatedObjects::new()), expected, "{live}");
         }
     }
 

@@ -16,8 +16,15 @@ use crate::context::Context;
 /// not bring back the pods of deleted Nodes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Keeps `State::nodes_are_stale` current. Never returns.
+/// How often the first list of Nodes is checked. Shadow mode logs the history without Nodes if that list fails.
+const FIRST_LIST_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Keeps `Index::nodes_are_unknown` and `State::nodes_are_stale` current. Never returns.
 pub(crate) async fn follow(context: Arc<Context>, health: WatchHealth, nodes: Watch) {
+    while !nodes.has_objects() {
+        context.state.lock().index.nodes_are_unknown = nodes.failures() > 0 && !nodes.has_objects();
+        tokio::time::sleep(FIRST_LIST_INTERVAL).await;
+    }
     let mut was_failing = false;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;

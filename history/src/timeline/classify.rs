@@ -1,12 +1,13 @@
 //! Reduces the [`Cause`] of an outage to what a list needs: a few words, and the class that ranks it.
 
-use service_controllers_runtime::report::format::reason::{self, Kind, Reason};
+use service_controllers_runtime::report::format::reason::{self, EVICTED, Kind, Reason, disruption};
 use service_controllers_runtime::report::format::{Entry, ServiceState};
 
 use super::model::{Class, Ending, Millis};
 use super::stretch::{
-    Cause, MAX_ROUTINE_START, Past, REMOVED, REPLACEMENT_DELAY, Stretch, failed_node, kind_of, reason_of,
+    Cause, MAX_ROUTINE_START, Past, REPLACEMENT_DELAY, Stretch, failed_node, kind_of, reason_of,
 };
+use super::summary::Shared;
 
 /// A replacement that starts within this time is not blamed for an outage.
 const QUICK_START: Millis = 10_000;
@@ -33,61 +34,55 @@ impl Evidence<'_> {
     }
 
     fn is_stale(&self) -> bool {
-        self.cause.stale.is_running() || self.cause.stale.length(self.stretch.end) > self.length() / 2
+        let stale = &self.cause.stale;
+        stale.is_running() || (!self.is_open() && stale.length(self.stretch.end) > self.length() / 2)
     }
 
-    /// The reason of a pod that was slow to start, and for how long it waited. A quiet log can end with the line that names a pod, so the
-    /// latest pod of an open outage counts however briefly it has waited.
-    fn slow_start(&self) -> Option<(&str, Millis)> {
+    fn waiting(&self) -> impl DoubleEndedIterator<Item = &Entry> + Clone {
+        self.cause.waiting.iter().map(|(_, entry)| entry)
+    }
+
+    /// The pod that was slow to start, and for how long it waited. In an open outage, that is the latest pod, however briefly it has waited.
+    fn slow_start(&self) -> Option<(&Entry, Millis)> {
         let Self { stretch, cause } = self;
         if self.is_open() {
-            let (_, latest) = cause.waiting.last().filter(|_| !cause.without_pods.is_running())?;
-            return Some((reason_of(latest), Millis::MAX));
+            return self.waiting().next_back().zip((!cause.without_pods.is_running()).then_some(Millis::MAX));
         }
-        let &(length, _, entry) = cause.longest_waiting(stretch.end).first()?;
+        let (entry, length) = cause.longest_waiting(stretch.end)?;
         let length = length.min(self.length() - cause.without_pods.length(stretch.end));
-        (length >= (self.length() / 2).clamp(QUICK_START, MAX_ROUTINE_START))
-            .then_some((reason_of(entry), length))
+        (length >= (self.length() / 2).clamp(QUICK_START, MAX_ROUTINE_START)).then_some((entry, length))
     }
 
-    /// The latest unusual reason of a waiting pod. It matters most, because a failed rollout begins with a routine one.
-    fn failed_start(&self) -> Option<&str> {
-        self.cause
-            .waiting
-            .iter()
-            .map(|(_, entry)| entry)
-            .rfind(|entry| kind_of(entry).is_unusual())
-            .map(reason_of)
+    /// The latest waiting pod with an unusual reason. It matters most, because a failed rollout begins with a routine one.
+    fn failed_start(&self) -> Option<&Entry> {
+        self.waiting().rfind(|entry| kind_of(entry).is_unusual())
     }
 
-    /// Whether no pod failed or was slow, and neither the Service nor the labels of its pods changed.
+    /// Whether the last pod that the log names runs to completion.
+    fn is_batch(&self) -> bool {
+        let last = self.waiting().next_back().or(self.cause.left.first());
+        last.is_some_and(|pod| reason::of_batch_pod(reason_of(pod)).is_some())
+    }
+
+    /// Whether no server failed or was slow, and neither the Service nor the labels of its pods changed.
     pub(super) fn is_faultless(&self) -> bool {
-        // The pod of a Job is unready for a moment before it has completed. Its probe can fail even before the kubelet notices the exit.
+        // Releases up to 0.9.0 do not say whether a pod runs to completion.
         let is_completed = |why: &str| reason::shorten(why).eq_ignore_ascii_case(reason::COMPLETED);
-        let completed_soon = |pod: &Entry| {
-            let mut soon = self.cause.waiting.iter().filter(|(at, _)| at - self.stretch.start < QUICK_START);
-            soon.any(|(_, later)| later.name == pod.name && is_completed(reason_of(later)))
-        };
-        let left = self.cause.left.iter().filter(|pod| kind_of(pod) != Kind::Probe || !completed_soon(pod));
         let is_fault =
             |why: &str| (Kind::of(why) != Kind::Routine || why == reason::NOT_SELECTED) && !is_completed(why);
         matches!(self.stretch.verdict.state, ServiceState::Down | ServiceState::NoneServing)
             && self.cause.service_change.is_none()
-            && !left.map(reason_of).chain(self.failed_start()).any(is_fault)
-            && self.slow_start().is_none()
             && !self.is_stale()
+            && (self.is_batch() || self.slow_start().is_none())
+            && !self.cause.left.iter().chain(self.failed_start()).map(reason_of).any(is_fault)
     }
 
     pub(super) fn class(&self) -> Class {
         let Self { stretch, cause } = self;
         let is_as_found = stretch.past == Past::AsFound;
-        let lacks_family = |why: &str| {
-            matches!(
-                Reason::parse(why),
-                Some((Reason::NoIpv4 | Reason::NoIpv6 | Reason::NoAddressInFamily, _))
-            )
-        };
-        let lacks_family = stretch.verdict.family.is_some() || self.failed_start().is_some_and(lacks_family);
+        let reason = self.failed_start().and_then(|pod| Reason::parse(reason_of(pod)));
+        let lacks_family = stretch.verdict.family.is_some()
+            || matches!(reason, Some((Reason::NoIpv4 | Reason::NoIpv6 | Reason::NoAddressInFamily, _)));
         match stretch.verdict.state {
             ServiceState::Deleted if stretch.ending != Ending::Recovered => Class::Deleted,
             ServiceState::Deleted => Class::Fault,
@@ -97,7 +92,7 @@ impl Evidence<'_> {
             ServiceState::PortMismatch if is_as_found => Class::Idle,
             _ if is_as_found && lacks_family => Class::Idle,
             _ if self.is_faultless() && stretch.past != Past::WasUp && cause.began_empty => Class::Idle,
-            _ if self.is_faultless() && self.had_no_pods() => Class::LostPods,
+            _ if self.is_faultless() && (self.had_no_pods() || self.is_batch()) => Class::LostPods,
             // A workload that failed and was then scaled to zero must not stay on top for ever.
             _ if self.is_open() && cause.without_pods.is_running() => Class::LostPods,
             _ => Class::Fault,
@@ -121,12 +116,8 @@ impl Evidence<'_> {
     /// The Node from which all of the last pods were evicted.
     fn evicting_node(&self) -> Option<&str> {
         let node = self.cause.left.first()?.node.as_deref()?;
-        let mut left = self.cause.left.iter();
-        left.all(|entry| {
-            entry.node.as_deref() == Some(node)
-                && reason::disruption(reason_of(entry)) == Some(reason::EVICTED)
-        })
-        .then_some(node)
+        let is_evicted = |pod: &Entry| disruption(reason_of(pod)) == Some(EVICTED);
+        self.cause.left.iter().all(|pod| pod.node.as_deref() == Some(node) && is_evicted(pod)).then_some(node)
     }
 
     /// That Node, unless a replacement had a fault of its own.
@@ -135,55 +126,68 @@ impl Evidence<'_> {
         self.evicting_node().filter(|_| !is_stuck && self.failed_start().is_none() && !self.is_stale())
     }
 
-    /// Says why the replacements of deleted pods did not start, and keeps an eviction or a preemption next to that.
-    fn describe_replacement(&self) -> Option<String> {
-        let left = reason_of(self.cause.left.first()?);
-        let disruption = reason::disruption(left);
-        let is_gone = [reason::TERMINATING, reason::TERMINATED, reason::DELETED].contains(&left);
-        let why = self.failed_start().or(self.slow_start().map(|(why, _)| why));
-        let why = why.filter(|_| is_gone || disruption.is_some())?;
-        let why = if Kind::of(why) == Kind::Probe { &format!("new pod {why}") } else { reason::shorten(why) };
-        Some(match (self.evicting_node(), disruption) {
-            (Some(node), _) => format!("{why} after eviction from Node {node}"),
-            (None, Some(disruption)) => format!("{why} after {disruption}"),
-            (None, None) => why.to_owned(),
-        })
+    /// What the outage has in common with others. A Node counts only while it is the cause.
+    pub(super) fn shared(&self) -> Shared {
+        let Stretch { past, start_is_known, ending, .. } = *self.stretch;
+        let is_node_current = self.summarize() == self.first_reason();
+        let is_as_found = past == Past::AsFound && !start_is_known && !self.cause.began_empty;
+        match (self.failed_node(), self.drained_node()) {
+            (Some(node), _) if is_node_current => Shared::FailedNode(node.to_owned()),
+            (_, Some(node)) if is_node_current => Shared::DrainedNode(node.to_owned()),
+            _ if is_as_found && self.class() == Class::Fault => Shared::AsFound(ending == Ending::Ongoing),
+            _ => Shared::Nothing,
+        }
     }
 
-    /// The cause in a few words.
+    /// The cause in a few words. An open outage has the cause at the end of the log. An ended one has its start, or what prolonged it.
     pub(super) fn summarize(&self) -> String {
-        let cause = self.cause;
+        let (cause, is_open, has_event) = (self.cause, self.is_open(), self.cause.event.is_some());
         let left = cause.left.first().and_then(|entry| entry.why.as_deref());
-        let summary = match (self.stretch.verdict.state, self.failed_node(), self.drained_node()) {
-            (ServiceState::Deleted, ..) => "deleted",
-            (ServiceState::Kept, ..) => "kubelets stopped reporting",
-            _ if self.is_stale() => "slices are out of date",
-            (ServiceState::PortMismatch, ..) => "port mismatch",
-            (_, Some(node), _) => {
-                let reason = self.last_pods().next().map(reason_of).unwrap_or_default();
-                let state = reason.split(':').next().unwrap_or_default();
-                return state.replacen("its Node", &format!("Node {node}"), 1);
-            }
-            (.., Some(node)) => return format!("evicted from Node {node}"),
-            (ServiceState::Down, ..) if cause.is_mirrored && cause.event.is_none() => "no mirrored endpoint",
-            _ => return self.describe_replacement().unwrap_or_else(|| self.main_reason(left).to_owned()),
-        };
-        summary.to_owned()
+        let is_replaced = left.is_none_or(|why| Kind::of(why) == Kind::Routine || disruption(why).is_some());
+        let slow = self.slow_start().filter(|_| is_open || is_replaced).map(|(pod, _)| pod);
+        let pod = self.failed_start().filter(|_| !is_open).or(slow);
+        let is_explained = left.is_some_and(|why| Kind::of(why).is_unusual() || why == reason::NOT_SELECTED);
+        match (self.stretch.verdict.state, pod) {
+            (ServiceState::Deleted, _) => "deleted".into(),
+            (ServiceState::Kept, _) => "kubelets stopped reporting".into(),
+            _ if self.is_stale() => "slices are out of date".into(),
+            (ServiceState::PortMismatch, _) => "port mismatch".into(),
+            (ServiceState::Down, _) if cause.is_mirrored && !has_event => "no mirrored endpoint".into(),
+            _ if !is_open && self.failed_node().or(self.drained_node()).is_some() => self.first_reason(),
+            (_, Some(pod)) => self.with_origin(describe_reason(pod)),
+            _ if is_open && cause.without_pods.is_running() => self.with_origin("no pods".into()),
+            _ if !is_open && !is_explained && self.had_no_pods() => "no pods".into(),
+            _ => self.first_reason(),
+        }
     }
 
-    /// Chooses between the reason of the last pod to leave and everything else that the log has.
-    fn main_reason<'a>(&'a self, left: Option<&'a str>) -> &'a str {
-        let cause = self.cause;
-        let pod = |why: Option<&'a str>| why.map(reason::shorten);
-        pod(self.failed_start().or(left.filter(|why| Kind::of(why).is_unusual())))
-            .or(left.filter(|why| cause.service_change.is_some() || *why == reason::NOT_SELECTED))
-            .or(cause.event.as_deref().filter(|_| !cause.is_new_service))
-            .or(pod(self.slow_start().filter(|_| left.is_none()).map(|(why, _)| why)))
-            .or(self.had_no_pods().then_some("no pods"))
-            .or(cause.is_recreated().then_some("recreated"))
-            .or((left == Some(reason::DELETED)).then_some("pod deleted"))
-            .or(left.filter(|reason| *reason != REMOVED))
-            .or(pod(cause.waiting.last().map(|(_, entry)| reason_of(entry)).or(left)))
-            .unwrap_or("unknown")
+    /// Why the outage began.
+    fn first_reason(&self) -> String {
+        let drain = self.drained_node().map(|node| format!("evicted from Node {node}"));
+        let event = self.cause.event.clone().filter(|_| !self.cause.is_new_service);
+        let pod = self.last_pods().find(|pod| pod.why.is_some()).map(describe_reason);
+        drain.or(event).or(pod).unwrap_or_else(|| "unknown".to_owned())
+    }
+
+    /// Adds the disruption with which the outage began to a later cause.
+    fn with_origin(&self, later: String) -> String {
+        let left = self.cause.left.first().map(reason_of).unwrap_or_default();
+        let failed_node = self.failed_node().filter(|_| later != self.first_reason());
+        match (failed_node, self.evicting_node(), disruption(left)) {
+            (Some(node), ..) => format!("{later} after a failure of Node {node}"),
+            (_, Some(node), _) => format!("{later} after eviction from Node {node}"),
+            (.., Some(word)) => format!("{later} after {word}"),
+            _ if left == reason::NOT_SELECTED => format!("{later} after a change of labels or selector"),
+            _ => later,
+        }
+    }
+}
+
+/// The reason of a pod in a few words. A failed Node is named.
+fn describe_reason(pod: &Entry) -> String {
+    match (Reason::parse(reason_of(pod)), failed_node(pod)) {
+        (Some((state, _)), Some(node)) => state.text().replacen("its Node", &format!("Node {node}"), 1),
+        (Some((Reason::Deleted, _)), _) => "pod deleted".to_owned(),
+        _ => reason::shorten(reason_of(pod)).to_owned(),
     }
 }

@@ -4,6 +4,7 @@ use serde::Serialize;
 pub use service_controllers_runtime::report::format::ServiceState;
 use service_controllers_runtime::report::format::reason::Kind;
 
+use super::summary::Shared;
 use crate::logs::Line;
 
 /// Milliseconds since 1970, or a length of time in milliseconds.
@@ -286,11 +287,14 @@ pub struct Outage {
     /// Whether no pod failed and the Service did not change. If the Service's deletion follows, the outage was its first step.
     #[serde(skip)]
     pub(super) is_faultless: bool,
+    /// What the outage has in common with those that share its row in a list.
+    #[serde(skip)]
+    pub(super) shared: Shared,
     /// How the outage ended.
     pub ending: Ending,
     /// The cause of the outage, as in `the last one left: web-1 (not ready: OOMKilled)`.
     pub cause: String,
-    /// The cause in a few words, as in `OOMKilled` or `no pods`.
+    /// The cause in a few words, as in `OOMKilled` or `no pods`. An open outage has the cause at the end of the log.
     pub reason: String,
     /// The Node, if its failure took the last endpoints away.
     pub node: Option<String>,

@@ -1,6 +1,6 @@
 //! Describes a [`Stretch`] that has ended as an [`Outage`], in sentences.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use service_controllers_runtime::report::format::{Entry, ServiceState, Verdict};
 
@@ -46,15 +46,15 @@ impl Stretch {
         };
         let explanation = cause.describe(state);
         let waiting = cause.describe_waiting(end, ending);
-        let explanations: Vec<&str> =
-            std::iter::once(&explanation).chain(&waiting).map(String::as_str).collect();
+        let explanations = [std::slice::from_ref(&explanation), &waiting].concat();
         let serving = match cause.serving.length(end) {
             0 if !cause.serving.is_running() => String::new(),
             length if length >= end - start => "; terminating pods could still serve".to_owned(),
             length => format!("; terminating pods could still serve for {} of it", describe_length(length)),
         };
+        // A reinstalled Service already has clients, so its start continues their outage.
         let is_routine = cause.is_new_service
-            && !cause.is_recreated()
+            && cause.previous != Some(ServiceState::Deleted)
             && matches!(state, ServiceState::Down | ServiceState::NoneServing)
             && !is_open_ended
             && end - start <= MAX_ROUTINE_START
@@ -69,6 +69,7 @@ impl Stretch {
             start_is_known,
             is_routine,
             is_faultless: start_is_known && evidence.is_faultless(),
+            shared: evidence.shared(),
             ending,
             description: format!("{subject} {period}; {}{serving}", explanations.join("; then ")),
             reason: evidence.summarize(),
@@ -117,25 +118,20 @@ impl Cause {
         }
     }
 
-    /// Describes why the outage continued. It lists the waiting pods that had an unusual reason, in order of time.
-    ///
-    /// If all reasons were routine, such as `ContainerCreating`, the description names a single pod. If the Service recovered, this is the
-    /// pod whose reason stayed the same for the longest time. Otherwise it is the pod that was logged last.
+    /// Describes why the outage continued, by the last waiting pods with different unusual reasons. An outage that has not ended also gets
+    /// its latest pod. If that leaves none, the description names the pod whose reason stayed the same for the longest time.
     fn describe_waiting(&self, end: Millis, ending: Ending) -> Vec<String> {
-        let ranked = self.longest_waiting(end);
-        // The latest reason matters most in an outage that has not ended, even if that reason has lasted only briefly.
-        let latest = self.waiting.iter().enumerate().next_back().filter(|_| ending != Ending::Recovered);
-        let latest = latest.map(|(position, (_, entry))| (position, entry));
-        let ranked = ranked.iter().map(|&(_, position, entry)| (position, entry));
-        let unusual = ranked.clone().filter(|(_, entry)| kind_of(entry).is_unusual());
         let mut reasons = BTreeSet::new();
-        let distinct =
-            latest.into_iter().chain(unusual).filter(|&(_, entry)| reasons.insert(reason_of(entry)));
-        let mut named_pods: BTreeMap<usize, &Entry> = distinct.take(MAX_NAMED_PODS).collect();
-        if named_pods.is_empty() {
-            named_pods.extend(ranked.take(1));
+        let notable =
+            self.waiting.iter().rev().map(|(_, entry)| entry).enumerate().filter(|&(age, entry)| {
+                (kind_of(entry).is_unusual() || (age == 0 && ending != Ending::Recovered))
+                    && reasons.insert(reason_of(entry))
+            });
+        let mut clauses = Vec::from_iter(notable.take(MAX_NAMED_PODS).map(|(_, entry)| describe_pod(entry)));
+        clauses.reverse();
+        if clauses.is_empty() {
+            clauses.extend(self.longest_waiting(end).map(|(entry, _)| describe_pod(entry)));
         }
-        let mut clauses: Vec<String> = named_pods.into_values().map(describe_pod).collect();
         let ends_without_pods = self.without_pods.is_running();
         let length = self.without_pods.length(end);
         if length >= REPLACEMENT_DELAY {

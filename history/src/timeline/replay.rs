@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use service_controllers_runtime::report::format::reason::Kind;
+use service_controllers_runtime::report::format::reason::{Kind, of_batch_pod};
 use service_controllers_runtime::report::format::{Entry, Readiness, ServiceState};
 
 use super::model::{
@@ -444,7 +444,8 @@ impl<'a> Replay<'a> {
             pod.node = entry.node.as_deref().or(pod.node);
             // A pod that starts has not passed its readiness probe yet, which is no failure.
             let is_failure = |kind: Kind| kind.is_unusual() || (has_left && kind == Kind::Probe);
-            if let Some(reason) = entry.why.as_deref().filter(|reason| is_failure(Kind::of(reason))) {
+            let kind = |reason| Kind::of(of_batch_pod(reason).unwrap_or(reason));
+            if let Some(reason) = entry.why.as_deref().filter(|reason| is_failure(kind(*reason))) {
                 pod.reason.set(at, Some(reason));
             }
         }

@@ -20,7 +20,7 @@ pub(super) const REPLACEMENT_DELAY: Millis = 2000;
 /// A new Service or pod that stays unready for longer than this has failed to start.
 pub(super) const MAX_ROUTINE_START: Millis = 60_000;
 /// The reason of a pod that left the slices, if the log has no other.
-pub(super) const REMOVED: &str = "removed";
+const REMOVED: &str = "removed";
 
 /// Measures for how long a condition held during an outage.
 #[derive(Clone, Debug, Default)]
@@ -232,21 +232,12 @@ impl Stretch {
 }
 
 impl Cause {
-    /// A reinstalled Service already has clients, so its start continues their outage.
-    pub(super) fn is_recreated(&self) -> bool {
-        self.previous == Some(ServiceState::Deleted)
-    }
-
-    /// The waiting pods, each with the time for which its reason stayed the same and its position, from the longest to the shortest.
-    pub(super) fn longest_waiting(&self, end: Millis) -> Vec<(Millis, usize, &Entry)> {
+    /// The waiting pod whose reason stayed the same for the longest time, and that time.
+    pub(super) fn longest_waiting(&self, end: Millis) -> Option<(&Entry, Millis)> {
         let mut next_change = BTreeMap::new();
-        let mut ranked = Vec::new();
-        for (position, (at, entry)) in self.waiting.iter().enumerate().rev() {
-            let length = next_change.insert(entry.name.as_str(), *at).unwrap_or(end) - at;
-            ranked.push((length, position, entry));
-        }
-        ranked.sort_by_key(|(length, ..)| Reverse(*length));
-        ranked
+        let lengths = (self.waiting.iter().rev())
+            .map(|(at, entry)| (entry, next_change.insert(entry.name.as_str(), *at).unwrap_or(end) - at));
+        lengths.min_by_key(|(_, length)| Reverse(*length))
     }
 }
 

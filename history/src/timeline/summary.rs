@@ -1,6 +1,6 @@
 //! Sums up the outages of all Services in a short list, which `logs --outages` and the web UI both show.
 //!
-//! A Service has one row for each class of its outages. Services share a row if they are idle, or if the cause is known to be the same.
+//! A Service has one row for each class of its outages. Services share a row if they were down from the start, or have the same cause.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::{Class, Ending, Millis, Outage, ServiceOutage, ServiceState, describe_length};
+use crate::fit::join_causes;
 
-/// The groups of all Nodes have at most this many members, which bounds the memory. Further outages are added to each Service's own row.
-const MAX_NODE_MEMBERS: usize = 20_000;
+/// The optional groups have at most this many members, which bounds the memory. Further outages are added to each Service's own row.
+const MAX_MEMBERS: usize = 20_000;
 /// An outage without a fault is a part of the Service's deletion if it began at most this long before. A namespace's pods are deleted first.
 const MAX_TEARDOWN: Millis = 5 * 60_000;
 /// Two lines about the same moment can be this far apart.
@@ -18,7 +19,7 @@ const MAX_LINE_DELAY: Millis = 50;
 
 /// What the outages of a row have in common, apart from their class.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Shared {
+pub(super) enum Shared {
     /// Each Service gets a row.
     Nothing,
     /// All Services of the class share a row.
@@ -27,11 +28,14 @@ enum Shared {
     DrainedNode(String),
     Namespace(String),
     Kept,
+    /// The faults from before the log began, and whether they are open.
+    AsFound(bool),
 }
 
 impl Shared {
-    const fn is_node(&self) -> bool {
-        matches!(self, Self::FailedNode(_) | Self::DrainedNode(_))
+    /// Whether the Services share a row only if there are several.
+    const fn is_optional(&self) -> bool {
+        matches!(self, Self::FailedNode(_) | Self::DrainedNode(_) | Self::AsFound(_))
     }
 }
 
@@ -92,7 +96,7 @@ pub struct OutageSummary {
     groups: BTreeMap<Group, BTreeMap<String, Tally>>,
     /// The latest outage of each Service, if it had no fault. It joins the Service's deletion if that follows.
     faultless: BTreeMap<String, (Group, Tally)>,
-    node_members: usize,
+    optional_members: usize,
     /// The Services that had a routine start.
     routine: BTreeSet<String>,
 }
@@ -124,6 +128,9 @@ pub struct OutageRow {
     pub since: Millis,
     /// The Services, as `NAMESPACE/NAME`.
     pub services: Vec<String>,
+    /// Those of them that are still down or deleted.
+    #[serde(skip)]
+    pub open_services: Vec<String>,
     /// The number of outages of the Service that was down longest.
     pub times: usize,
     /// Their total length, as in `21 s` or `≥ 3.4 s, open`.
@@ -142,13 +149,11 @@ impl OutageSummary {
             self.routine.insert(name);
             return false;
         }
-        let has_room = self.node_members < MAX_NODE_MEMBERS;
-        let shared = match (outage.class, &outage.node, &outage.drained_node) {
-            (Class::Deleted, ..) => Shared::Namespace(namespace.clone()),
+        let shared = match outage.class {
+            Class::Deleted => Shared::Namespace(namespace.clone()),
             _ if outage.state == ServiceState::Kept => Shared::Kept,
-            (Class::Idle | Class::Uncertain, ..) => Shared::Class,
-            (_, Some(node), _) if has_room => Shared::FailedNode(node.clone()),
-            (.., Some(node)) if has_room => Shared::DrainedNode(node.clone()),
+            Class::Idle | Class::Uncertain => Shared::Class,
+            _ if self.optional_members < MAX_MEMBERS => outage.shared.clone(),
             _ => Shared::Nothing,
         };
         let group = (outage.class, shared);
@@ -172,10 +177,10 @@ impl OutageSummary {
     }
 
     fn insert(&mut self, group: Group, service: String, tally: Tally) {
-        let is_node = group.1.is_node();
+        let is_optional = group.1.is_optional();
         let members = self.groups.entry(group).or_default();
         let earlier = members.remove(&service);
-        self.node_members += usize::from(is_node && earlier.is_none());
+        self.optional_members += usize::from(is_optional && earlier.is_none());
         members.insert(service, earlier.into_iter().fold(tally, Tally::plus));
     }
 
@@ -185,31 +190,24 @@ impl OutageSummary {
         for (service, (group, tally)) in std::mem::take(&mut self.faultless) {
             self.insert(group, service, tally);
         }
-        // A Node that affected only one Service does not get a row of its own.
         let single =
-            self.groups.extract_if(.., |(_, shared), members| shared.is_node() && members.len() == 1);
+            self.groups.extract_if(.., |(_, shared), members| shared.is_optional() && members.len() == 1);
         for ((class, _), members) in single.collect::<Vec<_>>() {
             for (service, tally) in members {
                 self.insert((class, Shared::Nothing), service, tally);
             }
         }
-        let down = self.count(&[Class::Fault, Class::LostPods, Class::Idle]);
-        let deleted = self.count(&[Class::Deleted]);
-        let headline = self.headline();
         let mut rows = Vec::new();
-        for ((class, shared), members) in self.groups {
-            if shared == Shared::Nothing {
-                rows.extend(members.into_iter().filter_map(|member| row(class, &BTreeMap::from([member]))));
-            } else {
-                rows.extend(row(class, &members));
-            }
+        for (group, members) in &self.groups {
+            let size = if group.1 == Shared::Nothing { 1 } else { members.len() };
+            rows.extend(Vec::from_iter(members).chunks(size).filter_map(|members| row(group, members)));
         }
         rows.sort_by_key(|(recency, row)| (row.class, Reverse(*recency)));
         OutageList {
-            down,
-            deleted,
+            down: self.count(&[Class::Fault, Class::LostPods, Class::Idle]),
+            deleted: self.count(&[Class::Deleted]),
             routine: self.routine.len(),
-            headline,
+            headline: self.headline(),
             rows: rows.into_iter().map(|(_, row)| row).collect(),
         }
     }
@@ -222,13 +220,14 @@ impl OutageSummary {
 
     /// As in `1 Service was down, 4 lost their pods, and 2 were deleted.`
     fn headline(&self) -> Option<String> {
+        const LACKED: &str = "lacked pods, a port or an IP family since the log began";
         let mut clauses = Vec::new();
         for (class, one, several) in [
             (Class::Fault, "was down", "were down"),
             (Class::LostPods, "lost its pods", "lost their pods"),
             (Class::Uncertain, "may have been down", "may have been down"),
             (Class::Suspicion, "may have a wrong port", "may have a wrong port"),
-            (Class::Idle, "was idle from the start", "were idle from the start"),
+            (Class::Idle, LACKED, LACKED),
             (Class::Deleted, "was deleted", "were deleted"),
         ] {
             let noun = |noun| if clauses.is_empty() { noun } else { "" };
@@ -248,25 +247,28 @@ impl OutageSummary {
 }
 
 /// Returns a row, after the key by which the rows of its class are sorted.
-fn row(class: Class, members: &BTreeMap<String, Tally>) -> Option<((bool, Millis, Millis), OutageRow)> {
-    let longest = members.values().max_by_key(|tally| (tally.is_open, tally.total))?;
-    let since = members.values().map(|tally| tally.since).min()?;
-    let until = members.values().map(|tally| tally.until).max()?;
+fn row(group: &Group, members: &[(&String, &Tally)]) -> Option<((bool, Millis, Millis), OutageRow)> {
+    let (class, tallies) = (group.0, members.iter().map(|(_, tally)| *tally));
+    let longest = tallies.clone().max_by_key(|tally| (tally.is_open, tally.total))?;
+    let since = tallies.clone().map(|tally| tally.since).min()?;
+    let until = tallies.clone().map(|tally| tally.until).max()?;
     let length = match longest.total {
         0 if !longest.is_exact => "unknown".to_owned(),
         total if longest.is_exact => describe_length(total),
         total => format!("≥ {}", describe_length(total)),
     };
-    let cause = if class == Class::Idle && members.len() > 1 {
-        let causes: BTreeSet<&str> = members.values().map(|tally| tally.main.2.as_str()).collect();
-        format!("idle: {}", Vec::from_iter(causes).join("; "))
+    let cause = if matches!(group, (Class::Idle, _) | (_, Shared::AsFound(_))) && members.len() > 1 {
+        format!("since the log began: {}", join_causes(tallies.map(|tally| tally.main.2.as_str())))
     } else {
         longest.main.2.clone()
     };
+    let is_down = !matches!(class, Class::Suspicion | Class::Uncertain);
+    let open = members.iter().filter(|(_, tally)| tally.is_open && is_down);
     let row = OutageRow {
         class,
         since,
-        services: members.keys().cloned().collect(),
+        services: members.iter().map(|(name, _)| (*name).clone()).collect(),
+        open_services: open.map(|(name, _)| (*name).clone()).collect(),
         times: longest.times,
         total: if longest.is_open { length + ", open" } else { length },
         is_open: longest.is_open && !matches!(class, Class::Suspicion | Class::Idle | Class::Deleted),

@@ -8,6 +8,7 @@ use service_controllers_runtime::report::format::{
 };
 
 use super::model::{Class, Ending, LogLine, Millis, Outage};
+use super::summary::Shared;
 
 /// The start and the description of the open suspicion about each port.
 #[derive(Clone, Debug, Default)]
@@ -47,6 +48,7 @@ fn describe((start, text): (Millis, String), end: Millis, ending: Ending) -> Out
         start_is_known: true,
         is_routine: false,
         is_faultless: false,
+        shared: Shared::Nothing,
         ending,
         reason: format!("suspicion: {text}"),
         node: None,

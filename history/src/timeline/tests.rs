@@ -625,9 +625,13 @@ fn rows_of(lines: &str) -> String {
     "900 LEAVES(not ready: Completed)\n901 EMPTY\n960 RETURNS",
     "LostPods 1x 60 s: Completed"
 )]
-#[case::probe_fails_as_a_job_ends(
-    "900 LEAVES(not ready)\n900 no ready endpoint | state=down | selected=1 | waiting=a (not ready: Completed)\n901 EMPTY\n960 RETURNS",
-    "LostPods 1x 60 s: Completed"
+#[case::job_fails(
+    "900 LEAVES(batch pod: not ready)\n901 WAITS(batch pod: not ready: Error with exit code 1)",
+    "LostPods 1x ≥ 99 s, open: batch pod: not ready: Error with exit code 1"
+)]
+#[case::server_exits(
+    "900 LEAVES(not ready: Completed with exit code 0)\n901 EMPTY\n960 RETURNS",
+    "Fault 1x 60 s: Completed with exit code 0"
 )]
 #[case::start_with_unready_addresses(
     "900 EMPTY | event=service-added\n903 the slices changed | state=none-serving | was=down | waiting=b (not ready) | slices=x
@@ -636,9 +640,12 @@ fn rows_of(lines: &str) -> String {
 )]
 #[case::node_failed_before_the_log(
     "100 WAITS(its Node is not ready) on n3\n400 WAITS(no address: Unschedulable)",
-    "Fault 1x ≥ 14 min 59 s, open: Node n3 is not ready"
+    "Fault 1x ≥ 14 min 59 s, open: Unschedulable after a failure of Node n3"
 )]
-#[case::crash_and_scale_to_zero("900 LEAVES(not ready: Error)\n950 EMPTY", "LostPods 1x ≥ 99 s, open: Error")]
+#[case::crash_and_scale_to_zero(
+    "900 LEAVES(not ready: Error)\n950 EMPTY",
+    "LostPods 1x ≥ 99 s, open: no pods"
+)]
 #[case::fault_before_an_idle_time(
     "200 LEAVES(not ready)\n213 RETURNS\n900 LEAVES(terminating)\n901 EMPTY",
     "Fault 1x 13 s: not ready / LostPods 1x ≥ 99 s, open: no pods"
@@ -665,7 +672,7 @@ fn rows_of(lines: &str) -> String {
 )]
 #[case::never_ready(
     "990 LEAVES(terminating)\n991 WAITS(no address: ContainerCreating)\n999 WAITS(not ready)",
-    "Fault 1x ≥ 9 s, open: new pod not ready"
+    "Fault 1x ≥ 9 s, open: not ready"
 )]
 #[case::drain(
     "900 LEAVES(terminating: EvictionByEvictionAPI) on n3\n901 WAITS(not ready)\n920 RETURNS",

@@ -31,6 +31,9 @@ use crate::{
     trace::Verbosity,
 };
 
+/// The history does not need these resources, and the role `view` does not include them.
+pub(super) const OPTIONAL_IN_SHADOW: &[&str] = &["nodes", "servicecidrs", "ipaddresses"];
+
 /// Runs the controllers until a signal arrives or the Lease is lost.
 pub(super) async fn run(
     args: RunArgs,
@@ -63,8 +66,7 @@ pub(super) async fn run(
     settings.metrics = Metrics::register(&mut registry);
     if args.shadow {
         settings.metrics.watches().health().expect_missing_kinds();
-        // The history needs neither, and a user of a managed cluster often may not read them.
-        settings.failures = Arc::new(FailureLog::with_optional(&["servicecidrs", "ipaddresses"]));
+        settings.failures = Arc::new(FailureLog::with_optional(OPTIONAL_IN_SHADOW));
     } else {
         // Only `--withdraw-unreachable-nodes` watches Leases.
         settings.failures = Arc::new(FailureLog::with_optional(&["leases"]));

@@ -7,7 +7,7 @@ import { describeTime } from "./lines.js";
 import { fetchJson } from "./store.js";
 
 /** @typedef {{ class: string, since: number, services: string[], times: number, total: string, isOpen: boolean, cause: string }} Row */
-/** @typedef {{ headline?: string, rows: Row[], more: number, since?: number, gaps: unknown[], stoppedAt?: number, droppedBefore?: number }} Outages */
+/** @typedef {{ headline?: string, rows: Row[], more: number, moreOpen: number, lacksNodes: boolean, since?: number, gaps: unknown[], stoppedAt?: number, droppedBefore?: number }} Outages */
 
 const MAX_NAMES = 3;
 /** The shortest and the longest pause between requests, in milliseconds. Open outages grow without a new line. */
@@ -15,14 +15,16 @@ const MIN_REFRESH = 1000;
 const MAX_REFRESH = 10000;
 
 /** Says what the list covers. @param {Outages} outages */
-function noteOf({ headline, more, since, gaps, stoppedAt, droppedBefore }) {
+function noteOf({ headline, more, moreOpen, lacksNodes, since, gaps, stoppedAt, droppedBefore }) {
   if (!since) return "This process has no log line about EndpointSlices, so outages are unknown.";
   const sentences = [
     stoppedAt && `The watches stopped at ${describeTime(stoppedAt)} and have not resumed.`,
     headline ?? "The log of this process shows no Service without a ready endpoint, and looks for nothing else.",
     gaps.length > 0 && `The log has ${count(gaps.length, "gap")}.`,
     droppedBefore && `Some from before ${describeTime(droppedBefore)} may be missing.`,
+    lacksNodes && "This process started without access to Nodes, so it could not see their failures.",
     more > 0 && `“logs --outages” lists ${count(more, "more row")}.`,
+    moreOpen > 0 && `Still down or deleted, and not listed: ${count(moreOpen, "Service")}.`,
   ];
   return sentences.filter(Boolean).join(" ");
 }

@@ -150,6 +150,8 @@ async fn the_demo_converges_and_errors_suggest_a_next_step() {
         ("logs --from-cluster --timeline --object demo/hello", "confirm the last state until now"),
         ("logs --from-cluster --object demo/hello", "after OOMKilled"),
         ("logs --from-cluster --outages", "open  no pods"),
+        ("logs --from-cluster --outages", "now: No pod matches the selector. The closest is"),
+        ("logs --from-cluster --outages -o json", r#""currentFinding":{"code":"NoPods""#),
         ("check -A", "Problem NoPods: Service demo/broken"),
         ("check -A", "Checked 9 Services: 1 problem"),
         ("probe demo/hello", "start the lab with --network"),

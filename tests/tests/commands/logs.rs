@@ -140,7 +140,7 @@ async fn a_recorded_log_of_0_7_0_draws_and_lists_its_outages() {
 async fn a_recorded_log_of_0_8_0_is_ranked_alone_and_after_an_earlier_release() {
     let log = include_str!("released-logs/0.8.0.txt");
     let (output, _) = logs(&["--outages"], &[log]).await;
-    has(&output, &["1 Service was down, 1 lost its pods, 2 were idle from the start, and 2 were"]);
+    has(&output, &["1 Service was down, 1 lost its pods, 2 lacked pods, a port or an IP family"]);
     let rows: Vec<&str> = output.lines().filter_map(|line| line.strip_prefix("10:02:")?.get(4..)).collect();
     let names: Vec<&str> = rows.iter().filter_map(|row| row.split("  ").next()).collect();
     assert_eq!(names, ["day/web", "day/keda", "2 Services", "pr-1/api", "gone/dual-0"], "{output}");
@@ -172,6 +172,8 @@ fn log_of_states(changes: &[(u8, &str, &str, &str)]) -> String {
         let was = states.insert(service, state).unwrap_or(&"up");
         let (message, fields) = match *state {
             "idle" => ("no ready endpoint", "state=down selected=0".to_owned()),
+            "found" => ("no ready endpoint", r#"state=down selected=1 waiting="p (not ready)""#.to_owned()),
+            "empty" => ("wrote slices", "state=down was=up selected=0 id=1".to_owned()),
             "suspect" => (format::PORT_UNDECLARED, "port=80/TCP pod=job".to_owned()),
             "deleted" => ("the Service was deleted", format!("state={state} was={was}")),
             _ => ("wrote slices", format!("state={state} was={was} id=1")),
@@ -221,8 +223,8 @@ async fn outages_are_summed_grouped_sorted_and_filtered() {
         (50, long_name, "down", r"not ready: \u001b[2J in a container with a long name"),
         (52, "name", "external", ""),
     ]);
-    let expected = r"6 Services were down, 1 may have been down, 1 may have a wrong port, 2 were idle
-    from the start, and 2 were deleted.
+    let expected = r"6 Services were down, 1 may have been down, 1 may have a wrong port, 2 lacked
+    pods, a port or an IP family since the log began, and 2 were deleted.
 SINCE     SERVICE     TIMES  TOTAL         CAUSE
 14:00:50  erp/a-service-whose-name-leaves-no-room
                       1      ≥ 2 s, open   \u{1b}[2J in a container with a long
@@ -236,7 +238,7 @@ SINCE     SERVICE     TIMES  TOTAL         CAUSE
 14:00:30  erp/next    1      10 s          unknown state
 14:00:49  erp/other   1      ≥ 3 s, open   suspicion: pod job does not declare
                                            port 80
-14:00:00  2 Services  1      ≥ 52 s, open  idle: no pods
+14:00:00  2 Services  1      ≥ 52 s, open  since the log began: no pods
     erp/idle-1, erp/idle-2
 14:00:01  2 Services  1      ≥ 51 s, open  deleted
     erp/old, erp/older
@@ -315,9 +317,38 @@ async fn a_list_without_outages_says_what_the_log_lacks() {
     }
     assert!(!logs(&["--outages"], &[&early]).await.0.contains("gap"));
     assert!(!logs(&["--outages"], &[&(blind.clone() + &early)]).await.0.contains("watches stopped"));
-    for (log, is_complete) in [(&quiet, true), (&blind, false), (&restarted, false)] {
-        let (_, notes) = logs_with_status(1, &["--timeline", "--object=erp/web"], &[log]).await;
-        assert_eq!(notes.contains("it was up and did not change"), is_complete, "{notes}");
+    let (_, notes) = logs_with_status(1, &["--timeline", "--object=erp/web"], &[&quiet]).await;
+    assert!(!notes.contains("was up"), "{notes}");
+}
+
+#[tokio::test]
+async fn a_list_that_does_not_fit_keeps_or_counts_what_is_still_down() {
+    let names: Vec<String> = (0..20).map(|number| format!("web-{number}")).collect();
+    let mut changes = vec![(0, "old-1", "found", ""), (0, "old-2", "found", ""), (0, "idle", "idle", "")];
+    changes.extend([(1, "gone", "deleted", ""), (2, "a", "empty", "deleted"), (3, "b", "empty", "deleted")]);
+    for (second, state, reason) in [(10, "down", "failed"), (11, "up", "")] {
+        changes.extend(names.iter().map(|name| (second, name.as_str(), state, reason)));
+    }
+    let (output, notes) = logs(&["--outages"], &[&log_of_states(&changes)]).await;
+    has(&output, &["since the log began: not ready\n    erp/old-1, erp/old-2", "no pods\n    erp/b, erp/a"]);
+    assert!(output.ends_with("not listed: 2 Services.\n") && !output.contains("idle"), "{output}");
+    has(&notes, &["explain service erp/old-1`"]);
+}
+
+#[tokio::test]
+async fn the_list_quotes_the_reason_why_shadow_mode_did_not_start() {
+    let line = |level, message: &str, fields| {
+        format!("ts=2026-01-01T14:00:00Z level={level} msg={message:?}{fields}\n")
+    };
+    let listening = line("info", format::LISTENING, "");
+    let earlier = line("info", format::WATCHING, " controller=endpointslice-controller");
+    let denied =
+        line("warn", "denied", " watch=pods why=forbidden") + &line("warn", "denied", " watch=nodes");
+    for (problem, expected) in [("error: no such file\n", "no such file"), (&denied, "denied: forbidden")] {
+        let log = listening.clone() + problem;
+        has(&logs_with_status(1, &["--outages"], &[&log]).await.1, &[&format!("warning is: {expected}")]);
+        has(&logs(&["--outages"], &[&(earlier.clone() + &log)]).await.0, &[expected]);
+        assert!(!logs(&["--outages"], &[&(log + &earlier)]).await.0.contains(expected));
     }
 }
 

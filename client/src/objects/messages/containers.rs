@@ -4,35 +4,26 @@ use prost::Message;
 use serde::Deserialize;
 
 use super::Time;
+use super::pod::is_single_word;
 use crate::objects::{ContainerPortWire, ContainerWire, list};
 
 /// The kubelet may restart a container this many seconds before it reports the pod as not ready.
 const REPORTING_DELAY_SECONDS: i64 = 2;
 /// A container's name is a DNS label.
 const MAX_NAME_LENGTH: usize = 63;
-/// The exit codes of a container that the kubelet has stopped: after a clean shutdown, by SIGKILL and by SIGTERM.
-const STOP_CODES: [i32; 3] = [0, 137, 143];
 
 #[derive(Message, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Container {
-    #[prost(string, tag = 1)]
-    name: String,
     #[serde(deserialize_with = "list")]
     #[prost(message, repeated, tag = 6)]
     ports: Vec<ContainerPortWire>,
-    #[prost(message, optional, tag = 10)]
-    liveness_probe: Option<Probe>,
     #[prost(string, optional, tag = 24)]
     restart_policy: Option<String>,
 }
 
-/// Only the presence of a probe matters.
-#[derive(Message, Deserialize)]
-struct Probe {}
-
 impl From<Container> for ContainerWire {
-    fn from(Container { restart_policy, ports, .. }: Container) -> Self {
+    fn from(Container { restart_policy, ports }: Container) -> Self {
         Self { restart_policy, ports }
     }
 }
@@ -115,7 +106,7 @@ impl ContainerStatus {
             // unready ever since the container restarted.
             (.., Some(running)) => {
                 let restarted_at = running.started_at.unix_seconds()?;
-                self.last_exit_reason().filter(|_| {
+                self.last_exit().map(|exit| exit.reason.as_str()).filter(|_| {
                     unready_since.is_some_and(|since| since <= restarted_at + REPORTING_DELAY_SECONDS)
                 })
             }
@@ -123,19 +114,23 @@ impl ContainerStatus {
         }
     }
 
-    /// The code of this container's latest exit, if a failed liveness probe may have caused it. Only an Event could prove that.
-    pub(super) fn exit_after_probe<'a>(&self, mut specs: impl Iterator<Item = &'a Container>) -> Option<i32> {
-        let exit = [&self.state, &self.last_state]
-            .into_iter()
-            .find_map(|state| state.as_ref()?.terminated.as_ref())?;
-        let is_stopped =
-            matches!(exit.reason.as_str(), "Completed" | "Error") && STOP_CODES.contains(&exit.exit_code);
-        (is_stopped && specs.any(|spec| spec.name == self.name && spec.liveness_probe.is_some()))
-            .then_some(exit.exit_code)
+    /// Adds the container's latest exit to its [`reason`](Self::reason), as in `CrashLoopBackOff after Error with exit code 1`.
+    pub(super) fn describe(&self, reason: &str) -> String {
+        let exit = self.state.as_ref().and_then(|state| state.terminated.as_ref()).or(self.last_exit());
+        let Some(exit) = exit.filter(|exit| is_single_word(&exit.reason)) else { return reason.to_owned() };
+        let description = match exit.reason.as_str() {
+            "OOMKilled" => exit.reason.clone(),
+            other => format!("{other} with exit code {}", exit.exit_code),
+        };
+        match reason {
+            "CrashLoopBackOff" => format!("{reason} after {description}"),
+            _ if reason == exit.reason => description,
+            _ => reason.to_owned(),
+        }
     }
 
-    /// The reason why the previous instance of this container exited.
-    pub(super) fn last_exit_reason(&self) -> Option<&str> {
-        Some(self.last_state.as_ref()?.terminated.as_ref()?.reason.as_str())
+    /// The exit of the previous instance of this container.
+    fn last_exit(&self) -> Option<&Terminated> {
+        self.last_state.as_ref()?.terminated.as_ref()
     }
 }

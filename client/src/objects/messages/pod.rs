@@ -109,6 +109,7 @@ struct PodStatus {
 /// most pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about the pod")]
 pub struct PodDetails {
     /// Whether the phase is Failed.
     pub has_failed: bool,
@@ -122,6 +123,8 @@ pub struct PodDetails {
     pub is_unconfirmed: bool,
     /// Whether the pod is unready and not meant to keep running: it runs to completion, or waits behind a scheduling gate.
     pub may_stay_unready: bool,
+    /// Whether the pod's containers are meant to exit, as those of a Job are.
+    pub runs_to_completion: bool,
 }
 
 impl PodStatus {
@@ -133,9 +136,10 @@ impl PodStatus {
         PodDetails {
             may_stay_unready: self.condition("Ready", "True").is_none()
                 && (spec.runs_to_completion() || is_gated()),
+            runs_to_completion: spec.runs_to_completion(),
             has_failed: self.phase == "Failed",
             reason: self.reason(),
-            unready_reason: self.unready_reason(spec),
+            unready_reason: self.unready_reason(),
             is_unconfirmed: self.is_unconfirmed(&spec.readiness_gates),
         }
     }
@@ -161,11 +165,11 @@ impl PodStatus {
         is_single_word(reason).then(|| reason.clone())
     }
 
-    fn unready_reason(&self, spec: &PodSpec) -> Option<String> {
+    fn unready_reason(&self) -> Option<String> {
         if self.condition("Ready", "True").is_some() || self.phase == "Succeeded" {
             return None;
         }
-        self.container_reason(spec).or_else(|| self.containers_awaiting_probes()).or_else(|| {
+        self.container_reason().or_else(|| self.containers_awaiting_probes()).or_else(|| {
             // Of the reasons for the condition `Ready`, only this one is useful. The others just repeat that a container is not ready.
             let readiness_gate =
                 self.condition("Ready", "False").filter(|ready| ready.reason == "ReadinessGatesNotReady");
@@ -176,7 +180,7 @@ impl PodStatus {
 
     /// The reason why one of the containers is not ready. The reason is taken from a failed container if there is one, otherwise from a
     /// completed container, and otherwise from a container that is still starting.
-    fn container_reason(&self, spec: &PodSpec) -> Option<String> {
+    fn container_reason(&self) -> Option<String> {
         let unready_since =
             self.condition("Ready", "False").and_then(|ready| ready.last_transition_time.unix_seconds());
         let is_initializing = self.condition("Initialized", "False").is_some();
@@ -192,19 +196,6 @@ impl PodStatus {
         let is_starting = |reason: &str| matches!(reason, "ContainerCreating" | "PodInitializing");
         let (reason, container, is_init) =
             reasons.min_by_key(|(reason, ..)| (is_starting(reason), *reason == "Completed"))?;
-        let probed =
-            spec.containers.iter().chain(&spec.init_containers).filter(|_| !spec.runs_to_completion());
-        let exit = container
-            .exit_after_probe(probed)
-            .map(|code| format!("exited with {code} and has a liveness probe"));
-        let description = match (reason, exit) {
-            ("Completed" | "Error", Some(exit)) => exit,
-            ("CrashLoopBackOff", Some(exit)) => format!("{reason}: {exit}"),
-            ("CrashLoopBackOff", _) if container.last_exit_reason() == Some("OOMKilled") => {
-                format!("{reason} after OOMKilled")
-            }
-            _ => reason.to_owned(),
-        };
         let place = match container.name() {
             _ if is_starting(reason) => String::new(),
             Some(name) if is_init => format!(" in init container {name}"),
@@ -212,7 +203,7 @@ impl PodStatus {
             Some(name) if self.active_containers().count() > 1 => format!(" in container {name}"),
             _ => String::new(),
         };
-        Some(description + &place)
+        Some(container.describe(reason) + &place)
     }
 
     /// Names the running containers that are not ready, unless the pod has only one container.
@@ -233,7 +224,7 @@ impl PodStatus {
     }
 }
 
-fn is_single_word(reason: &str) -> bool {
+pub(super) fn is_single_word(reason: &str) -> bool {
     (1..=MAX_REASON_LENGTH).contains(&reason.len()) && reason.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 

@@ -1,6 +1,7 @@
 //! The findings for every Service of a snapshot, as one list. The findings come from the rules in [`crate::explain`].
 
 mod ignore;
+mod outages;
 #[cfg(test)]
 mod tests;
 
@@ -11,6 +12,7 @@ use serde::Serialize;
 use service_api::labels::Selector;
 
 pub use self::ignore::{Ignore, IgnoreError};
+pub use self::outages::OutageCause;
 use crate::explain::code::{Code, is_ignored};
 use crate::explain::finding::Finding;
 use crate::explain::related::{Key, ObjectId};
@@ -97,6 +99,9 @@ pub struct Diagnostic {
     /// The line in that file, from 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub line: Option<usize>,
+    /// See `Finding::news`.
+    #[serde(skip)]
+    news: Option<String>,
 }
 
 /// Checks the Services in `scope`, the related manifests, and the objects that refer to Services.
@@ -347,6 +352,7 @@ impl CheckReport {
                 fix,
                 file: location.map(|location| location.file.to_string()),
                 line,
+                news: finding.news,
             });
         }
     }

@@ -69,6 +69,7 @@ codes! {
     ExternalNamePortMapping: "Connect to the target port, or use a selectorless Service with an EndpointSlice.",
     EndpointsOverwritten: "Remove spec.selector to manage the endpoints yourself.",
     EndpointIsClusterIP: "List the backends' own addresses, or use an ExternalName Service.",
+    EndpointAddressesUnused: "Write one endpoint for each server.",
     NodeAgentNotReady: "Inspect the pod with `kubectl describe pod` and `kubectl logs`.",
     NotAccepting: "Check the application's log and load. A readiness probe would remove an unresponsive pod from the Service.",
     TrafficDropped: "Allow the client to reach the target port in the NetworkPolicy or firewall.",

@@ -127,6 +127,8 @@ pub(super) struct ForeignSlice {
     pub is_labeled_headless: bool,
     /// The address and the Node of each ready endpoint that names its Node.
     pub ready_on_nodes: Vec<(String, String)>,
+    /// The addresses after the first one of each endpoint.
+    pub extra_addresses: Vec<String>,
 }
 
 impl ForeignSlice {
@@ -154,6 +156,11 @@ impl ForeignSlice {
             service: label(&wire.metadata, keys::SERVICE_NAME).unwrap_or_default().to_owned(),
             summary,
             is_labeled_headless: label(&wire.metadata, keys::HEADLESS).is_some(),
+            extra_addresses: wire
+                .endpoints
+                .iter()
+                .flat_map(|endpoint| endpoint.addresses.iter().skip(1).cloned())
+                .collect(),
             ready_on_nodes: ready()
                 .filter_map(|endpoint| {
                     Some((endpoint.addresses.first()?.clone(), endpoint.node_name.clone()?))

@@ -20,12 +20,19 @@ pub struct Finding {
     /// What to do about it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fix: Option<&'static str>,
+    /// What the finding adds to the log's account of an outage, without the part of the message that repeats it.
+    #[serde(skip)]
+    pub(crate) news: Option<String>,
 }
 
 impl Finding {
     /// Replaces the default fix, which comes from the finding's `Code`.
     pub(crate) fn with_fix(self, fix: Fix) -> Self {
         Self { fix: Some(fix.text()), ..self }
+    }
+
+    pub(crate) fn with_news(self, news: Option<String>) -> Self {
+        Self { news, ..self }
     }
 
     /// The sort key: worst first, then causes before effects.
@@ -38,7 +45,7 @@ impl Code {
     /// Creates a finding with this code and its default fix.
     pub(crate) fn finding(self, severity: Severity, message: impl Into<String>) -> Finding {
         let fix = Some(self.fix()).filter(|fix| !fix.is_empty());
-        Finding { severity, reason: self.name(), message: message.into(), fix }
+        Finding { severity, reason: self.name(), message: message.into(), fix, news: None }
     }
 
     pub(crate) fn problem(self, message: impl Into<String>) -> Finding {

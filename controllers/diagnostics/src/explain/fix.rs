@@ -50,7 +50,7 @@ impl Fix {
         }
     }
 
-    pub(super) const fn text(self) -> &'static str {
+    pub(crate) const fn text(self) -> &'static str {
         match self {
             Self::Recreate => {
                 "Keep the field's current value, or delete and recreate the object to change it."

@@ -61,6 +61,7 @@ pub(crate) struct Source {
 /// The pod template of a workload.
 #[derive(Debug)]
 pub(crate) struct Template {
+    pub uid: Option<String>,
     pub labels: Labels,
     pub selector: Option<Selector>,
     pub ports: Vec<NamedPort>,

@@ -3,7 +3,6 @@
 use k8s_openapi::api::core::v1::{PodReadinessGate, PodStatus};
 use serde::Deserialize;
 use serde_json::Value;
-use service_controllers_endpoints::differences::CONTROLLER_MANAGERS;
 
 use crate::objects::list;
 
@@ -67,14 +66,6 @@ pub(super) struct HistoryWire {
     pub creation_timestamp: Option<String>,
     #[serde(deserialize_with = "list")]
     pub managed_fields: Vec<ManagerWire>,
-}
-
-impl HistoryWire {
-    /// Whether the last writer was neither our controller nor upstream's. The times have whole seconds, and a tie counts for that writer.
-    pub(super) fn was_last_written_by_user(&self) -> bool {
-        let is_user = |entry: &ManagerWire| !CONTROLLER_MANAGERS.contains(&entry.manager.as_str());
-        self.managed_fields.iter().max_by_key(|entry| (&entry.time, is_user(entry))).is_some_and(is_user)
-    }
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -42,6 +42,7 @@ pub(crate) struct Workload {
     pub stored: bool,
     /// The number of a StatefulSet's first pod.
     pub first_ordinal: usize,
+    uid: Option<String>,
     recreates: bool,
     hostname: String,
     subdomain: String,
@@ -114,6 +115,7 @@ impl Workload {
                 .unwrap_or_default(),
             rolls_out,
             autoscaled: replicas.is_none(),
+            uid: text(&metadata["uid"]),
             hostname: pod.hostname,
             subdomain: pod.subdomain,
             service_name: text(&object["spec"]["serviceName"]),
@@ -127,6 +129,7 @@ impl Workload {
 
     pub(super) fn template(&self) -> Template {
         Template {
+            uid: self.uid.clone(),
             labels: self.labels.clone(),
             selector: self.selector.clone(),
             ports: self.ports.clone(),

@@ -155,12 +155,12 @@ impl Changed<'_> {
     }
 }
 
-/// Lists the changed endpoints, each with the reason that `why` gives. Also returns those reasons.
+/// Lists the changed endpoints, each with the reason that `why` gives.
 pub(super) fn describe(
     changes: &[Changed<'_>],
     why: impl Fn(&Changed<'_>) -> Option<String>,
-) -> (EndpointChanges, Vec<String>) {
-    let (mut line, mut reasons) = (transitions(changes), Vec::new());
+) -> EndpointChanges {
+    let mut line = transitions(changes);
     for changed in changes {
         let reason = why(changed);
         let list = match changed.change {
@@ -170,9 +170,8 @@ pub(super) fn describe(
             _ => continue,
         };
         list.extend(EndpointChanges::entry(changed.endpoint, reason.as_deref()));
-        reasons.extend(reason);
     }
-    (line, reasons)
+    line
 }
 
 #[cfg(test)]

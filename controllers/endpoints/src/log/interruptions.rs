@@ -37,14 +37,6 @@ pub(super) struct Watches {
 }
 
 impl Watches {
-    pub(super) fn start(&mut self) {
-        let now = Timestamp::now();
-        self.has_started = true;
-        self.failures = self.count_failures();
-        self.last_check = now;
-        self.last_event = now;
-    }
-
     fn count_failures(&self) -> u64 {
         self.followed.iter().map(Watch::failures).sum()
     }
@@ -85,6 +77,26 @@ impl Log {
 }
 
 impl Logger<'_> {
+    /// Starts the history of shadow mode, unless it has started already.
+    pub(super) fn start_watching(&mut self) {
+        let Some(watches) = self.log.watches.as_mut().filter(|watches| !watches.has_started) else { return };
+        let now = Timestamp::now();
+        watches.has_started = true;
+        watches.failures = watches.count_failures();
+        watches.last_check = now;
+        watches.last_event = now;
+        self.start_shadow();
+    }
+
+    /// Starts the history if only the Nodes cannot be listed, as with the role `view`. The comparison of slices goes on waiting for them.
+    pub(super) fn start_without_nodes(&mut self) {
+        let are_listed =
+            |watches: &Watches| watches.followed.iter().chain(&watches.pods).all(Watch::has_objects);
+        if self.index.nodes_are_unknown && self.log.watches.as_ref().is_some_and(are_listed) {
+            self.start_watching();
+        }
+    }
+
     /// Call this before the cache gets any watch event.
     pub(crate) fn event_arrives(&mut self, kind: ObjectKind, begins_list: bool) {
         let is_followed = matches!(kind, ObjectKind::Services | ObjectKind::Slices);

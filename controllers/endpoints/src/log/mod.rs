@@ -53,6 +53,8 @@ pub(crate) struct Log {
     comparisons: HashMap<Name, Option<stale::OutOfDate>>,
     /// The watches from which shadow mode logs the history. Without them, it logs none.
     watches: Option<interruptions::Watches>,
+    /// The Nodes that were not ready at the last tick.
+    unready_nodes: BTreeSet<Text>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -92,6 +94,15 @@ pub(crate) struct Logger<'a> {
 impl Logger<'_> {
     fn service(&mut self, key: &Key) -> Option<&mut ServiceLog> {
         self.log.services.get_mut(&(key.namespace.clone(), key.name.clone()))
+    }
+
+    /// Whether the slices of a controller are logged. Shadow mode also logs while the EndpointSlice controller waits for Nodes.
+    fn covers(&self, controller: Controller) -> bool {
+        match self.log.mode {
+            Mode::Off => false,
+            Mode::Shadow if controller == Controller::Slices => true,
+            Mode::Shadow | Mode::Writing => self.running.contains(&controller),
+        }
     }
 
     /// The slices of a key, with our own writes applied.

@@ -12,7 +12,7 @@ use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::index::PodUpdate;
 use service_controllers_runtime::report::format::{PORT, PORT_SUSPICION_ENDED, PORT_UNDECLARED};
 
-use super::{Logger, Mode, Name, describe_change};
+use super::{Logger, Name, describe_change};
 
 const TARGET: &str = Controller::Slices.names().target;
 
@@ -61,7 +61,7 @@ impl ExpectedPort {
 impl Logger<'_> {
     /// Otherwise the order of events may be that of a list, so no pod is blamed.
     fn follows_pods(&self) -> bool {
-        self.log.mode != Mode::Off && self.running.contains(&Controller::Slices)
+        self.covers(Controller::Slices)
     }
 
     /// Call this when the cache has a new, changed or deleted pod.

@@ -20,7 +20,6 @@ use tokio::time::Instant;
 
 use super::changes::{self, Change, Changed, endpoints_of};
 use super::states::Described;
-use super::waiting::unfinished_pods;
 use super::{Logger, Mode, Name, newest_version};
 use crate::key_state::cached_slices;
 
@@ -86,7 +85,7 @@ impl Logger<'_> {
         let changes = changes::between(&old, &new);
         let Some(causes) = self.causes(key) else { return };
         let objects = index.namespace(&key.namespace);
-        let (mut line, reasons) = changes::describe(&changes, |changed| {
+        let mut line = changes::describe(&changes, |changed| {
             let &Changed { endpoint, change, .. } = changed;
             let is_cached = || {
                 objects
@@ -123,7 +122,7 @@ impl Logger<'_> {
         }
 
         let uncertain_pods = left().filter_map(|changed| changed.endpoint.pod().cloned()).collect();
-        self.complete(key, &mut line, &Described { before: Some(before), reasons, uncertain_pods });
+        self.complete(key, &mut line, &Described { before: Some(before), uncertain_pods });
         let Some(causes) = self.causes(key) else { return };
         causes.is_ahead = false;
         if line.was.is_some() {
@@ -173,6 +172,17 @@ impl Logger<'_> {
     ) {
         if let Some(update) = update {
             self.check_ports_of_pod(update);
+            if self.log.mode == Mode::Writing
+                && update.change.old.as_ref().is_some_and(|old| !old.can_be_endpoint())
+            {
+                // Such a pod is in no slice, so no write would show that it has gone.
+                for (service, _) in &update.change.services {
+                    let key = Key::new(Controller::Slices, &update.namespace, service);
+                    if self.misses_pod(&key) {
+                        self.log_verdict(&(key.namespace, key.name), None);
+                    }
+                }
+            }
         }
         let index = self.index;
         let Some((namespace, objects)) =
@@ -200,10 +210,9 @@ impl Logger<'_> {
             if let Some(causes) = &mut logged.causes {
                 causes.is_ahead |= ready.is_some() && !lacks_family && version > causes.cause_between.end;
             }
-            let lost_last_pod = logged.waiting.as_ref().is_some_and(|waiting| waiting.has_pods)
-                && unfinished_pods(index, &key).next().is_none();
-            if lost_last_pod || !line.left.is_empty() {
-                self.log_without_write(&(key.namespace, key.name), None, line, true);
+            let has_news = !line.left.is_empty();
+            if has_news || self.misses_pod(&key) {
+                self.log_without_write(&(key.namespace, key.name), None, line, has_news);
             }
         }
     }
@@ -239,7 +248,8 @@ impl Logger<'_> {
         let why_left = |endpoint: &Endpoint| {
             let details = endpoint.pod().and_then(|pod| index.pod_details(&key.namespace, pod));
             // Only the node lifecycle controller writes this status, and the watch of Nodes may be behind.
-            let is_node_failure = details.is_some_and(|details| details.is_unconfirmed);
+            let is_node_failure =
+                details.is_some_and(|details| details.is_unconfirmed) && !index.nodes_are_unknown;
             index.why_left(key, endpoint).map(|why| {
                 if is_node_failure && matches!(Reason::parse(&why), Some((Reason::NotReady, _))) {
                     Reason::NodeNotReady.print(None)
@@ -257,11 +267,10 @@ impl Logger<'_> {
                 }
             }
         }
-        if let Some(waiting) = logged.waiting.as_mut().filter(|_| causes.cause_between.contains(&version)) {
+        if logged.waiting.is_some() && causes.cause_between.contains(&version) {
             causes.unexplained.retain(|endpoint| {
                 let reason = endpoint.pod().filter(|pod| is_affected(pod)).and_then(|_| why_left(endpoint));
                 if let Some(reason) = &reason {
-                    waiting.add_reason(reason);
                     line.left.extend(EndpointChanges::entry(endpoint, Some(reason)));
                 }
                 reason.is_none()

@@ -9,14 +9,14 @@ use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::enabled_of;
 use service_controllers_runtime::report::format::{
     KEEPING_ENDPOINTS, NO_READY_ENDPOINT, STARTED, STATE_CHANGED, STOPPED_KEEPING, ServiceState, Verdict,
-    WATCHING, event, print_newest, print_readiness,
+    WATCHING, WITHOUT_NODES, event, print_newest, print_readiness,
 };
 use service_controllers_runtime::report::look::ReconcileId;
 use service_controllers_runtime::report::reconcile::EndpointChanges;
 use tokio::time::Instant;
 
 use super::counts::count;
-use super::verdict::{can_be_kept, judge};
+use super::verdict::{Judge, can_be_kept};
 use super::{Logger, Mode, Name, newest_version, other_controller};
 use crate::verdict::EndpointRules;
 
@@ -28,12 +28,11 @@ const SLICE_DELAY: Duration = Duration::from_secs(5);
 pub(super) struct Described<'a> {
     /// The controller's slices before the change, if there was one.
     pub(super) before: Option<&'a [Arc<Slice>]>,
-    pub(super) reasons: Vec<String>,
     /// The pods whose cached status may be older or newer than the change.
     pub(super) uncertain_pods: Vec<Text>,
 }
 
-impl Logger<'_> {
+impl<'a> Logger<'a> {
     /// Starts the log of a controller. Only `run` logs in shadow mode.
     pub(crate) fn start(&mut self, controller: Controller, is_shadow: bool) {
         if !is_shadow {
@@ -41,11 +40,8 @@ impl Logger<'_> {
             if controller == Controller::Slices {
                 self.log_start(STARTED);
             }
-        } else if controller == Controller::Slices
-            && let Some(watches) = &mut self.log.watches
-        {
-            watches.start();
-            self.start_shadow();
+        } else if controller == Controller::Slices {
+            self.start_watching();
         }
     }
 
@@ -76,7 +72,8 @@ impl Logger<'_> {
             namespaces.flat_map(|namespace| namespace.slices.values().chain(namespace.mirrors.values()));
         let newest = sets.map(|set| newest_version(set.slices())).max().unwrap_or(0);
         let controller = Controller::Slices.name();
-        tracing::info!(target: Controller::Slices.names().target, controller, newest, "{message}");
+        let without_nodes = self.index.nodes_are_unknown.then_some(true);
+        tracing::info!(target: Controller::Slices.names().target, controller, newest, { WITHOUT_NODES } = without_nodes, "{message}");
     }
 
     /// Call this after a reconcile that had nothing to write.
@@ -101,6 +98,8 @@ impl Logger<'_> {
     pub(crate) fn tick(&mut self) {
         self.check_for_interruption(false);
         self.resume_after_interruption();
+        self.start_without_nodes();
+        self.follow_readiness_of_nodes();
         if let Some(grace) = self.log.grace_for_comparisons() {
             self.compare_slices_with_pods(grace);
         }
@@ -113,12 +112,12 @@ impl Logger<'_> {
 
     /// The key under which a Service is logged, or `None` if this process does not log it.
     pub(super) fn key_of(&self, (namespace, name): &Name) -> Option<Key> {
-        let controllers: &[_] = match self.index.service(namespace, name)?.selects_pods() {
-            _ if self.log.mode == Mode::Off => &[],
-            true => &[Controller::Slices],
-            false => &[Controller::Mirrors, Controller::Slices],
+        let controllers: &[_] = if self.index.service(namespace, name)?.selects_pods() {
+            &[Controller::Slices]
+        } else {
+            &[Controller::Mirrors, Controller::Slices]
         };
-        let controller = controllers.iter().find(|controller| self.running.contains(controller))?;
+        let controller = controllers.iter().find(|controller| self.covers(**controller))?;
         Some(Key::new(*controller, namespace, name))
     }
 
@@ -146,10 +145,15 @@ impl Logger<'_> {
             return;
         }
         let is_first = self.service(&key).is_some_and(|service| service.verdict.is_none());
+        let had_pods = self
+            .service(&key)
+            .and_then(|service| service.waiting.as_ref())
+            .is_some_and(|waiting| waiting.has_pods);
         self.complete(&key, &mut line, &Described::default());
         let Some(Verdict { state, .. }) = line.state else { return };
         let is_notable = line.event == Some(event::SERVICE_ADDED) || (is_first && !state.is_ordinary());
-        if has_news || is_notable || line.was.is_some() || line.waiting.is_some() {
+        let lost_last_pod = had_pods && line.selected == Some(0);
+        if has_news || is_notable || lost_last_pod || line.was.is_some() || line.waiting.is_some() {
             let message = match (line.was.map(|was| was.state), state) {
                 (_, ServiceState::Down) => NO_READY_ENDPOINT,
                 (_, ServiceState::Kept) => KEEPING_ENDPOINTS,
@@ -160,22 +164,31 @@ impl Logger<'_> {
         }
     }
 
+    /// Returns the judge for the slices of the controller in `key`.
+    pub(super) fn judge(&self, key: &Key, service: &'a Service) -> Judge<'a> {
+        let index = self.index;
+        // Upstream keeps no endpoints.
+        let rules = (self.log.mode == Mode::Writing).then(|| EndpointRules::new(index, service));
+        Judge {
+            service,
+            other_slices: self.slices(&other_controller(key)),
+            has_external_endpoint: self.log.external.serve(&(key.namespace.clone(), key.name.clone())),
+            is_kept: Box::new(move |endpoint: &Endpoint| {
+                rules.as_ref().is_some_and(|rules| can_be_kept(index, rules, endpoint))
+            }),
+        }
+    }
+
     /// Sets the fields that describe the Service as it is now, and remembers the verdict. The caller must log the line if it has `was`.
     pub(super) fn complete(&mut self, key: &Key, line: &mut EndpointChanges, described: &Described<'_>) {
         let slices = self.slices(key);
         line.newest = self.newest_field(key, described.before, &slices);
         let Some(service) = self.index.service(&key.namespace, &key.name) else { return };
         let name = (key.namespace.clone(), key.name.clone());
-        let (others, has_external) = (self.slices(&other_controller(key)), self.log.external.serve(&name));
-        // Upstream keeps no endpoints.
-        let index = self.index;
-        let rules = (self.log.mode == Mode::Writing).then(|| EndpointRules::new(index, service));
-        let is_kept =
-            |endpoint: &Endpoint| rules.as_ref().is_some_and(|rules| can_be_kept(index, rules, endpoint));
-        let judge = |own: &[Arc<Slice>]| judge(service, &[own, &others].concat(), has_external, &is_kept);
-        let verdict = judge(&slices);
+        let judge = self.judge(key, service);
+        let verdict = judge.verdict(&slices);
         if counts_endpoints(key, service, &slices, verdict) {
-            line.readiness = Some(print_readiness(&count(service, &slices, &is_kept)));
+            line.readiness = Some(print_readiness(&count(service, &slices, &judge.is_kept)));
         }
         let Some(logged) = self.log.services.get_mut(&name) else { return };
         if !enabled_of!(key.controller, INFO) {
@@ -192,7 +205,7 @@ impl Logger<'_> {
             line.was_for = line.was.map(|_| since.elapsed());
         } else {
             let before = described.before.filter(|before| !before.is_empty());
-            line.was = before.map(judge).filter(|was| *was != verdict);
+            line.was = before.map(|before| judge.verdict(before)).filter(|was| *was != verdict);
         }
         if line.was.is_some() || logged.verdict.is_none() {
             logged.verdict = Some((verdict, Instant::now()));

@@ -8,45 +8,56 @@ use service_controllers_runtime::index::Index;
 use service_controllers_runtime::report::format::{ServiceState, Verdict};
 use service_controllers_runtime::verdict::EndpointRules;
 
-/// Judges a Service by the `slices` of the EndpointSlice and the mirroring controller.
-///
-/// `has_external_endpoint` is whether a slice of any other manager has a ready endpoint. `is_kept` says whether an endpoint serves only
-/// because it is kept during a node disruption.
-pub(super) fn judge(
-    service: &Service,
-    slices: &[Arc<Slice>],
-    has_external_endpoint: bool,
-    is_kept: &dyn Fn(&Endpoint) -> bool,
-) -> Verdict {
-    if service.external_name {
-        return ServiceState::External.into();
-    }
-    // In a foreground deletion, the garbage collector deletes the slices first.
-    if service.deleting && slices.is_empty() && !has_external_endpoint {
-        return ServiceState::Deleted.into();
-    }
-    let families = service.slice_families().iter().map(|&family| {
-        let state = match state_in(family, service, slices, is_kept) {
+/// Everything that decides the state of a Service, apart from the slices of one controller. The log and the gauge both use it.
+pub(super) struct Judge<'a> {
+    pub(super) service: &'a Service,
+    /// The slices of the other controller, which is the EndpointSlice or the mirroring controller.
+    pub(super) other_slices: Vec<Arc<Slice>>,
+    /// Whether a slice of any other manager has a ready endpoint.
+    pub(super) has_external_endpoint: bool,
+    /// Says whether an endpoint serves only because it is kept during a node disruption.
+    pub(super) is_kept: Box<dyn Fn(&Endpoint) -> bool + 'a>,
+}
+
+impl Judge<'_> {
+    /// The state of each IP family.
+    pub(super) fn states(&self, own_slices: &[Arc<Slice>]) -> Vec<(AddressType, ServiceState)> {
+        let slices = [own_slices, &self.other_slices].concat();
+        let state = |family| match state_in(family, self.service, &slices, &self.is_kept) {
             ServiceState::Down | ServiceState::NoneServing | ServiceState::PortMismatch
-                if has_external_endpoint =>
+                if self.has_external_endpoint =>
             {
                 ServiceState::External
             }
             state => state,
         };
-        (Some(family).filter(|_| service.families.len() > 1), state)
-    });
-    // The API server gives both IP families to a headless Service without a selector, whichever addresses its endpoints have.
-    let needs_one_family = service.families.is_empty() || (service.headless && !service.selects_pods());
-    let verdict = if needs_one_family {
-        families.map(|(_, state)| state).min().map(Verdict::from)
-    } else {
-        Verdict::worst_of(families)
-    };
-    verdict.unwrap_or_default()
+        self.service.slice_families().iter().map(|&family| (family, state(family))).collect()
+    }
+
+    pub(super) fn verdict(&self, own_slices: &[Arc<Slice>]) -> Verdict {
+        let service = self.service;
+        if service.external_name {
+            return ServiceState::External.into();
+        }
+        // In a foreground deletion, the garbage collector deletes the slices first.
+        let has_slices = !own_slices.is_empty() || !self.other_slices.is_empty();
+        if service.deleting && !has_slices && !self.has_external_endpoint {
+            return ServiceState::Deleted.into();
+        }
+        let states = self.states(own_slices).into_iter();
+        // The API server gives both IP families to a headless Service without a selector, whichever addresses its endpoints have.
+        let needs_one_family = service.families.is_empty() || (service.headless && !service.selects_pods());
+        let verdict = if needs_one_family {
+            states.map(|(_, state)| state).min().map(Verdict::from)
+        } else {
+            let is_dual_stack = service.families.len() > 1;
+            Verdict::worst_of(states.map(|(family, state)| (is_dual_stack.then_some(family), state)))
+        };
+        verdict.unwrap_or_default()
+    }
 }
 
-pub(super) fn state_in(
+fn state_in(
     family: AddressType,
     service: &Service,
     slices: &[Arc<Slice>],
@@ -146,9 +157,13 @@ mod tests {
         let shared = &mut Index::default().shared;
         let service = Service::read(&from_value(json!({"spec": spec})).unwrap(), shared);
         let slices = [Arc::new(Slice::read(from_value(slice).unwrap(), shared))];
-        let is_kept = |endpoint: &Endpoint| endpoint.hostname.is_some();
-        assert_eq!(judge(&service, &slices, false, &is_kept).to_string(), expected);
-        let with_external = judge(&service, &slices, true, &is_kept).state;
+        let verdict = |has_external_endpoint| {
+            let is_kept = Box::new(|endpoint: &Endpoint| endpoint.hostname.is_some());
+            Judge { service: &service, other_slices: Vec::new(), has_external_endpoint, is_kept }
+                .verdict(&slices)
+        };
+        assert_eq!(verdict(false).to_string(), expected);
+        let with_external = verdict(true).state;
         assert!(with_external.is_ordinary() || expected == "kept", "{with_external:?}");
     }
 }

@@ -2,16 +2,21 @@
 //!
 //! The reason why a pod is waiting can change although no endpoint changes. The handler of the pod's watch event therefore logs the new
 //! reason, and no reconcile is needed.
+//!
+//! Readers take the last logged reason for the present one. The log therefore follows the pod that had this reason: it also logs that pod's
+//! return to an earlier reason, and names another pod when that one has gone. Any other pod is logged only for a new reason.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use service_client::text::Labels;
+use service_client::text::{Labels, Text};
 use service_controllers_runtime::cache::{AddressType, Pod, Service, Slice};
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::{Index, NOT_READY};
-use service_controllers_runtime::report::format::reason::Reason;
-use service_controllers_runtime::report::format::{Entry, ServiceState, Verdict, print_entries};
+use service_controllers_runtime::report::format::reason::{self, Kind, Reason};
+use service_controllers_runtime::report::format::{
+    Entry, ServiceState, Verdict, parse_entries, print_entries,
+};
 use service_controllers_runtime::report::reconcile::EndpointChanges;
 
 use super::states::Described;
@@ -20,6 +25,8 @@ use super::{Logger, Name, ServiceLog};
 
 /// An outage gets at most this many different reasons. A limit is needed because a client can put any reason into a pod's status.
 const MAX_REASONS: usize = 16;
+/// An outage gets at most this many returns to an earlier reason.
+const MAX_RETURNS: usize = 32;
 
 /// What the log has said about the pods of a Service during its current outage.
 #[derive(Debug, Default)]
@@ -30,31 +37,92 @@ pub(super) struct Waiting {
     /// repeated only if the selector changes, because the watch events of the pods keep the reasons current.
     selector: Option<Labels>,
     reasons: BTreeSet<String>,
+    returns: usize,
+    last_reason: Option<String>,
+    /// The pod that has `last_reason`, unless it has gone.
+    followed: Option<Text>,
     /// Whether the Service had any pods at the time of the last line.
     pub(super) has_pods: bool,
 }
 
 impl Waiting {
     /// Records why a pod is not ready, and returns whether that reason should be logged.
-    pub(super) fn add_reason(&mut self, reason: &str) -> bool {
-        self.reasons.len() < MAX_REASONS
-            && !self.reasons.contains(reason)
-            && self.reasons.insert(reason.to_owned())
+    fn add_reason(&mut self, pod: &Text, reason: &str) -> bool {
+        let is_followed = self.followed.as_ref().is_none_or(|followed| followed == pod);
+        if self.last_reason.as_deref().is_some_and(|last| last == reason || is_next_attempt(last, reason)) {
+            self.followed.get_or_insert_with(|| pod.clone());
+            return false;
+        }
+        let is_logged = if self.reasons.contains(reason) {
+            self.returns += usize::from(is_followed);
+            is_followed && self.returns <= MAX_RETURNS
+        } else {
+            self.reasons.len() < MAX_REASONS
+        };
+        if is_logged {
+            self.follow(pod.clone(), reason);
+        }
+        is_logged
     }
 
-    /// Describes a waiting pod, unless its reason was already logged.
-    fn describe(&mut self, index: &Index, service: &Service, pod: &Pod) -> Option<String> {
+    fn follow(&mut self, pod: Text, reason: &str) {
+        if self.reasons.len() < MAX_REASONS {
+            self.reasons.insert(reason.to_owned());
+        }
+        self.followed = Some(pod);
+        self.last_reason = Some(reason.to_owned());
+    }
+
+    /// Follows the pod whose reason a reader takes from the endpoints of a line: the last that was added, or else the worst that left.
+    fn follow_endpoints(&mut self, line: &EndpointChanges) {
+        let parse = |entry: &String| parse_entries(entry)?.0.pop();
+        let left = line.left.iter().filter(|_| self.last_reason.is_none()).filter_map(parse);
+        let left = left.filter(|entry| entry.why.is_some());
+        let worst =
+            left.min_by_key(|entry| !entry.why.as_deref().is_some_and(|why| Kind::of(why).is_unusual()));
+        let added = line.unready.iter().rev().filter_map(parse);
+        let mut added = added
+            .filter(|entry| !entry.why.as_deref().is_some_and(|why| why.starts_with(reason::TERMINATING)));
+        if let Some(entry) = added.next().or(worst) {
+            self.follow(entry.name.into(), entry.why.as_deref().unwrap_or(NOT_READY));
+        }
+    }
+
+    /// Whether the followed pod has finished, is being deleted, or is no longer selected.
+    fn has_lost_followed_pod(&self, index: &Index, key: &Key) -> bool {
+        self.followed.as_ref().is_some_and(|name| {
+            let pod =
+                index.namespace(&key.namespace).and_then(|objects| objects.pods.pod_of(&key.name, name));
+            pod.is_none_or(|pod| pod.finished || pod.terminating)
+        })
+    }
+
+    /// Why a pod is waiting, if it is.
+    fn reason_of(&self, index: &Index, service: &Service, pod: &Pod) -> Option<String> {
         let missing_family =
             self.family.filter(|family| pod.can_be_endpoint() && !pod.ips.iter().any(|ip| family.holds(ip)));
         // A pod that only waits for its readiness probe is logged as `NOT_READY`. Otherwise the log would suggest that an earlier reason,
         // such as ContainerCreating, still applies.
         let awaits_probe = pod.can_be_endpoint() && !pod.ready && !pod.terminating;
-        let reason = match missing_family {
-            Some(AddressType::IPv4) => Reason::NoIpv4.print(None),
-            Some(_) => Reason::NoIpv6.print(None),
-            None => index.why_waiting(service, pod).or_else(|| awaits_probe.then(|| NOT_READY.to_owned()))?,
-        };
-        self.entry(pod, &reason)
+        match missing_family {
+            Some(AddressType::IPv4) => Some(Reason::NoIpv4.print(None)),
+            Some(_) => Some(Reason::NoIpv6.print(None)),
+            None => index.why_waiting(service, pod).or_else(|| awaits_probe.then(|| NOT_READY.to_owned())),
+        }
+    }
+
+    /// Describes the pods whose reasons should be logged. The worst comes last, and is followed.
+    fn describe(&mut self, index: &Index, service: &Service, pods: Vec<&Pod>) -> Vec<String> {
+        let pods = pods.into_iter().filter_map(|pod| Some((pod, self.reason_of(index, service, pod)?)));
+        let mut pods: Vec<(&Pod, String)> = pods.collect();
+        pods.sort_by_key(|(_, reason)| Kind::of(reason).is_unusual());
+        let Some((worst, reason)) = pods.pop() else { return Vec::new() };
+        self.followed = Some(worst.name.clone());
+        let mut entries: Vec<String> =
+            pods.iter().filter_map(|(pod, reason)| self.entry(pod, reason)).collect();
+        self.followed = Some(worst.name.clone());
+        entries.extend(self.entry(worst, &reason));
+        entries
     }
 
     /// Describes a pod that stays terminating on a failed Node, if the Service has no other kind of pod. A StatefulSet does not replace it.
@@ -67,8 +135,15 @@ impl Waiting {
     fn entry(&mut self, pod: &Pod, reason: &str) -> Option<String> {
         let address = pod.ips.first().map(ToString::to_string);
         let entry = Entry::new(&pod.name, Some(reason), address.as_deref(), pod.node.as_deref());
-        self.add_reason(reason).then(|| entry.to_string())
+        self.add_reason(&pod.name, reason).then(|| entry.to_string())
     }
+}
+
+/// Whether `reason` only shows the kubelet's next attempt after the back-off in `last`. A crash loop would otherwise log on every turn.
+fn is_next_attempt(last: &str, reason: &str) -> bool {
+    last.replacen("CrashLoopBackOff after ", "", 1) == reason
+        || last.replacen("ImagePullBackOff", "ErrImagePull", 1) == reason
+        || (last.contains("CrashLoopBackOff after StartError") && reason.contains("RunContainerError"))
 }
 
 impl Logger<'_> {
@@ -104,8 +179,11 @@ impl Logger<'_> {
         let waiting = logged.waiting.get_or_insert_default();
         waiting.family = verdict.family;
         waiting.has_pods = selected > 0;
-        for reason in described.reasons.iter().filter(|_| selected > 0) {
-            waiting.add_reason(reason);
+        if selected > 0 {
+            waiting.follow_endpoints(line);
+        }
+        if waiting.has_lost_followed_pod(index, key) {
+            (waiting.followed, waiting.selector) = (None, None);
         }
         let pods = unfinished_pods(index, key).filter(|pod| !described.uncertain_pods.contains(&pod.name));
         let pods: Vec<&Pod> = if waiting.selector == service.selector {
@@ -116,10 +194,37 @@ impl Logger<'_> {
             pods.collect()
         };
         let stuck = waiting.describe_stuck_pod(index, key);
-        let entries = pods.into_iter().filter_map(|pod| waiting.describe(index, service, pod));
+        let entries = waiting.describe(index, service, pods);
         let entries: Vec<String> = line.waiting.take().into_iter().chain(stuck).chain(entries).collect();
         let entries: Vec<&str> = entries.iter().map(String::as_str).collect();
         line.waiting = (!entries.is_empty()).then(|| print_entries(&entries, 0));
+    }
+
+    /// Whether the last line of an outage is out of date, because the followed pod or the Service's last pod has gone.
+    pub(super) fn misses_pod(&mut self, key: &Key) -> bool {
+        let index = self.index;
+        self.service(key).and_then(|logged| logged.waiting.as_ref()).is_some_and(|waiting| {
+            waiting.has_pods
+                && (waiting.has_lost_followed_pod(index, key) || unfinished_pods(index, key).next().is_none())
+        })
+    }
+
+    /// Logs the new reasons of followed pods whose Nodes have failed or recovered. An unready pod gets no watch event for that.
+    pub(super) fn follow_readiness_of_nodes(&mut self) {
+        let (index, now) = (self.index, self.index.unready_nodes());
+        if self.log.unready_nodes == *now {
+            return;
+        }
+        let before = std::mem::replace(&mut self.log.unready_nodes, now.clone());
+        let affected = self.log.services.iter().filter_map(|((namespace, _), logged)| {
+            let (pod, _) =
+                index.namespace(namespace)?.pods.get(logged.waiting.as_ref()?.followed.as_ref()?)?;
+            let node = pod.node.as_ref().filter(|_| !pod.ready)?;
+            (before.contains(node) != now.contains(node)).then(|| (namespace.clone(), pod.name.clone()))
+        });
+        for (namespace, pod) in affected.collect::<BTreeSet<_>>() {
+            self.pod_is_unready(&namespace, &pod, u64::MAX);
+        }
     }
 
     /// Logs why an unready pod is waiting, for each of its Services that has an outage. `version` is the pod's resource version.
@@ -138,7 +243,8 @@ impl Logger<'_> {
                 // The line about the write scans all pods.
                 waiting.selector = None;
             } else if causes.as_ref().is_none_or(|causes| causes.belongs_to_outage(version))
-                && let Some(entry) = waiting.describe(index, service, pod)
+                && let Some(reason) = waiting.reason_of(index, service, pod)
+                && let Some(entry) = waiting.entry(pod, &reason)
             {
                 let mut line = EndpointChanges::default();
                 line.waiting = Some(entry);

@@ -142,7 +142,7 @@ impl Logger<'_> {
         changes: &[Changed<'_>],
     ) -> EndpointChanges {
         let key = attempt.key();
-        let (mut line, reasons) = changes::describe(changes, |changed| {
+        let mut line = changes::describe(changes, |changed| {
             let &Changed { endpoint, change, .. } = changed;
             let fallback = || (change != Change::Removed).then(|| NOT_READY.to_owned());
             let reason = changed.reason(|| self.index.why_left(key, endpoint).or_else(fallback));
@@ -162,11 +162,7 @@ impl Logger<'_> {
             reason
         });
         if self.log.mode == Mode::Writing {
-            self.complete(
-                key,
-                &mut line,
-                &Described { before: Some(before), reasons, ..Described::default() },
-            );
+            self.complete(key, &mut line, &Described { before: Some(before), ..Described::default() });
         }
         line
     }

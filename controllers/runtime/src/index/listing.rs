@@ -125,6 +125,7 @@ impl Index {
     #[must_use = "the missing objects have to be removed from the cache"]
     #[allow(deprecated, reason = "the deprecated `write_records` must be notified of each list")]
     pub fn list_ends(&mut self, kind: ObjectKind) -> Missing {
+        self.nodes_are_unknown &= kind != ObjectKind::Nodes;
         let namespaces = &self.namespaces;
         let listing = match kind {
             ObjectKind::Nodes => &mut self.listings.nodes,

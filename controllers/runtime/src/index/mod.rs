@@ -143,6 +143,8 @@ pub struct Index {
     pub namespaces: HashMap<Text, Namespace>,
     /// Nodes by name.
     pub nodes: HashMap<Text, Node>,
+    /// Whether the first list of Nodes has failed, so that a missing Node says nothing about that Node.
+    pub nodes_are_unknown: bool,
     /// The number of Nodes without a zone.
     nodes_without_zone: usize,
     /// The Nodes whose `Ready` condition is `False` or `Unknown`.

@@ -24,7 +24,7 @@ impl Index {
             // Only the slices leave out a pod whose Node is missing.
             let mut may_disagree = false;
             for pod in ns_cache.pods.pods_of(&service.name) {
-                let node_exists = pod.node.as_ref().is_some_and(|node| self.nodes.contains_key(node));
+                let node_exists = pod.node.as_ref().is_some_and(|node| !self.is_node_gone(node));
                 let pod_reason = rules.left_out(pod, node_exists);
                 may_disagree |= pod_reason == Some(LeftOut::NodeUnknown);
                 if let Some(index) = LeftOut::OF_SLICES.iter().position(|reason| Some(*reason) == pod_reason)

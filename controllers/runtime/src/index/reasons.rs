@@ -1,5 +1,7 @@
 //! Explains why a pod gets no traffic. The explanations are only logged, and do not affect what the controllers write.
 
+use std::collections::BTreeSet;
+
 use service_client::objects::{NodeWire, PodDetails};
 
 use self::reason::Reason;
@@ -102,6 +104,7 @@ pub mod reason {
         PublishedUnready => "publishNotReadyAddresses", Routine;
         ServingWhileTerminating => "serving while terminating", Routine;
         NoLongerServing => "no longer serving", Routine;
+        BatchPod => "batch pod", Routine;
     }
 
     impl Reason {
@@ -124,6 +127,12 @@ pub mod reason {
     pub fn disruption(reason: &str) -> Option<&str> {
         let (state, word) = Reason::parse(reason)?;
         (matches!(state, Reason::Terminating | Reason::Terminated) && !word.is_empty()).then_some(word)
+    }
+
+    /// If the reason is that of a pod that runs to completion, returns the part that any other pod would have. The whole reason is routine.
+    #[must_use]
+    pub fn of_batch_pod(reason: &str) -> Option<&str> {
+        Reason::parse(reason).filter(|(state, _)| *state == Reason::BatchPod).map(|(_, rest)| rest)
     }
 
     /// What a logged reason means for the pod's Services.
@@ -149,7 +158,11 @@ pub mod reason {
                 return if reason.contains(": ") { Self::Fault } else { Self::Routine };
             };
             match (state.kind(), word) {
-                (kind, _) if kind.is_unusual() || super::is_probe_reason(reason) => kind,
+                (kind, _)
+                    if kind.is_unusual() || super::is_probe_reason(reason) || state == Reason::BatchPod =>
+                {
+                    kind
+                }
                 (_, "" | "ContainerCreating" | "PodInitializing") => Self::Routine,
                 _ => Self::Fault,
             }
@@ -187,6 +200,16 @@ impl Index {
         }
     }
 
+    /// The Nodes whose `Ready` condition is `False` or `Unknown`.
+    #[must_use]
+    pub const fn unready_nodes(&self) -> &BTreeSet<Text> {
+        &self.unready_nodes
+    }
+
+    pub(super) fn is_node_gone(&self, node: &str) -> bool {
+        !self.nodes_are_unknown && !self.nodes.contains_key(node)
+    }
+
     /// Why the pod of `endpoint` is no longer a ready endpoint of the Service `key`, according to the cache.
     #[must_use]
     pub fn why_left(&self, key: &Key, endpoint: &Endpoint) -> Option<String> {
@@ -220,7 +243,10 @@ impl Index {
             reason => reason.filter(|reason| {
                 !matches!(
                     Reason::parse(reason),
-                    Some((Reason::NotReady | Reason::Completed | Reason::NodeSilent, ""))
+                    Some(
+                        (Reason::NotReady | Reason::Completed | Reason::NodeSilent, "")
+                            | (Reason::BatchPod, reason::COMPLETED)
+                    )
                 )
             }),
         }
@@ -239,12 +265,12 @@ impl Index {
         let awaits_kubelet = self.options.keep_during_node_disruption && details.is_unconfirmed;
         let states = [
             // Upstream's controller removes the endpoints of a deleted Node only when the garbage collector has failed its pods.
-            (pod_reason == Some("DeletionByPodGC"), Reason::NodeGone, None),
+            (pod_reason == Some("DeletionByPodGC") && !self.nodes_are_unknown, Reason::NodeGone, None),
             // A deleted pod also gets a final phase, which only shows how its containers handled the termination signal.
             (pod.finished && pod.terminating, Reason::Terminated, None),
             (details.has_failed, Reason::Failed, container_reason),
             (pod.finished, Reason::Completed, None),
-            (node.is_some_and(|node| !self.nodes.contains_key(node)), Reason::NodeGone, None),
+            (node.is_some_and(|node| self.is_node_gone(node)), Reason::NodeGone, None),
             (pod.terminating, Reason::Terminating, None),
             (!pod.ready && is_node_unready, Reason::NodeNotReady, None),
             (pod.ready && self.is_on_silent_node(pod), Reason::NodeSilent, None),
@@ -253,7 +279,8 @@ impl Index {
             (!pod.ready, Reason::NotReady, container_reason),
         ];
         let (_, state, reason) = states.into_iter().find(|(applies, ..)| *applies)?;
-        Some(state.print(pod_reason.or(reason)))
+        let reason = state.print(pod_reason.or(reason));
+        Some(if details.runs_to_completion { Reason::BatchPod.print(Some(&reason)) } else { reason })
     }
 
     /// Whether a pod is unready although it is meant to run. A pod that is being deleted is not, unless its Node has failed: the pod
@@ -308,6 +335,7 @@ mod tests {
             ("not ready: exited with 0 and has a liveness probe in container db", Kind::Fault, None),
             ("its Node is gone: DeletionByPodGC", Kind::NodeFailure, None),
             ("terminating", Kind::Routine, None),
+            ("batch pod: failed: Error with exit code 1", Kind::Routine, None),
             ("terminated: EvictionByEvictionAPI", Kind::Fault, Some(reason::EVICTED)),
         ] {
             assert_eq!((Kind::of(text), reason::disruption(text)), (kind, disruption), "{text}");
@@ -315,33 +343,24 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_its_liveness_probe_may_have_stopped_says_so() {
+    fn a_reason_has_the_last_exit_of_the_container() {
         let exit = |reason: &str, code: i32| json!({"terminated": {"reason": reason, "exitCode": code}});
-        let backoff = json!({"waiting": {"reason": "CrashLoopBackOff"}});
+        let waiting = |reason: &str| json!({"waiting": {"reason": reason}});
+        let backoff = || waiting("CrashLoopBackOff");
         let restarted = json!({"running": {"startedAt": "2026-01-01T10:00:01Z"}});
         let unready =
             json!({"type": "Ready", "status": "False", "lastTransitionTime": "2026-01-01T10:00:00Z"});
-        let containers =
-            json!([{"name": "probed", "livenessProbe": {"periodSeconds": 1}}, {"name": "other"}]);
-        for (policy, name, state, last, expected) in [
-            ("Always", "probed", exit("Completed", 0), json!({}), "exited with 0 and has a liveness probe"),
-            ("Always", "probed", restarted, exit("Error", 143), "exited with 143 and has a liveness probe"),
-            (
-                "Always",
-                "probed",
-                backoff.clone(),
-                exit("Error", 137),
-                "CrashLoopBackOff: exited with 137 and has a liveness probe",
-            ),
-            ("Always", "probed", backoff, exit("OOMKilled", 137), "CrashLoopBackOff after OOMKilled"),
-            ("Always", "probed", exit("ContainerStatusUnknown", 137), json!({}), "ContainerStatusUnknown"),
-            ("Always", "probed", exit("Error", 1), exit("Error", 137), "Error"),
-            ("Always", "other", exit("Error", 137), json!({}), "Error"),
-            ("Never", "probed", exit("Completed", 0), json!({}), "Completed"),
+        for (state, last, expected) in [
+            (exit("Completed", 0), json!({}), "Completed with exit code 0"),
+            (exit("Error", 1), exit("Error", 137), "Error with exit code 1"),
+            (restarted, exit("Error", 143), "Error with exit code 143"),
+            (backoff(), exit("StartError", 128), "CrashLoopBackOff after StartError with exit code 128"),
+            (backoff(), exit("OOMKilled", 137), "CrashLoopBackOff after OOMKilled"),
+            (backoff(), exit("x), other-pod (deleted", 1), "CrashLoopBackOff"),
+            (waiting("ImagePullBackOff"), exit("Error", 1), "ImagePullBackOff"),
         ] {
-            let container = json!({"name": name, "state": state, "lastState": last});
-            let status = json!({"conditions": [unready], "containerStatuses": [container]});
-            let pod = json!({"spec": {"restartPolicy": policy, "containers": containers}, "status": status});
+            let container = json!({"name": "c", "state": state, "lastState": last});
+            let pod = json!({"status": {"conditions": [unready], "containerStatuses": [container]}});
             assert_eq!(
                 from_value::<WatchedPod>(pod).unwrap().details.unready_reason.as_deref(),
                 Some(expected)
@@ -392,7 +411,7 @@ mod tests {
         for (status, expected) in [
             (
                 running(json!([in_state("waiting", "ContainerCreating"), in_state("terminated", "Error")])),
-                "not ready: Error",
+                "not ready: Error with exit code 0",
             ),
             (running(json!([in_state("waiting", "ImagePullBackOff")])), "not ready: ImagePullBackOff"),
             (running(json!([in_state("waiting", "x), other-pod (deleted")])), "not ready"),
@@ -407,7 +426,7 @@ mod tests {
             (with_init(&unready, in_state("terminated", "OOMKilled")), "not ready: OOMKilled"),
             (
                 with_init(&false_condition("Initialized", ""), in_state("terminated", "Error")),
-                "not ready: Error in an init container",
+                "not ready: Error with exit code 0 in an init container",
             ),
             (
                 json!({"conditions": [false_condition("Ready", "ReadinessGatesNotReady")]}),

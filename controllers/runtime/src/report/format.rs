@@ -24,6 +24,8 @@ pub const LEADING: &str = "leading";
 pub const STARTED: &str = "started to publish pods";
 /// The message that shadow mode logs instead of [`STARTED`], and again after an interruption.
 pub const WATCHING: &str = "started to log the changes of slices";
+/// The field of [`WATCHING`] that is `true` if shadow mode cannot read Nodes.
+pub const WITHOUT_NODES: &str = "without_nodes";
 /// The message for the end of the time that shadow mode's log covers. The field `unconfirmed_ms` says how long ago that was.
 pub const INTERRUPTED: &str = "the watches were interrupted, so the history has a gap";
 /// The message of shadow mode for upstream's write of a slice.

@@ -540,6 +540,10 @@ fn follow_up_requests(snapshot: &Snapshot) -> (Vec<ObjectRequest>, Vec<ObjectReq
                 .selected("fieldSelector", &format!("involvedObject.kind=Pod,{fields}"))
         }));
     }
+    if snapshot.selector_of(namespace, name).is_some() && snapshot.index.pods_of(namespace, name) == 0 {
+        let events = ObjectRequest::all(Kind::Event, Some(namespace));
+        optional.push(events.selected("fieldSelector", "reason=FailedCreate"));
+    }
     (required, optional)
 }
 

@@ -6,7 +6,6 @@ use jiff::Timestamp;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use service_client::source::printable;
 use service_controllers::controller::Controller;
-use service_controllers::report::format::{INTERRUPTED, STARTED, WATCHING};
 use service_history::timeline::{Builder, LogLine, Present, Timeline};
 
 use super::drawing::date_and_time;
@@ -92,9 +91,6 @@ pub(super) struct History {
     service: Option<String>,
     matches: Candidates,
     others: Candidates,
-    /// How often a controller has started, and whether its watches were ever interrupted.
-    starts: usize,
-    was_interrupted: bool,
     /// The timeline, if it was compared with the Service's current slices.
     compared: Option<Timeline>,
 }
@@ -110,8 +106,6 @@ impl History {
             service: None,
             matches: Candidates::default(),
             others: Candidates::default(),
-            starts: 0,
-            was_interrupted: false,
             compared: None,
         }
     }
@@ -119,8 +113,6 @@ impl History {
     /// Adds the next log line. `source` is the index of the input that the line came from. Returns whether the line matches `--object`.
     pub(super) fn push(&mut self, line: &Line, source: usize) -> bool {
         let is_match = self.record_service(line);
-        self.starts += usize::from([STARTED, WATCHING].contains(&line.message.as_str()));
-        self.was_interrupted |= line.message == INTERRUPTED;
         self.builder.push(&LogLine::of(line, source));
         is_match
     }
@@ -185,13 +177,6 @@ impl History {
             "{level}: {namespace}/{name} now has {ready} of {total} endpoints ready, which these logs do not show; run `explain`, \
             or pass the leader's older files from /var/log/pods"
         ))
-    }
-
-    /// Returns a note if the log would have named the Service, had anything happened to it.
-    pub(super) fn explain_silence(&self) -> Option<String> {
-        (self.service.is_none() && self.address.is_none() && self.starts == 1 && !self.was_interrupted).then(|| {
-            "note: the log has the controller's start and no gap, so if that Service exists, it was up and did not change".to_owned()
-        })
     }
 
     /// Returns the Service's name and the part of its timeline between two times.

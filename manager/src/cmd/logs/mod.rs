@@ -3,6 +3,7 @@
 
 pub(super) mod drawing;
 mod filter;
+mod findings;
 mod history;
 mod lab;
 mod merge;
@@ -10,10 +11,12 @@ mod outages;
 mod pods;
 mod printer;
 mod repeats;
+mod start;
 mod story;
 mod summary;
 
 use std::{
+    collections::BTreeSet,
     io::{self, Write as _},
     path::PathBuf,
     time::Instant,
@@ -44,7 +47,7 @@ use crate::{
         ColorMode, LineLevel, LinesFormat, LogFormat, LoggingArgs, LogsArgs, LogsFlags, Moment, without_group,
     },
     cluster::{self, Watched},
-    logs::{Line, ObjectName, ObjectNames, Selection},
+    logs::{Entry, ObjectName, ObjectNames, Selection},
     objects::{
         Item,
         live::{FetchError, Fetched, ObjectRequest, fetch},
@@ -161,7 +164,13 @@ pub(super) async fn run(args: LogsArgs, flags: LogsFlags, yaml: bool) -> Result<
                 };
                 let json_prefix =
                     (args.output == LinesFormat::Json).then_some(if yaml { "--- " } else { "" });
-                list_outages(&mut merge, scope, json_prefix, &args, flags.wide, now)
+                list_outages(
+                    &mut merge,
+                    Outages::new(scope, json_prefix, flags.wide, io::stdout()),
+                    cluster.as_ref(),
+                    &args,
+                    now,
+                )
             }
             (object, objects) => {
                 let address = object.and_then(|object| object.address());
@@ -262,16 +271,15 @@ fn print_lines<'a>(
     Ok(summary)
 }
 
-/// Passes every line and the index of its log to `push`, which returns whether the line matches the flags. Also returns whether the
+/// Passes every entry and the index of its log to `push`, which returns whether the line matches the flags. Also returns whether the
 /// process that logged the last line about slices is known to be running.
 fn read_all<'a>(
     merge: &mut Merge<'a>,
-    mut push: impl FnMut(&Line, usize) -> io::Result<bool>,
+    mut push: impl FnMut(&Entry, usize) -> io::Result<bool>,
 ) -> Result<(Summary<'a>, bool), CommandError> {
     let (mut summary, progress, mut last_log) = (Summary::default(), Progress::new("lines read"), None);
     while let Some((log, file, entry)) = merge.next_entry(|| ()) {
-        let is_match =
-            entry.as_ref().map_or(Ok(false), |line| push(line, log)).map_err(CommandError::Output)?;
+        let is_match = push(&entry, log).map_err(CommandError::Output)?;
         if entry.as_ref().is_ok_and(is_about_slices) {
             last_log = Some(log);
         }
@@ -296,10 +304,10 @@ fn draw(
     until: Option<Timestamp>,
     is_wide: bool,
 ) -> Result<(), CommandError> {
-    let (summary, is_running) = read_all(merge, |line, log| Ok(history.push(line, log)))?;
+    let (summary, is_running) =
+        read_all(merge, |entry, log| Ok(entry.as_ref().is_ok_and(|line| history.push(line, log))))?;
     let present_note =
         cluster.and_then(|client| Handle::current().block_on(confirm(client, &mut history, is_running)));
-    let silence_note = history.explain_silence().filter(|_| merge.dropped_before.is_none());
     let found = history.finish(since, until);
     let text = found.map(|(service, timeline)| {
         drawing::draw(&service, timeline, merge.dropped_before, is_wide, Paint::of(ColorMode::Auto))
@@ -311,30 +319,35 @@ fn draw(
     // If the Service was not found, the likely reason is an input that is unreadable or from another program. Such inputs are reported
     // first.
     check_inputs(merge)?;
-    print_notes(summary.notes(true).into_iter().chain(silence_note));
+    print_notes(summary.notes(true));
     text.map(drop).map_err(|error| SelectError::from(error).into())
 }
 
 /// Reads all files to their end, and lists the outages of the selected Services.
 fn list_outages(
     merge: &mut Merge<'_>,
-    scope: Scope,
-    json_prefix: Option<&'static str>,
+    mut outages: Outages<io::Stdout>,
+    cluster: Option<&Client>,
     args: &LogsArgs,
-    is_wide: bool,
     now: Timestamp,
 ) -> Result<(), CommandError> {
-    let mut outages = Outages::new(scope, json_prefix, io::stdout());
-    let (summary, is_running) = read_all(merge, |line, log| outages.push(line, log))?;
+    let (summary, is_running) = read_all(merge, |entry, log| outages.push(entry, log))?;
+    let mut failure = None;
+    let diagnose = |namespaces: &BTreeSet<&str>| {
+        let found = cluster.map(|client| Handle::current().block_on(findings::read(client, namespaces)));
+        found.transpose().map_err(|error| failure = Some(error)).ok().flatten().unwrap_or_default()
+    };
     let report = outages
-        .finish(now.as_millisecond(), is_running, merge.dropped_before)
+        .finish(now.as_millisecond(), is_running, merge.dropped_before, diagnose)
         .map_err(CommandError::Output)?;
-    match &report {
-        Ok(report) if json_prefix.is_some() => print_notes(report.notes()),
-        Ok(report) => {
-            to_stdout(&report.text(is_wide, Paint::of(ColorMode::Auto))).map_err(CommandError::Output)?;
+    if let Ok(report) = &report {
+        if args.output == LinesFormat::Json {
+            print_notes(report.notes());
+        } else {
+            to_stdout(&report.text(Paint::of(ColorMode::Auto))).map_err(CommandError::Output)?;
         }
-        Err(_) => {}
+        print_notes(failure.map(|error| format!("note: the list has no findings of `check`: {error}")));
+        print_notes(report.next_step().filter(|_| cluster.is_none()));
     }
     check_inputs(merge)?;
     print_notes(summary.notes(true));

@@ -61,19 +61,16 @@ async fn until_state(rig: &Rig, name: &str, expected: &str) {
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver and kube-controller-manager"]
-async fn the_default_flags_need_no_crds_and_only_read_access_to_six_kinds() {
+async fn the_default_flags_need_no_crds_and_only_the_role_view() {
     let assets = PathBuf::from(require::variable(ASSETS));
     let server = ApiServer::real(assets.clone(), &ranges()).await.unwrap();
     let _upstream = start_upstream(&assets, &server);
     let (version, metadata) = ("rbac.authorization.k8s.io/v1", json!({"name": "reader"}));
-    let kinds = ["services", "pods", "nodes", "namespaces", "endpoints", "endpointslices"];
-    let rules = json!([{"apiGroups": ["", "discovery.k8s.io"], "resources": kinds, "verbs": ["get", "list", "watch"]}]);
-    let role = json!({"apiVersion": version, "kind": "ClusterRole", "metadata": metadata, "rules": rules});
+    let kinds = ["services", "pods", "namespaces", "endpoints", "endpointslices"];
+    // A controller that does not run here copies the rules of this role into `view`.
     let binding = json!({"apiVersion": version, "kind": "ClusterRoleBinding", "metadata": metadata,
-        "roleRef": {"kind": "ClusterRole", "name": "reader"}, "subjects": [{"kind": "User", "name": "reader"}]});
-    for object in [role, binding] {
-        server.apply(&object).await.unwrap();
-    }
+        "roleRef": {"kind": "ClusterRole", "name": "system:aggregate-to-view"}, "subjects": [{"kind": "User", "name": "reader"}]});
+    server.apply(&binding).await.unwrap();
     server
         .send("DELETE", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &Value::Null)
         .await
@@ -102,7 +99,7 @@ async fn the_default_flags_need_no_crds_and_only_read_access_to_six_kinds() {
     until_logged("OOMKilled").await;
     set_failure(&server, "web", None).await;
     let text = until_logged(r#"was="down""#).await;
-    assert!(text.contains("address=127.0.0.1:"), "{text}");
+    assert!(text.contains("address=127.0.0.1:") && text.contains("without_nodes=true"), "{text}");
     let outages = Log::read(text.clone(), &server.namespace, None).outages();
     assert!(matches!(&outages["web"][..], [outage] if outage.reason == "OOMKilled"), "{outages:?}");
 
@@ -141,8 +138,8 @@ async fn check_causes(rig: &Rig, late: &'static str) {
     rig.until_seen("nodes", [&set_node("True").await]).await;
     // The reason of each Service's outage, and the vaguer ones that are right too. Renaming a port causes no outage.
     let incidents: [(&str, &[&str]); 4] = [
-        ("crash", &["Error", "not ready", "unknown"]),
-        ("selector", &["not selected", "removed", "unknown"]),
+        ("crash", &["Error with exit code 1", "not ready", "unknown"]),
+        ("selector", &["no pods after a change of labels or selector", "no pods", "removed", "unknown"]),
         ("node", &["Node other is not ready", "not ready", "unknown"]),
         ("port", &[]),
     ];

@@ -13,7 +13,7 @@ use service_tests::servers::external_controllers::{ExternalControllers, PODS, SE
 use service_tests::servers::lab::service;
 use service_tests::servers::proxy::Proxy;
 
-use super::rig::Rig;
+use super::rig::{Rig, word};
 use super::{BINARY, create_pod, running, server_with_service, set_status};
 
 fn merged(mut base: Value, changes: &Value) -> Value {
@@ -184,31 +184,108 @@ async fn a_missing_port_is_suspected_only_after_a_pod_has_declared_it(
     rig.controllers.stop().await.unwrap();
 }
 
+/// The status of an unready pod whose container has this state, and has exited with 1 before.
+fn failing(state: &Value) -> Value {
+    let container = json!({"name": "c", "image": "i", "imageID": "", "ready": false, "restartCount": 1,
+        "state": merged(json!({"waiting": null, "terminated": null}), state), "lastState": exited()});
+    merged(running(1, false), &json!({"containerStatuses": [container]}))
+}
+
+fn exited() -> Value {
+    json!({"terminated": {"reason": "Error", "exitCode": 1}})
+}
+
+fn waiting(reason: &str) -> Value {
+    failing(&json!({"waiting": {"reason": reason}}))
+}
+
+#[rstest]
+#[tokio::test]
+async fn an_open_outage_has_the_present_cause(#[values(false, true)] is_shadow: bool) {
+    Rig::run(is_shadow, 0, check_present_causes).await;
+}
+
+async fn check_present_causes(rig: &Rig) {
+    const CRASH: &str = "CrashLoopBackOff after Error with exit code 1";
+    let until = async |name: &str, expected: &str| {
+        rig.until(|log| {
+            let last = log.outages().remove(name).and_then(|mut outages| outages.pop());
+            let found = last.map(|outage| format!("{}: {}", word(outage.class), outage.reason));
+            (found.as_deref() != Some(expected)).then(|| format!("{found:?}\n{}", log.about(name)))
+        })
+        .await;
+    };
+    let delete = async |pod: &str| {
+        rig.send("pods", "DELETE", &format!("{PODS}/{pod}?gracePeriodSeconds=0"), &Value::Null).await;
+    };
+    let set_node = async |ready: &str| {
+        let status = json!({"status": {"conditions": [{"type": "Ready", "status": ready}]}});
+        rig.send("nodes", "PATCH", "/api/v1/nodes/n/status", &status).await;
+    };
+    let none = json!({});
+    for (name, spec) in [("web", &none), ("job", &json!({"restartPolicy": "OnFailure"}))] {
+        rig.add_service(name, &none).await;
+        rig.add_pod(name, spec, &running(1, true)).await;
+        rig.until(|log| Some(log.about(name)).filter(|text| !text.contains("1 of 1 ready"))).await;
+    }
+    rig.set_status("job", &failing(&exited())).await;
+    until("job", "lost-pods: batch pod: not ready: Error with exit code 1").await;
+
+    for _ in 0..3 {
+        rig.set_status("web", &failing(&exited())).await;
+        rig.until(|log| Some(log.about("web")).filter(|text| !text.contains("exit code 1"))).await;
+        rig.set_status("web", &waiting("CrashLoopBackOff")).await;
+    }
+    until("web", &format!("fault: {CRASH}")).await;
+    assert_eq!(rig.log().await.about("web").matches(CRASH).count(), 1);
+
+    // A rollout fails too, and is undone.
+    rig.add_pod(
+        "web-2",
+        &none,
+        &merged(waiting("ImagePullBackOff"), &json!({"podIP": null, "podIPs": null})),
+    )
+    .await;
+    until("web", "fault: ImagePullBackOff").await;
+    delete("web-2").await;
+    until("web", &format!("fault: {CRASH}")).await;
+
+    set_node("Unknown").await;
+    until("web", "fault: Node n is not ready").await;
+    set_node("True").await;
+    until("web", &format!("fault: {CRASH}")).await;
+
+    rig.add_pod("web-3", &none, &running(3, false)).await;
+    delete("web").await;
+    until("web", "fault: not ready").await;
+    delete("web-3").await;
+    until("web", "lost-pods: no pods").await;
+}
+
 /// A client can put any number of reasons into a pod's status.
 #[tokio::test]
-async fn each_reason_is_logged_once_in_an_outage_up_to_a_limit() {
+async fn the_reasons_of_an_outage_are_logged_up_to_a_limit() {
     const MAX_REASONS: usize = 16;
+    const MAX_RETURNS: usize = 32;
     let rig = Rig::active().await;
     rig.add_service("web", &json!({})).await;
     rig.add_pod("web", &json!({}), &running(1, true)).await;
     let until_logged = async |words: &str, count: usize| {
         rig.until(|log| Some(log.about("web")).filter(|text| text.matches(words).count() != count)).await;
     };
-    let fail = async |reason: usize| {
-        let waiting = json!({"name": "c", "image": "i", "imageID": "", "ready": false, "restartCount": 0, "state": {"waiting": {"reason": format!("R{reason}x")}}});
-        rig.set_status("web", &merged(running(1, false), &json!({"containerStatuses": [waiting]}))).await;
-    };
+    let fail = async |reason: usize| rig.set_status("web", &waiting(&format!("R{reason}x"))).await;
     until_logged("1 of 1 ready", 1).await;
     for outage in 1..=2 {
         fail(0).await;
-        until_logged("R0x", outage).await;
-        for reason in [1, 0].into_iter().chain(1..=MAX_REASONS) {
+        until_logged("R0x", 1 + (outage - 1) * (1 + MAX_RETURNS / 2)).await;
+        for reason in (1..=MAX_REASONS).chain([0, 1].repeat(MAX_RETURNS)) {
             fail(reason).await;
         }
         rig.set_status("web", &running(1, true)).await;
         until_logged("1 of 1 ready", outage + 1).await;
         for reason in 0..=MAX_REASONS {
-            until_logged(&format!("R{reason}x"), if reason < MAX_REASONS { outage } else { 0 }).await;
+            let count = usize::from(reason < MAX_REASONS) + if reason < 2 { MAX_RETURNS / 2 } else { 0 };
+            until_logged(&format!("R{reason}x"), count * outage).await;
         }
     }
     rig.controllers.stop().await.unwrap();

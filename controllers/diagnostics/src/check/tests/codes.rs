@@ -67,7 +67,6 @@ const STORED_ENDPOINTS: &str = "{name: web}, subsets => {name: web, namespace: d
 #[rstest]
 #[case("Warning NodeUnknown: stay until", &NODE.replace("n1", "n2"), &[])]
 #[case("Warning EndpointsDiffer: edit stays", ENDPOINTS, &[STORED_ENDPOINTS])]
-#[case("Warning EndpointsDiffer: edit stays", ENDPOINTS, &[STORED_ENDPOINTS, "addresses: [{ip: 192.0.2.1}],  => ", "uid: o => uid: o, managedFields: [{manager: kubectl-edit}]"])]
 #[case("Warning LeftoverEndpoints: 1 pod (web-5d-x) in web-1", "", &["selector: {app: web},  => "])]
 fn what_the_controllers_leave_on_purpose_is_one_warning(
     #[case] expected: &str,

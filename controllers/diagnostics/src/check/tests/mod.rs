@@ -9,6 +9,7 @@ mod evidence;
 mod health;
 mod layout;
 mod nodes;
+mod outages;
 mod pools;
 mod rearranged;
 

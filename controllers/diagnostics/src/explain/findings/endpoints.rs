@@ -201,14 +201,6 @@ fn check_leftovers(case: &Case<'_, '_>) -> Option<Finding> {
     })
 }
 
-/// Whether another client wrote the Endpoints object last, or the object has an address that no controller would write.
-fn is_edited(case: &Case<'_, '_>) -> bool {
-    let subsets = case.snapshot.subsets.get(case.key).into_iter().flatten();
-    let mut addresses = subsets.flat_map(|subset| subset.ready.iter().chain(&subset.not_ready));
-    case.snapshot.edited_endpoints.contains(case.key)
-        || (addresses.any(|address| address.target.is_none()) && lists_non_pod_address(case))
-}
-
 /// Checks a Service using only its EndpointSlices and Endpoints object.
 fn check_published_endpoints(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     let object = case.snapshot.index.endpoints(&case.key.0, &case.key.1);
@@ -404,12 +396,16 @@ fn check_drift(case: &Case<'_, '_>, findings: &mut Vec<Finding>) {
     }
     if let Some(endpoints) = &case.explanation.endpoints {
         let message = || format!("Endpoints object: {}.", endpoints.message);
-        if endpoints.state == "ToUpdate" && is_edited(case) {
+        let is_down = is_unpublished && changes.is_empty();
+        if endpoints.state == "ToUpdate"
+            && !is_down
+            && case.snapshot.hand_written_endpoints.contains(case.key)
+        {
             let outlook =
                 " Another client edited it, and the edit stays until the Service or one of its pods changes.";
             findings.push(Code::EndpointsDiffer.warning(message() + outlook).with_fix(Fix::KeepOrUndoEdit));
         } else if matches!(endpoints.state, "ToUpdate" | "ToCreate" | "ToDelete") {
-            findings.push(if is_unpublished && changes.is_empty() {
+            findings.push(if is_down {
                 Code::EndpointsDiffer.problem(message() + effect)
             } else {
                 Code::EndpointsDiffer.warning(message())

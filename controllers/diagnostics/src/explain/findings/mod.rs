@@ -14,6 +14,7 @@ mod causes;
 mod clients;
 mod dangling;
 mod endpoints;
+mod extra_addresses;
 pub(super) mod headless_label;
 pub(crate) mod health;
 mod isolation;
@@ -271,6 +272,7 @@ pub(super) fn of_service(
     endpoints::allow_for_custom_slices(&case, &mut findings);
     findings.extend(nodes::check(&case));
     endpoints::check(&case, &mut findings);
+    findings.extend(extra_addresses::check(&case));
     findings.extend(headless_label::of_service(snapshot, key));
     let slices = health::of_service(snapshot, key).into_iter();
     findings.extend(

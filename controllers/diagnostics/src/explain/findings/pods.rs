@@ -90,6 +90,8 @@ fn check_readiness(case: &Case<'_, '_>) -> Option<Finding> {
     }
     let cached = case.pods.iter().find(|cached| *cached.name == **name);
     let node_failure = cached.and_then(|pod| case.snapshot.node_failure_of(&case.service.namespace, pod));
+    finding.news =
+        news(case, pod).filter(|_| node_failure.is_none()).map(|news| format!("Pod {name}: {news}"));
     let is_withdrawn = pod.reason == Reason::ConditionNotTrue && cached.is_some_and(|pod| pod.ready);
     Some(match Fix::for_node(node_failure.is_some(), is_withdrawn) {
         Some(fix) => finding.with_fix(fix),
@@ -111,6 +113,29 @@ fn cause(case: &Case<'_, '_>, pod: &PodVerdict) -> String {
         }
         None => from_status.to_owned(),
     }
+}
+
+/// The part of [`cause`] that the log lacks. The log has the reason words of a pod's status, but neither its messages nor its Events.
+fn news(case: &Case<'_, '_>, pod: &PodVerdict) -> Option<String> {
+    let id = ObjectId::new("Pod", &case.key.0, &pod.name);
+    let detail = case
+        .snapshot
+        .pods
+        .get(&id.key)
+        .filter(|_| !matches!(pod.reason, Reason::Terminating | Reason::TerminalPhase))?;
+    let container = detail.container.as_ref();
+    let scheduled = detail.unmet_conditions.iter().find(|condition| condition.type_ == "PodScheduled");
+    let warning = case
+        .snapshot
+        .last_warning(&id)
+        .filter(|event| !["BackOff", "NodeNotReady"].contains(&event.reason.as_str()));
+    let awaits_check =
+        container.map_or(pod.reason == Reason::ReadinessGate, |container| container.fails_probe);
+    (case.snapshot.killing_probe(&case.key.0, &pod.name))
+        .or_else(|| container?.message.clone())
+        .or_else(|| scheduled?.message.clone())
+        .or_else(|| Some(format!("last warning: {}", warning?.message.trim_end())))
+        .or_else(|| awaits_check.then(|| pod.message.clone()))
 }
 
 fn check_restarts(case: &Case<'_, '_>) -> Option<Finding> {

@@ -149,28 +149,44 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
         return None;
     }
     let index: &LabelIndex<'_> = case.lookup.labels.get_or_init(|| LabelIndex::new(case.snapshot));
-    let mut finding =
-        match index.matching(&case.key.0, selector).first().map(|position| &index.all[*position]) {
-            Some(Candidate { template: Some(template), description, .. }) => {
-                let finding =
-                    no_replicas_finding(&related.unambiguous_name(&case.key.0, description), template);
-                if template.stored { finding } else { case.adjust_for_absence(Absent::Autoscaler, finding) }
-            }
-            _ => no_match_finding(case, index, selector)?,
-        };
+    let matching = index.matching(&case.key.0, selector).into_iter().map(|position| &index.all[position]);
+    // A workload that wants replicas says more than a predecessor that is scaled to zero.
+    let best = matching.min_by_key(|other| other.template.map(|template| template.replicas == Some(0)));
+    let mut finding = if let Some(other @ Candidate { template: Some(template), .. }) = best {
+        let finding = no_replicas_finding(case, other, template);
+        if template.stored { finding } else { case.adjust_for_absence(Absent::Autoscaler, finding) }
+    } else {
+        let finding = no_match_finding(case, index, selector)?;
+        let has_hint = index.by_namespace.contains_key(case.key.0.as_str())
+            || index.match_in_any_namespace(selector).is_some();
+        let news = has_hint.then(|| format!("No pod matches the selector. {}", finding.message));
+        finding.with_news(news)
+    };
     finding.message =
         format!("The selector {} matches no pods. {}", format_labels(selector), finding.message);
     Some(finding)
 }
 
 /// The finding for a selector that matches a workload's pod template, when that workload has no pods.
-fn no_replicas_finding(workload: &str, template: &Template) -> Finding {
-    let (cause, fix) = match &template.failure {
-        _ if template.replicas == Some(0) => (format!("{workload} is scaled to 0 replicas."), Fix::ScaleUp),
-        Some(failure) => (format!("{workload} cannot create pods: {failure}"), Fix::InspectWorkload),
-        None => (format!("{workload} matches it but has no pods."), Fix::InspectWorkload),
+fn no_replicas_finding(case: &Case<'_, '_>, candidate: &Candidate<'_>, template: &Template) -> Finding {
+    let workload = case.snapshot.related.unambiguous_name(&case.key.0, &candidate.description);
+    // Only a Deployment has a condition for a refusal.
+    let event = || Some(&case.snapshot.last_warning(&candidate.id())?.message);
+    let (cause, news, fix) = match template.failure.as_ref().or_else(event) {
+        _ if template.replicas == Some(0) => {
+            let cause = format!("{workload} is scaled to 0 replicas.");
+            (cause.clone(), Some(cause), Fix::ScaleUp)
+        }
+        Some(failure) => {
+            // The API server's message begins with the name of the refused pod.
+            let refusal =
+                failure.split_once(" is forbidden: ").map_or(failure.as_str(), |(_, refusal)| refusal);
+            let [cause, news] = [failure, refusal].map(|why| format!("{workload} cannot create pods: {why}"));
+            (cause, Some(news), Fix::InspectWorkload)
+        }
+        None => (format!("{workload} matches it but has no pods."), None, Fix::InspectWorkload),
     };
-    Code::NoPods.problem_if(template.stored, cause).with_fix(fix)
+    Code::NoPods.problem_if(template.stored, cause).with_fix(fix).with_news(news)
 }
 
 /// The finding for a selector that matches nothing in its namespace. Returns `None` if the input has too little information about the

@@ -20,7 +20,7 @@ impl Snapshot {
         events.filter(|event| self.is_current(key, event)).map(|event| event.facts.clone()).collect()
     }
 
-    /// The latest warning Event of a pod, or of a Service or its Endpoints.
+    /// The latest warning Event of a pod, of a workload, or of a Service or its Endpoints.
     pub(in crate::explain) fn last_warning(&self, id: &ObjectId) -> Option<&EventFacts> {
         let current = self.warnings.get(id)?.iter().filter(|event| self.is_current(&id.key, event));
         current.map(|event| &event.facts).max_by_key(|facts| &facts.time)
@@ -39,6 +39,10 @@ impl Snapshot {
             // The kubelet identifies a static pod by a hash of 32 digits, instead of by the UID of its mirror pod.
             "Pod" if matches!(&event.uid, Uid::Other(hash) if hash.len() == 32) => None,
             "Pod" => self.pods.get(key).map(|pod| pod.uid.as_str().into()),
+            kind @ ("Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet") => {
+                let template = self.related.templates.get(&ObjectId::new(kind, &key.0, &key.1));
+                template.and_then(|template| template.uid.as_deref()).map(Uid::from)
+            }
             kind => self
                 .histories
                 .get(&(key.clone(), format!("{kind} {}", key.1)))

@@ -20,6 +20,7 @@ use service_api::crds::nodeport::port_of;
 use service_api::crds::{NodePort, NodePortRange, ServicePool};
 use service_api::labels::Selector;
 use service_api::service::{cluster_ips, fill_cluster_ips, ports, spec_of};
+use service_controllers_endpoints::differences::is_hand_written;
 
 use self::events::ObjectEvent;
 pub(crate) use self::evidence::is_redacted;
@@ -141,13 +142,13 @@ pub struct Snapshot {
     /// The slices that a user or another controller manages.
     pub(super) foreign: BTreeMap<(String, String), ForeignSlice>,
     pub(super) subsets: BTreeMap<(String, String), Vec<Subset>>,
-    /// The Endpoints objects whose last writer was not an Endpoints controller.
-    pub(super) edited_endpoints: BTreeSet<Key>,
+    /// The Endpoints objects with an address that no controller would write.
+    pub(super) hand_written_endpoints: BTreeSet<Key>,
     /// The change histories. The key is `(explained object, "Kind name" of the changed object)`. The two objects can differ: for example, a
     /// Service's explanation shows the changes of its slices.
     pub(super) histories: BTreeMap<(HistoryKey, String), HistoryWire>,
     events: BTreeMap<HistoryKey, Vec<ObjectEvent>>,
-    /// The warning Events of each pod, and of each Service or its Endpoints.
+    /// The warning Events of each pod, and of each Service or its Endpoints. A workload has only its `FailedCreate` Events.
     warnings: BTreeMap<ObjectId, Vec<ObjectEvent>>,
     /// The latest Event about the silence of each Node.
     silence_events: BTreeMap<String, silent::SilenceEvent>,
@@ -441,13 +442,14 @@ impl Snapshot {
         self.subsets.insert(key.clone(), subsets.collect());
         let mut addresses =
             wire.subsets.iter().flat_map(|subset| subset.addresses.iter().chain(&subset.not_ready_addresses));
+        let mut kinds = addresses.clone().map(|address| address.target_ref.as_ref()?.kind.as_deref());
+        if kinds.any(is_hand_written) {
+            self.hand_written_endpoints.insert(key.clone());
+        }
         if addresses.any(|address| self.subject.is_address(&address.ip)) {
             self.listed_in.insert(key.clone(), format!("Endpoints {}", key.1));
         }
         self.health.add_endpoints(&wire);
-        if partial::metadata(json).is_ok_and(|history: HistoryWire| history.was_last_written_by_user()) {
-            self.edited_endpoints.insert(key.clone());
-        }
         if self.keeps_service_details {
             self.record_history((&key.0, &key.1), "Endpoints", &key.1, json)?;
         }
@@ -499,13 +501,12 @@ impl Snapshot {
         if is_kind && name.is_none_or(|name| key.1 == *name) {
             self.events.entry(key.clone()).or_default().push(event.clone());
         }
-        if event.facts.r#type == "Warning" && matches!(object.kind.as_str(), "Service" | "Endpoints" | "Pod")
+        let is_of_service = matches!(object.kind.as_str(), "Service" | "Endpoints");
+        if event.facts.r#type == "Warning"
+            && (is_of_service || object.kind == "Pod" || event.facts.reason == "FailedCreate")
         {
-            let id = if object.kind == "Pod" {
-                ObjectId { kind: object.kind, key }
-            } else {
-                ObjectId::service(&key)
-            };
+            let id =
+                if is_of_service { ObjectId::service(&key) } else { ObjectId { kind: object.kind, key } };
             self.warnings.entry(id).or_default().push(event);
         }
         Ok(())
