@@ -74,7 +74,8 @@ fn is_replaced(slice: &Value, slices: &[Value]) -> bool {
         is_from(mirror, MIRROR_MANAGER)
             && mirror["addressType"] == slice["addressType"]
             && items(&mirror["endpoints"]).iter().any(|endpoint| endpoint["conditions"]["ready"] == true)
-            && (port.is_null() || mirror["ports"][0]["name"] == port["name"])
+            && !port.is_null()
+            && mirror["ports"][0]["name"] == port["name"]
     };
     is_from(slice, SLICE_MANAGER) && !items(&slice["endpoints"]).is_empty() && slices.iter().any(replaces)
 }
