@@ -17,6 +17,7 @@ mod kubectl;
 mod model;
 mod node_ports;
 mod pools;
+mod port_changes;
 mod recorded;
 mod reports_allocation;
 mod reports_gauges;

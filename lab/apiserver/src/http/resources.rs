@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::decode::{self, Decoded};
 use crate::managed_fields::{UpdateContext, track_update};
-use crate::patch::apply::{ApplyContext, apply};
-use crate::patch::patch;
+use crate::patch::apply::{ApplyContext, apply, apply_as_upstream};
+use crate::patch::{PatchForm, patch, strategic_as_upstream};
 use crate::registry::Target;
 use crate::registry::error::ApiError;
 use crate::registry::object::{meta, queried_version};
@@ -25,6 +25,7 @@ use crate::registry::options::{DeleteOptions, WriteOptions};
 use crate::registry::resource_info::{Representation, ResourceInfo, Review, Verb};
 use crate::registry::selectors::Selection;
 use crate::registry::strategy::Subresource;
+use crate::registry::upstream_ports::{self, Merge};
 use crate::registry::verbs::{
     self, Answer, Api, Computed, Done, ListAt, Page, PageRequest, Rules, WriteOutcome,
 };
@@ -367,13 +368,25 @@ impl Request<'_> {
             patch: false,
         };
         // `change_apart` computes the update outside the transaction, and retries after a concurrent write.
-        verbs::change_apart(self.api(), &self.target, options, self.now, rules, |live| {
-            Ok(Computed {
-                object: self.convert_to_stored(live, value.clone())?,
-                warnings: Vec::new(),
-                tracked: false,
-            })
-        })
+        let mut port_warning = None;
+        let result = verbs::change_apart(self.api(), &self.target, options, self.now, rules, |live| {
+            let object = self.convert_to_stored(live, value.clone())?;
+            port_warning = self.port_warning(live, &object, "update", |_| Merge::Same);
+            Ok(Computed { object, warnings: Vec::new(), tracked: false })
+        });
+        upstream_ports::add(result, port_warning)
+    }
+
+    /// Returns the warning for an update after which kube-apiserver would have other ports. `merge` gets the stored object.
+    fn port_warning(
+        &self,
+        stored: Option<&Value>,
+        object: &Value,
+        noun: &str,
+        merge: impl FnOnce(&Value) -> Merge,
+    ) -> Option<upstream_ports::Warning> {
+        let stored = stored.filter(|_| self.target.sub.is_none() && self.form.is_none())?;
+        upstream_ports::warning(self.info, noun, stored, object, merge(stored))
     }
 
     fn patch(
@@ -395,7 +408,24 @@ impl Request<'_> {
         };
         let rules = Rules { create: is_apply && can_create, uid: None, patch: true };
         let schema = self.schema;
-        let outcome = verbs::change_apart(self.api(), &self.target, &options, self.now, rules, |stored| {
+        let context = ApplyContext {
+            manager: &options.manager,
+            subresource: self.target.sub_name(),
+            force: options.force,
+            now: self.now,
+            validation: options.field_validation,
+        };
+        let upstream_merge = |stored: &Value| match patch_kind {
+            PatchKind::Change(PatchForm::Strategic) => {
+                strategic_as_upstream(schema, stored, &bytes).map_or(Merge::Same, Merge::Strategic)
+            }
+            PatchKind::Apply if upstream_ports::is_service(self.info) => {
+                Merge::Apply(apply_as_upstream(schema, stored, &bytes, &context))
+            }
+            _ => Merge::Same,
+        };
+        let mut port_warning = None;
+        let result = verbs::change_apart(self.api(), &self.target, &options, self.now, rules, |stored| {
             let served_object = self.form.and_then(|form| stored.map(form.show));
             let converted = || {
                 self.storage_version
@@ -413,13 +443,6 @@ impl Request<'_> {
                     return Err(ApiError::not_found(self.info, &self.target.name));
                 }
                 (PatchKind::Apply, live) => {
-                    let context = ApplyContext {
-                        manager: &options.manager,
-                        subresource: self.target.sub_name(),
-                        force: options.force,
-                        now: self.now,
-                        validation: options.field_validation,
-                    };
                     let applied = apply(schema, live, &bytes, &context)?;
                     (applied.value, applied.warnings)
                 }
@@ -428,9 +451,10 @@ impl Request<'_> {
                 self.info.strategy.default(&mut object);
             }
             let object = self.convert_to_stored(stored, object)?;
+            port_warning = self.port_warning(stored, &object, "patch", upstream_merge);
             Ok(Computed { object, warnings, tracked: is_apply && self.form.is_none() })
-        })?;
-        self.respond(&outcome)
+        });
+        self.respond(&upstream_ports::add(result, port_warning)?)
     }
 
     fn delete(&self, bytes: &Bytes) -> Result<Response<Body>, ApiError> {

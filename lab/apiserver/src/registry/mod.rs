@@ -19,6 +19,7 @@ pub mod table;
 pub mod target;
 #[cfg(test)]
 pub(crate) mod testing;
+pub(crate) mod upstream_ports;
 pub mod verbs;
 
 use std::collections::HashMap;

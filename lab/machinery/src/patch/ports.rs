@@ -26,6 +26,9 @@ const NUMBER: &str = "port";
 /// The maximum number of entries with the same port number. A valid object has at most three, one for each protocol.
 const MAX_PER_NUMBER: usize = 16;
 
+/// The length of the longest list in which a client pairs the ports predictably. Go sorts longer lists with another algorithm.
+const MAX_PREDICTABLE: usize = 12;
+
 /// If several ports share a number, rebuilds their entries in a `kubectl apply` patch from the applied configuration.
 pub(super) fn rebuild_shared_ports(
     kind: &KindSchema,
@@ -177,7 +180,7 @@ fn applied_ports(object: &Map<String, Value>) -> Option<Vec<Value>> {
 fn entry_for_port(desired: &Value, previous: &[&Value]) -> Value {
     let mut entry = Map::new();
     for port in previous.iter().filter(|port| is_same_port(port, desired)) {
-        entry.extend(port.as_object().into_iter().flatten().map(|(field, _)| (field.clone(), Value::Null)));
+        entry.extend(fields(port).map(|(field, _)| (field.clone(), Value::Null)));
     }
     entry.extend(desired.as_object().cloned().unwrap_or_default());
     entry.insert(PROTOCOL.to_owned(), protocol(desired).into());
@@ -274,7 +277,8 @@ pub(super) fn resolve(
         let number = number_of(item)?;
         let Some(same_number) = entries_for(&number) else { continue };
         if is_delete(item) {
-            out.patch_ids.push(same_number.deleted_identities(&number, item));
+            let deleted = same_number.deleted_ports(key, item, live_ports.len() <= MAX_PREDICTABLE);
+            out.patch_ids.push(deleted.into_iter().map(|port| identity(&number, protocol(port))).collect());
             continue;
         }
         let added = added.entry(number.to_string()).or_default();
@@ -362,8 +366,7 @@ impl NumberEntries<'_> {
             return Vec::new();
         }
         let could_be_changed = |live_port: &&&Value| {
-            let mut fields = entry.as_object().into_iter().flatten().filter(|(field, _)| *field != key);
-            fields.all(|(field, value)| {
+            fields(entry).filter(|(field, _)| *field != key).all(|(field, value)| {
                 live_port.get(field) != Some(value) && (!value.is_null() || live_port.get(field).is_some())
             })
         };
@@ -393,25 +396,49 @@ impl NumberEntries<'_> {
         }
     }
 
-    /// Returns the identities of the ports that the delete directive `entry` removes.
-    fn deleted_identities(&self, number: &Value, entry: &Value) -> Vec<String> {
-        if entry.get(PROTOCOL).is_some() {
-            return vec![identity(number, protocol(entry))];
+    /// Returns the ports that a delete directive removes. `is_short_list` is whether the live list has at most [`MAX_PREDICTABLE`] ports.
+    ///
+    /// A client that removes one of several ports with one number compares the remaining ports with the last live ports. It sends the
+    /// differences, and a directive for the number. If these do not show which ports remain, all are removed, as upstream does.
+    fn deleted_ports(&self, key: &str, directive: &Value, is_short_list: bool) -> Vec<&Value> {
+        let mut removed = self.live_ports.clone();
+        let values = || fields(directive).filter(|(field, _)| *field != key && *field != DIRECTIVE);
+        // Helm merges the differences into the directive, which then describes the remaining port. A difference never repeats a value of
+        // the port with which it was compared.
+        let repeats_last_port = is_short_list
+            && removed.last().is_some_and(|last| values().all(|(field, value)| last[field] == *value));
+        let remaining_count = self.computed_order_count().unwrap_or_default();
+        if remaining_count > 0 && values().next().is_some() && !repeats_last_port {
+            if remaining_count == 1 && self.entries.is_empty() {
+                let is_described = |port: &Value| {
+                    self.live_ports.iter().any(|other| *other != port && turns_into(other, directive, port))
+                };
+                removed.retain(|port| !is_described(port));
+            }
+        } else if directive.get(PROTOCOL).is_some() {
+            removed.retain(|port| protocol(port) == protocol(directive));
+        } else if let Some(order_count) = self.order_count {
+            removed.retain(|port| self.entries.iter().all(|entry| entry.get(PROTOCOL) != port.get(PROTOCOL)));
+            // Without any difference, the last ports remain. An entry does not show this, because Helm merges several entries into one.
+            if is_short_list && self.entries.is_empty() {
+                removed.truncate(removed.len().saturating_sub(order_count));
+            }
         }
-        // Without an order list, all ports with this number are deleted. Otherwise, the order list shows how many ports to keep. First keep
-        // the ports whose protocol appears in a patch entry, then the last ports of the live list.
-        let protocol_in_patch = |live_port: &&&Value| {
-            self.entries.iter().any(|entry| entry.get(PROTOCOL) == live_port.get(PROTOCOL))
-        };
-        let keep_count = self.order_count.unwrap_or_default().saturating_sub(self.entries.len());
-        let mut removed: Vec<&&Value> = self
-            .live_ports
-            .iter()
-            .filter(|live_port| self.order_count.is_none() || !protocol_in_patch(live_port))
-            .collect();
-        removed.truncate(removed.len().saturating_sub(keep_count));
-        removed.into_iter().map(|live_port| identity(number, protocol(live_port))).collect()
+        removed
     }
+}
+
+/// Returns whether the values in a delete directive turn the port `from` into the port `to`. The node ports may differ, because
+/// manifests usually omit them.
+fn turns_into(from: &Value, directive: &Value, to: &Value) -> bool {
+    let has_values = fields(directive).all(|(field, value)| field == DIRECTIVE || to[field] == *value);
+    let mut other_values =
+        fields(to).filter(|(field, _)| directive.get(field).is_none() && *field != "nodePort");
+    has_values && other_values.all(|(field, value)| from[field] == *value)
+}
+
+fn fields(entry: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    entry.as_object().into_iter().flatten()
 }
 
 fn ambiguous_port_error(number: &Value, candidates: &[String]) -> PatchError {

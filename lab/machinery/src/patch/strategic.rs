@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde_json::{Map, Value};
 
 use super::directive::{DIRECTIVE, Identities, PatchError, is_replace, missing_merge_key};
-use super::{go, go_kind, ports};
+use super::{PortRules, go, go_kind, ports};
 use crate::decode::{self, FieldValidation, bad_request, typed, whole_floats_to_integers};
 use crate::schema::{Field, KindSchema, ListKind, Scalar, Type};
 
@@ -40,12 +40,19 @@ pub(super) fn read(body: &[u8], validation: FieldValidation) -> Result<(Value, V
 /// # Errors
 /// Returns 400 for a malformed directive or a change that could refer to several ports, 422 for a list of lists, and 422 with the field's
 /// path for any other error.
-pub(super) fn apply(kind: &'static KindSchema, live: &Value, patch: Value) -> Result<Value, Box<Status>> {
+pub(super) fn apply(
+    kind: &'static KindSchema,
+    live: &Value,
+    patch: Value,
+    port_rules: PortRules,
+) -> Result<Value, Box<Status>> {
     let mut patched = live.as_object().cloned().unwrap_or_default();
     let Value::Object(mut patch) = patch else { return Ok(live.clone()) };
-    ports::rebuild_shared_ports(kind, &patched, &mut patch);
+    if port_rules == PortRules::Lab {
+        ports::rebuild_shared_ports(kind, &patched, &mut patch);
+    }
     let fields = ObjectSchema::Struct(kind.root());
-    merge_map(&fields, &mut patched, patch).map_err(|error| error.status(kind, live))?;
+    merge_map(&fields, &mut patched, patch, port_rules).map_err(|error| error.status(kind, live))?;
     Ok(Value::Object(patched))
 }
 
@@ -111,6 +118,7 @@ fn merge_map(
     fields: &ObjectSchema<'static>,
     original: &mut Map<String, Value>,
     mut patch: Map<String, Value>,
+    port_rules: PortRules,
 ) -> Result<(), PatchError> {
     if let Some(directive) = patch.get(DIRECTIVE) {
         match directive.as_str() {
@@ -125,7 +133,7 @@ fn merge_map(
     }
     retain_keys(original, &mut patch)?;
     check_list_directives(fields, &patch)?;
-    merge_ordered_lists(fields, original, &mut patch)?;
+    merge_ordered_lists(fields, original, &mut patch, port_rules)?;
     for (key, value) in patch {
         let (key, is_delete_directive) = match key.strip_prefix(DELETE_PREFIX) {
             Some(key) => (key.to_owned(), true),
@@ -137,7 +145,7 @@ fn merge_map(
         }
         match (original.get_mut(&key), value) {
             (Some(Value::Object(live_value)), Value::Object(patch_value)) => {
-                merge_map(&fields.child(&key), live_value, patch_value)
+                merge_map(&fields.child(&key), live_value, patch_value, port_rules)
                     .map_err(|error| error.prepend_field(&key))?;
             }
             (Some(Value::Array(live_value)), Value::Array(patch_value)) => {
@@ -146,7 +154,7 @@ fn merge_map(
                     let to_delete: HashSet<String> = patch_value.iter().map(ToString::to_string).collect();
                     live_value.retain(|item| !to_delete.contains(&item.to_string()));
                 } else if rule.key.is_some() {
-                    let merged = merge_list(&rule, std::mem::take(live_value), patch_value, None);
+                    let merged = merge_list(&rule, std::mem::take(live_value), patch_value, None, port_rules);
                     *live_value = merged.map_err(|error| error.prepend_field(&key))?;
                 } else {
                     *live_value = patch_value;
@@ -232,6 +240,7 @@ fn merge_ordered_lists(
     fields: &ObjectSchema<'static>,
     original: &mut Map<String, Value>,
     patch: &mut Map<String, Value>,
+    port_rules: PortRules,
 ) -> Result<(), PatchError> {
     let directives: Vec<String> = patch.keys().filter(|key| key.starts_with(ORDER_PREFIX)).cloned().collect();
     for directive in directives {
@@ -258,7 +267,7 @@ fn merge_ordered_lists(
             }
             (None, Some(patch_items)) => patch_items.into_iter().filter_map(without_directives).collect(),
             (Some(live_items), patch_items) if rule.key.is_some() => {
-                merge_list(&rule, live_items, patch_items.unwrap_or_default(), Some(&order))
+                merge_list(&rule, live_items, patch_items.unwrap_or_default(), Some(&order), port_rules)
                     .map_err(|error| error.prepend_field(&key))?
             }
             (Some(live_items), patch_items) => patch_items.unwrap_or(live_items),
@@ -279,6 +288,7 @@ fn merge_list(
     live_items: Vec<Value>,
     patch_items: Vec<Value>,
     order: Option<&[Value]>,
+    port_rules: PortRules,
 ) -> Result<Vec<Value>, PatchError> {
     let all_items = live_items.iter().chain(&patch_items);
     if all_items.clone().any(Value::is_array) {
@@ -294,12 +304,12 @@ fn merge_list(
             go_kind(other)
         )));
     }
-    let resolved = if rule.by_protocol {
+    let resolved = if rule.by_protocol && port_rules == PortRules::Lab {
         ports::resolve(key, &live_items, &patch_items, order)?
     } else {
         identities_by_key(key, &live_items, &patch_items, order)?
     };
-    merge_items(rule, live_items, patch_items, order, resolved)
+    merge_items(rule, live_items, patch_items, order, resolved, port_rules)
 }
 
 fn identities_by_key(
@@ -330,8 +340,9 @@ fn merge_items(
     patch_items: Vec<Value>,
     order: Option<&[Value]>,
     ids: Identities,
+    port_rules: PortRules,
 ) -> Result<Vec<Value>, PatchError> {
-    let live_order = ids.live_ids.clone();
+    let live_count = live_items.len();
     let mut items: Vec<Option<Item>> =
         ids.live_ids.into_iter().zip(live_items).map(|(id, value)| Some(Item { id, value })).collect();
     let mut position: HashMap<String, usize> = HashMap::new();
@@ -360,11 +371,11 @@ fn merge_items(
     }
     position.retain(|id, _| !deleted.contains(id));
     if replaced {
-        return Ok(to_merge
-            .into_iter()
-            .filter_map(|(_, map)| without_directives(Value::Object(map)))
-            .collect());
+        let own_order: Vec<String> = to_merge.iter().map(|(id, _)| id.clone()).collect();
+        let item = |(id, map)| Some(Item { id, value: without_directives(Value::Object(map))? });
+        return Ok(order_items(to_merge.into_iter().filter_map(item).collect(), &ids.order, &own_order));
     }
+    let remaining_count = items.iter().flatten().count();
     if let Some(order) = order {
         check_order(&to_merge, order, rule.key.unwrap_or_default())?;
     }
@@ -373,13 +384,18 @@ fn merge_items(
     for (id, map) in to_merge {
         let at = position.get(&id).copied();
         if let Some(Some(Item { value: Value::Object(live_map), .. })) = at.and_then(|at| items.get_mut(at)) {
-            merge_map(&rule.items, live_map, map)?;
+            merge_map(&rule.items, live_map, map, port_rules)?;
         } else {
             position.insert(id.clone(), items.len());
             items.push(without_directives(Value::Object(map)).map(|value| Item { id, value }));
         }
     }
-    Ok(order_items(items.into_iter().flatten().collect(), &patch_order, &live_order))
+    let items: Vec<Item> = items.into_iter().flatten().collect();
+    // Upstream edits the live list in place. With an order list, it then reads that list up to its old length, so an added item counts as
+    // a live item if a deletion made room for it.
+    let live_count = if order.is_some() { live_count } else { remaining_count };
+    let live_order: Vec<String> = items.iter().take(live_count).map(|item| item.id.clone()).collect();
+    Ok(order_items(items, &patch_order, &live_order))
 }
 
 /// Checks that the patch's items are in the order of its `$setElementOrder` list. Only the merge key is compared.

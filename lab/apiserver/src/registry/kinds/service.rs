@@ -315,7 +315,7 @@ fn name(service: &ServiceObject) -> &str {
     service.metadata.name.as_deref().unwrap_or_default()
 }
 
-pub(super) fn read(obj: &Value) -> Result<ServiceObject, ApiError> {
+pub(crate) fn read(obj: &Value) -> Result<ServiceObject, ApiError> {
     typed::read(obj).map_err(|field_errors| {
         status::invalid("", "Service", text(obj, "/metadata/name"), field_errors).into()
     })

@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde_json::{Map, Value};
 use service_api::status;
 
-use super::{PatchFieldError, displaced, structured, user_error};
+use super::{PatchFieldError, PortRules, displaced, structured, user_error};
 use crate::decode::{self, FieldValidation, bad_request, scan, time, typed};
 use crate::managed_fields::compare;
 use crate::managed_fields::entries::{self, ManagedFieldsEntry, Operation};
@@ -56,6 +56,29 @@ pub fn apply(
     body: &[u8],
     ctx: &ApplyContext<'_>,
 ) -> Result<Applied, Box<Status>> {
+    apply_with(kind, live, body, ctx, PortRules::Lab)
+}
+
+/// Like [`apply`], but returns what kube-apiserver would compute: an applied port does not displace a live port with the same name.
+///
+/// # Errors
+/// The same errors as [`apply`].
+pub fn apply_as_upstream(
+    kind: &'static KindSchema,
+    live: &Value,
+    body: &[u8],
+    ctx: &ApplyContext<'_>,
+) -> Result<Value, Box<Status>> {
+    apply_with(kind, Some(live), body, ctx, PortRules::Upstream).map(|applied| applied.value)
+}
+
+fn apply_with(
+    kind: &'static KindSchema,
+    live: Option<&Value>,
+    body: &[u8],
+    ctx: &ApplyContext<'_>,
+    port_rules: PortRules,
+) -> Result<Applied, Box<Status>> {
     let (patch, duplicates) = read(body)?;
     check_type_meta(kind, &patch)?;
     if patch.get("metadata").and_then(|m| m["managedFields"].as_array()).is_some() {
@@ -76,7 +99,7 @@ pub fn apply(
     }
     let patch = Value::Object(patch);
     check_fields(kind, &patch)?;
-    let merged = merge_and_check_conflicts(kind, &live, &patch, managed, ctx)?;
+    let merged = merge_and_check_conflicts(kind, &live, &patch, managed, ctx, port_rules)?;
     let value = finish(kind, &live, &patch, stored, merged, ctx)?;
     let warnings = report_duplicate_keys(duplicates, ctx.validation)?;
     Ok(Applied { value, warnings })
@@ -180,6 +203,7 @@ fn merge_and_check_conflicts(
     patch: &Value,
     mut managed: Vec<ManagedFieldsEntry>,
     ctx: &ApplyContext<'_>,
+    port_rules: PortRules,
 ) -> Result<Merged, Box<Status>> {
     let mut new_entry = ManagedFieldsEntry {
         manager: ctx.manager.to_owned(),
@@ -200,9 +224,9 @@ fn merge_and_check_conflicts(
         None => merged,
     };
     structured::strip_unowned(&mut new_entry.fields);
-    let displaced = match ctx.subresource {
-        None => displaced::remove_ports(kind, live, patch, &mut object),
-        Some(_) => Value::Null,
+    let displaced = match (ctx.subresource, port_rules) {
+        (None, PortRules::Lab) => displaced::remove_ports(kind, live, patch, &mut object),
+        _ => Value::Null,
     };
     let changes = compare::compare(kind, live, &object, ctx.subresource);
     if !ctx.force {

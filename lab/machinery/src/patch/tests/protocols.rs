@@ -224,6 +224,27 @@ fn kubectl_edit_adds_and_removes_the_intended_protocol(
     assert_eq!(patched_ports(existing, spec, None), expected);
 }
 
+/// Helm describes the remaining port in the delete directive. A directive that describes no live port removes both, as upstream does.
+#[rstest]
+#[case::udp_removed(json!({"name": "t", "protocol": "TCP"}), json!([tcp()]))]
+#[case::tcp_removed(json!({}), json!([udp()]))]
+#[case::remaining_port_changed(json!({"name": "t", "protocol": "TCP", "targetPort": 1}), Value::Null)]
+#[case::remaining_port_takes_the_other_name(json!({"protocol": "TCP"}), Value::Null)]
+#[case::not_a_difference(json!({"protocol": "UDP"}), json!([tcp()]))]
+fn helm_never_keeps_the_removed_protocol(#[case] mut directive: Value, #[case] expected: Value) {
+    (directive["$patch"], directive["port"]) = ("delete".into(), 80.into());
+    let spec = json!({"$setElementOrder/ports": [{"port": 80}], "ports": [directive]});
+    assert_eq!(patched_ports(json!([tcp(), udp()]), spec, None), expected);
+}
+
+#[test]
+fn a_bare_delete_in_a_long_list_removes_both_protocols() {
+    let others: Vec<Value> = (1..12).map(|port| json!({"port": port})).collect();
+    let order = [&[json!({"port": 80})], &others[..]].concat();
+    let spec = json!({"$setElementOrder/ports": order, "ports": [{"$patch": "delete", "port": 80}]});
+    assert_eq!(patched_ports([&[tcp(), udp()], &others[..]].concat().into(), spec, None), json!(others));
+}
+
 #[rstest]
 #[case(json!({"name": "again", "port": 80, "protocol": "TCP", "targetPort": 1}))]
 #[case(json!({"name": "again", "port": 80}))]
