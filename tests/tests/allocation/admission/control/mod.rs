@@ -75,8 +75,8 @@ async fn run_with_components<'a>(variable: &str, scripts: &'a [Script]) -> Run<'
     cluster.wait_until_synced().await;
 
     let (leak, seeds) = scripts.split_first().unwrap();
-    let mut run =
-        Run { records: clients.run_around(leak, restart_replicas(&cluster)).await, ..Run::default() };
+    let records = Box::pin(clients.run_around(leak, restart_replicas(&cluster))).await;
+    let mut run = Run { records, ..Run::default() };
     for batch in seeds.chunks(CONCURRENT_SEEDS) {
         let requests = join_all(batch.iter().map(|script| clients.run_script(script)));
         let (records, outages) = tokio::join!(requests, kill_replicas(&cluster, batch, clients.started));
@@ -167,9 +167,9 @@ async fn our_components_differ_from_a_bare_server_only_by_counted_exemptions(#[c
     let mut faults = Vec::new();
     let mut used_exemptions = Vec::new();
     for seeds in seeds.chunks(SEEDS_PER_SERVER.into()) {
-        let generated = seeds.iter().copied().map(Script::generate);
-        let scripts: &[Script] =
-            &Vec::from_iter(std::iter::once(Script::leak_before_restart()).chain(generated));
+        let mut scripts = vec![Script::leak_before_restart()];
+        scripts.extend(seeds.iter().copied().map(Script::generate));
+        let scripts = scripts.as_slice();
         let ours = Box::pin(run_with_components(variable, scripts)).await;
         let bare = Box::pin(run_bare(variable, scripts, &ours.records)).await;
         faults.extend(ours.faults_not_explained_by(&bare));
