@@ -286,6 +286,7 @@ fn every_code_is_expected_by_a_test() {
         include_str!("health.rs"),
         include_str!("layout.rs"),
         include_str!("nodes.rs"),
+        include_str!("outages.rs"),
         include_str!("pools.rs"),
         include_str!("../../probe/tests.rs"),
     ]
