@@ -134,7 +134,9 @@ impl Script {
         let pods: Vec<_> = NODES.into_iter().filter(|node| *node == 1 || rng.random_bool(0.4)).collect();
         let mut state = State::new(&pods);
         let mut events = if seed.is_multiple_of(3) { rollouts_around_the_nodes() } else { Vec::new() };
-        events.iter().for_each(|event| state.apply(event));
+        for event in &events {
+            state.apply(event);
+        }
         for _ in 0..EVENTS_PER_SCRIPT {
             let event = state.choose_event(&mut rng);
             let ends_drain = matches!(event, Event::Rollout { .. }) && rng.random();
