@@ -72,7 +72,8 @@ impl<'a> Logger<'a> {
             namespaces.flat_map(|namespace| namespace.slices.values().chain(namespace.mirrors.values()));
         let newest = sets.map(|set| newest_version(set.slices())).max().unwrap_or(0);
         let controller = Controller::Slices.name();
-        let without_nodes = self.index.nodes_are_unknown.then_some(true);
+        // Without quotes, readers of the text format would take the field for a part of `newest`.
+        let without_nodes = self.index.nodes_are_unknown.then_some("true");
         tracing::info!(target: Controller::Slices.names().target, controller, newest, { WITHOUT_NODES } = without_nodes, "{message}");
     }
 

@@ -390,7 +390,7 @@ impl Report {
         let (count, length) = if self.is_wide {
             (usize::MAX, usize::MAX)
         } else {
-            (unintended.clamp(MAX_NAMES, MAX_FINDINGS), MAX_FINDING_LENGTH)
+            (MAX_FINDINGS.min(unintended + MAX_NAMES), MAX_FINDING_LENGTH)
         };
         let describe = |(service, OutageCause { summary, .. }): &(&String, &OutageCause)| {
             let name = if row.services.len() > 1 { format!("{service} ") } else { String::new() };

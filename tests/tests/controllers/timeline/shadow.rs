@@ -99,7 +99,9 @@ async fn the_default_flags_need_no_crds_and_only_the_role_view() {
     until_logged("OOMKilled").await;
     set_failure(&server, "web", None).await;
     let text = until_logged(r#"was="down""#).await;
-    assert!(text.contains("address=127.0.0.1:") && text.contains("without_nodes=true"), "{text}");
+    assert!(text.contains("address=127.0.0.1:"), "{text}");
+    let list = Command::new(BINARY).args(["logs", "--outages", "run.log"]).current_dir(&dir).output().await;
+    assert!(String::from_utf8_lossy(&list.unwrap().stdout).contains("without access to Nodes"), "{text}");
     let outages = Log::read(text.clone(), &server.namespace, None).outages();
     assert!(matches!(&outages["web"][..], [outage] if outage.reason == "OOMKilled"), "{outages:?}");
 
