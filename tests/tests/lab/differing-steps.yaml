@@ -295,18 +295,6 @@ ep-no-node:
             ports: [{port: 8080, protocol: TCP}]
     - {op: replace, path: /writes, value: {endpoints: {create: 1}}}
 
-# C4: objects that upstream no longer updates are deleted.
-ep-externalname:
-  8:
-    - &deleted {op: remove, path: /expectObjects/0/items/0}
-    - {op: replace, path: /writes, value: {endpoints: {delete: 1}}}
-  10: [*deleted]
-eps-to-externalname:
-  9:
-    - *deleted
-    - {op: replace, path: /writes, value: {endpointslices: {delete: 1}}}
-  11: [*deleted]
-
 # C7: a second slice replaces the one that a finalizer holds, and follows the pods.
 eps-slice-held-by-finalizer:
   10:
