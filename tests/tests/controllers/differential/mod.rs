@@ -25,7 +25,6 @@ use tokio::time::{Instant, sleep};
 
 use self::model::{Edit, Model, Service, pod_ip};
 use self::objects::Objects;
-use self::published::Published;
 use self::script::{STEPS, Script};
 use self::trial::Trial;
 use crate::faults::server;
@@ -42,6 +41,11 @@ const REPAIR_DELAY: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(10);
 const MARKER: &str = "marker";
 
+/// Runs a task concurrently for upstream's side, which has the index 0, and for ours.
+async fn on_both_sides<F: Future>(task: impl Fn(usize) -> F) -> [F::Output; 2] {
+    futures::future::join(Box::pin(task(0)), Box::pin(task(1))).await.into()
+}
+
 /// A Service that gains a pod after each step. Once that pod is published, the controllers are running and have seen the step.
 struct Marker {
     model: Model,
@@ -52,13 +56,13 @@ impl Marker {
     async fn create(servers: &[ApiServer; 2]) -> Self {
         let model = Model::new(Service { selector: Some("web"), ..Service::default() });
         let create = |side: usize| Objects::create(&servers[side], MARKER, &model);
-        Self { objects: tokio::join!(create(0), create(1)).into(), model }
+        Self { objects: on_both_sides(create).await, model }
     }
 
     async fn wait(&mut self, servers: &[ApiServer; 2]) {
         self.model.apply(Edit::AddPod);
         let add = |side: usize| self.objects[side].apply(Edit::AddPod, &self.model, &serde_json::Value::Null);
-        tokio::join!(add(0), add(1));
+        on_both_sides(add).await;
         let ip = pod_ip(self.model.pods.len() - 1);
         for server in servers {
             for collection in [
@@ -73,9 +77,7 @@ impl Marker {
 
 /// Waits until neither program changes an address any more, and gives each trial its addresses.
 async fn settle(servers: &[ApiServer; 2], trials: &mut [Trial]) {
-    let read = async || -> [BTreeMap<String, Published>; 2] {
-        tokio::join!(published::by_namespace(&servers[0]), published::by_namespace(&servers[1])).into()
-    };
+    let read = async || on_both_sides(|side| published::by_namespace(&servers[side])).await;
     let mut sides = eventually("controllers that have settled", async || {
         let before = read().await;
         sleep(QUIET_PERIOD).await;
@@ -89,7 +91,7 @@ async fn settle(servers: &[ApiServer; 2], trials: &mut [Trial]) {
 
 /// Runs the scripts of one batch on new servers. Returns the trials that passed, and adds the others to `failures`.
 async fn run(batch: u64, scripts: Vec<Script>, failures: &mut Vec<String>) -> Vec<Trial> {
-    let servers: [_; 2] = tokio::join!(server(), server()).into();
+    let servers = on_both_sides(|_| server()).await;
     let created = stream::iter(scripts).map(|script| Trial::create(&servers, script));
     let mut trials: Vec<_> = created.buffered(CONCURRENT_TRIALS).collect().await;
     let mut marker = Marker::create(&servers).await;

@@ -148,7 +148,7 @@ impl Model {
             Edit::Select(app) if service.selector != Some(app) => service.selector = Some(app),
             Edit::RemoveSelector if service.selector.is_some() => service.selector = None,
             Edit::ToggleNodePort if !service.is_headless && !service.is_external_name => {
-                service.is_node_port ^= true
+                service.is_node_port ^= true;
             }
             Edit::ToggleLocal if !service.is_external_name => service.is_local ^= true,
             Edit::Select(_) | Edit::RemoveSelector | Edit::ToggleNodePort | Edit::ToggleLocal => {

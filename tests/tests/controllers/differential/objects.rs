@@ -45,7 +45,7 @@ impl Objects {
             | Edit::ToggleNamedTarget
             | Edit::ToggleSecondPort
             | Edit::RenamePort => {
-                self.send("PATCH", &self.core("services/web"), &manifest(model.service)).await
+                self.send("PATCH", &self.core("services/web"), &manifest(model.service)).await;
             }
             Edit::WriteEndpoints(write) => self.write_endpoints(write, model).await,
             Edit::DeleteEndpoints => self.send("DELETE", &self.core("endpoints/web"), &Value::Null).await,

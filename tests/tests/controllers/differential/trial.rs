@@ -7,6 +7,7 @@ use service_tests::servers::api_server::ApiServer;
 
 use super::model::{Edit, Model};
 use super::objects::Objects;
+use super::on_both_sides;
 use super::published::{Address, Published};
 use super::script::Script;
 
@@ -30,7 +31,7 @@ impl Trial {
     pub(super) async fn create(servers: &[ApiServer; 2], script: Script) -> Self {
         let model = Model::new(script.start);
         let create = |side: usize| Objects::create(&servers[side], &script.name, &model);
-        let objects = tokio::join!(create(0), create(1)).into();
+        let objects = on_both_sides(create).await;
         Self {
             script,
             model,
@@ -54,7 +55,7 @@ impl Trial {
         if has_target && self.model.apply(edit) {
             let slices = slices.unwrap_or([&Value::Null; 2]);
             let apply = |side: usize| self.objects[side].apply(edit, &self.model, slices[side]);
-            tokio::join!(apply(0), apply(1));
+            on_both_sides(apply).await;
             self.applied.push(edit);
         }
     }
