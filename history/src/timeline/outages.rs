@@ -127,7 +127,8 @@ impl Cause {
                 (kind_of(entry).is_unusual() || (age == 0 && ending != Ending::Recovered))
                     && reasons.insert(reason_of(entry))
             });
-        let mut clauses = Vec::from_iter(notable.take(MAX_NAMED_PODS).map(|(_, entry)| describe_pod(entry)));
+        let mut clauses: Vec<_> =
+            notable.take(MAX_NAMED_PODS).map(|(_, entry)| describe_pod(entry)).collect();
         clauses.reverse();
         if clauses.is_empty() {
             clauses.extend(self.longest_waiting(end).map(|(entry, _)| describe_pod(entry)));

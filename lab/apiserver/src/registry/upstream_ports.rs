@@ -57,7 +57,7 @@ pub(crate) fn add(
     match (&mut result, warning) {
         (Ok(outcome), Some(Warning { text, is_for_rejection: false })) => outcome.warnings.push(text),
         (Err(error), Some(Warning { text, is_for_rejection: true })) if error.code() == 422 => {
-            error.warnings.push(text)
+            error.warnings.push(text);
         }
         _ => {}
     }
