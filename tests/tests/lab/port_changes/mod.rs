@@ -72,7 +72,7 @@ impl Experiment {
                 let object =
                     objects.iter_mut().find(|object| object.manifest["metadata"]["name"] == write.name);
                 let object = object.unwrap();
-                if !self.send(tool, seed, &write, object).await {
+                if !Box::pin(self.send(tool, seed, &write, object)).await {
                     self.delete(object).await;
                     object.manifest = manifest::new(object.index, rng);
                 }
