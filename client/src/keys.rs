@@ -8,6 +8,8 @@ pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 pub const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 /// Label of slices and `Endpoints` whose Service has no cluster IP.
 pub const HEADLESS: &str = "service.kubernetes.io/headless";
+/// Label of a Service and its slices: the proxy that serves them in place of kube-proxy.
+pub const PROXY_NAME: &str = "service.kubernetes.io/service-proxy-name";
 /// Value of [`MANAGED_BY`] for slices made from pods.
 pub const SLICE_MANAGER: &str = "endpointslice-controller.k8s.io";
 /// Value of [`MANAGED_BY`] for slices mirrored from custom `Endpoints`.

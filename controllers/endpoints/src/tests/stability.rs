@@ -129,6 +129,8 @@ fn without_a_selector_a_pod_stays_in_its_slice_until_it_leaves_the_endpoints_obj
 #[case::another_port_name(|object: &mut EndpointsWire| object.subsets[0].ports[0].name = Some("other".into()), false)]
 #[case::another_protocol(|object: &mut EndpointsWire| object.subsets[0].ports[0].protocol = Some("UDP".into()), false)]
 #[case::not_mirrored(|object: &mut EndpointsWire| object.metadata.labels.0.push((keys::SKIP_MIRROR.into(), "true".into())), false)]
+#[case::labelled_as_headless(|object: &mut EndpointsWire| object.metadata.labels.0.push((keys::HEADLESS.into(), String::new())), false)]
+#[case::for_another_proxy(|object: &mut EndpointsWire| object.metadata.labels.0.push((keys::PROXY_NAME.into(), "edge".into())), false)]
 #[case::truncated(|object: &mut EndpointsWire| object.metadata.annotations.0.push((keys::OVER_CAPACITY.into(), "truncated".into())), false)]
 fn without_a_selector_only_a_replaced_pod_is_removed(
     #[case] change: fn(&mut EndpointsWire),
@@ -176,6 +178,21 @@ fn a_mirror_replaces_only_pods_whose_traffic_it_can_take(
     sim.put_endpoints_as_other_client(endpoints("web", &["192.0.2.1"]));
     sim.settle();
     assert_eq!(slice_by_pod(&sim).len(), pods_left);
+}
+
+#[test]
+fn without_a_selector_a_pod_that_a_user_listed_stays_and_the_old_address_of_a_recreated_pod_leaves() {
+    let mut sim = sim_with_two_pods();
+    sim.change_service("web", |web| web.spec.selector = None);
+    let mut slice = only_slice(&sim, "web").clone();
+    slice.endpoints.sort_by_key(|endpoint| endpoint.addresses.clone());
+    slice.endpoints[0].target_ref.as_mut().unwrap().uid = None;
+    sim.put_slice_as_other_client(slice);
+    sim.remove_pod("p2");
+    sim.pod(pod("p2", "web", "10.9.0.2"));
+    sim.put_endpoints_as_other_client(endpoints("web", &["192.0.2.1"]));
+    sim.settle();
+    assert_eq!(slice_by_pod(&sim).into_keys().collect::<Vec<_>>(), ["p1"]);
 }
 
 #[test]

@@ -11,12 +11,12 @@ use crate::explain::fix::Fix;
 use crate::explain::kind::Kind;
 use crate::explain::related::{Key, ObjectId, Reference, Related};
 use crate::explain::report::Origin;
+use crate::keys::PROXY_NAME;
 use crate::objects::IntOrText;
 use crate::words::listed;
 
 /// How long a cloud provider may take to create a load balancer.
 const PROVISIONING_SECONDS: i64 = 600;
-const PROXY_NAME: &str = "service.kubernetes.io/service-proxy-name";
 const SCHEDULER: &str = "service-control-plane.io/scheduler";
 const ANNOUNCER_REASONS: &str = "AddressConflict AnnouncerDegraded NoAdvertisement NoAnnouncer NoEligibleNode \
     NoInterface NoLocalEndpoint";

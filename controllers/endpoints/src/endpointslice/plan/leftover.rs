@@ -8,10 +8,11 @@ use foldhash::HashSet;
 
 use super::SlicePlan;
 use super::writes::with_trigger_time;
-use crate::cache::{Endpoint, Port, Service, Slice};
+use crate::cache::{Endpoint, Port, Service, Slice, Target};
 use crate::index::Index;
 use crate::keys;
 use crate::requests::slices::SliceWrite;
+use crate::text::Uid;
 
 /// [`without_selector_in`] for a Service whose traffic policies are `Cluster`, and whose pods are unknown.
 #[must_use]
@@ -38,7 +39,7 @@ pub fn without_selector_in(
     let pods: HashSet<_> = endpoints_of(mirror).filter_map(Endpoint::pod).collect();
     for (old, mut unmirrored) in unmirrored_pods(service, slices, mirror) {
         unmirrored.retain(|endpoint| endpoint.pod().is_some_and(|pod| !pods.contains(pod)));
-        unmirrored.retain(|endpoint| !is_overwritten(index, service, endpoint));
+        unmirrored.retain(|endpoint| !is_hand_written(index, service, endpoint));
         if unmirrored.is_empty() || !can_replace(mirror, old) {
             continue;
         }
@@ -63,10 +64,14 @@ fn keeps_all_pods(index: &Index, service: &Service) -> bool {
     service.external_name || service.headless || details.is_some_and(|details| details.has_local_policy)
 }
 
-/// Whether an endpoint has an address that its pod does not have. A user who overwrites an address in a slice often leaves the `targetRef`.
-fn is_overwritten(index: &Index, service: &Service, endpoint: &Endpoint) -> bool {
+/// Whether a user must have written an endpoint that names a pod. A controller always writes the pod's UID and the pod's own address.
+fn is_hand_written(index: &Index, service: &Service, endpoint: &Endpoint) -> bool {
+    let uid = endpoint.target.as_ref().map(Target::uid).unwrap_or_default();
     let pod = endpoint.pod().and_then(|name| index.namespace(&service.namespace)?.pods.get(name));
-    pod.is_some_and(|(pod, _)| endpoint.addresses.iter().any(|address| !pod.ips.contains(address)))
+    let is_overwritten = pod.is_some_and(|(pod, _)| {
+        pod.uid == uid && endpoint.addresses.iter().any(|address| !pod.ips.contains(address))
+    });
+    uid == Uid::Absent || is_overwritten
 }
 
 /// Deletes all slices that the Service owns. The running controllers never do this.
@@ -108,9 +113,14 @@ fn owned<'a>(service: &Service, slices: &'a [Arc<Slice>]) -> impl Iterator<Item 
 /// Whether the mirror has a ready address in the IP family of `old`, for each of its ports. A truncated Endpoints object omits pods that
 /// no one has removed, so its mirror replaces nothing. Endpoints objects also omit the pods of a slice without ports.
 fn can_replace(mirror: &[Arc<Slice>], old: &Slice) -> bool {
+    // Proxies select slices by these labels, and a mirror inherits them from its Endpoints object.
+    let has_same_readers = |slice: &Slice| {
+        [keys::HEADLESS, keys::PROXY_NAME].iter().all(|key| slice.labels.get(key) == old.labels.get(key))
+    };
     let usable = mirror.iter().filter(|slice| {
         slice.family == old.family
             && !slice.deleting
+            && has_same_readers(slice)
             && slice.annotations.get(keys::OVER_CAPACITY).is_none()
             && slice.endpoints.iter().any(Endpoint::is_ready)
     });

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value as Json, json};
 use service_allocators::Family;
-use service_controllers::keys::{HEADLESS, SERVICE_NAME, ZONE};
+use service_controllers::keys::{HEADLESS, PROXY_NAME, SERVICE_NAME, ZONE};
 
 use crate::args::Controller;
 use crate::cmd::verify::api::{NAMESPACES, items, name_of, text};
@@ -22,7 +22,7 @@ const WRITER_SAMPLES: usize = 32;
 /// controller does with a Service that has no cluster IP yet. The controller sees roughly half of all new Services in that state, or more.
 const PENDING_SAMPLES: usize = 12;
 /// Proxies do not watch slices that have one of these labels.
-const IGNORED_LABELS: [&str; 2] = [HEADLESS, "service.kubernetes.io/service-proxy-name"];
+const IGNORED_LABELS: [&str; 2] = [HEADLESS, PROXY_NAME];
 
 pub(super) async fn slice_writer(run: &Context<'_>) -> Outcome {
     let read = async |service: &Json| slices_of(run, service).await;
