@@ -415,11 +415,15 @@ impl Request<'_> {
             now: self.now,
             validation: options.field_validation,
         };
-        let upstream_merge = |stored: &Value| match patch_kind {
+        let upstream_merge = |stored: &Value, object: &Value| match patch_kind {
             PatchKind::Change(PatchForm::Strategic) => {
                 strategic_as_upstream(schema, stored, &bytes).map_or(Merge::Same, Merge::Strategic)
             }
-            PatchKind::Apply if upstream_ports::is_service(self.info) => {
+            // If the ports stay as they are, the lab has not displaced one, so a second merge would have the same result.
+            PatchKind::Apply
+                if upstream_ports::is_service(self.info)
+                    && stored["spec"]["ports"] != object["spec"]["ports"] =>
+            {
                 Merge::Apply(apply_as_upstream(schema, stored, &bytes, &context))
             }
             _ => Merge::Same,
@@ -451,7 +455,8 @@ impl Request<'_> {
                 self.info.strategy.default(&mut object);
             }
             let object = self.convert_to_stored(stored, object)?;
-            port_warning = self.port_warning(stored, &object, "patch", upstream_merge);
+            port_warning =
+                self.port_warning(stored, &object, "patch", |stored| upstream_merge(stored, &object));
             Ok(Computed { object, warnings, tracked: is_apply && self.form.is_none() })
         });
         self.respond(&upstream_ports::add(result, port_warning)?)

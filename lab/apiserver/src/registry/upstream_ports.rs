@@ -23,10 +23,11 @@ use super::verbs::WriteOutcome;
 
 /// The maximum length in bytes of the description of a difference.
 const MAX_DESCRIPTION: usize = 400;
+/// The number of containers that is enough to fill a description.
+const MAX_CONTAINERS: usize = 10;
 
 const NODE_PORT_ADVICE: &str = "to keep a node port, specify it in nodePort";
-const STRATEGIC_ADVICE: &str =
-    "Kubernetes matches ports by number alone, so use server-side apply or replace the object";
+const STRATEGIC_ADVICE: &str = "Kubernetes matches ports by number alone, so replace the object, or use server-side apply if no other field manager owns the ports";
 const APPLY_ADVICE: &str = "Kubernetes keeps an old port that another field manager owns, so remove that port first or replace the object";
 
 /// What kube-apiserver would compute from the body of a request, before it applies the defaults.
@@ -117,7 +118,10 @@ struct Difference {
 }
 
 fn workload_difference(info: &ResourceInfo, old: &Value, ours: &Value, theirs: Value) -> Option<Difference> {
-    let effect = container_difference(&old["spec"], &ours["spec"], &theirs["spec"])?;
+    let effect = container_differences(&old["spec"], &ours["spec"], &theirs["spec"]).join(", and ");
+    if effect.is_empty() {
+        return None;
+    }
     let validate = |mut new| info.strategy.check_update(&mut new, old, Subresource::None).faults;
     Some(Difference { effect, faults: [ours.clone(), theirs].map(validate) })
 }
@@ -159,20 +163,23 @@ fn allocates_node_ports(spec: &ServiceSpec) -> bool {
         && (service::type_of(spec) == "NodePort" || spec.allocate_load_balancer_node_ports != Some(false))
 }
 
-/// Searches three versions of a value for the first container whose ports differ.
-fn container_difference(old: &Value, ours: &Value, theirs: &Value) -> Option<String> {
+/// Searches three versions of a value for the containers whose ports differ, and describes each difference.
+fn container_differences(old: &Value, ours: &Value, theirs: &Value) -> Vec<String> {
     match ours {
-        _ if ours == theirs => None,
         Value::Array(our_items) => {
-            let (ours, theirs) = our_items.iter().zip(items(theirs)).find(|(ours, theirs)| ours != theirs)?;
-            let old = items(old).iter().find(|old| old["name"] == ours["name"]).unwrap_or(&Value::Null);
-            let difference = describe(&old["ports"], &ours["ports"], &theirs["ports"], false)?;
-            Some(format!("{difference} in the container {}", ours["name"]))
+            let differing = our_items.iter().zip(items(theirs)).filter(|(ours, theirs)| ours != theirs);
+            let describe_container = |(ours, theirs): (&Value, &Value)| {
+                let old = items(old).iter().find(|old| old["name"] == ours["name"]).unwrap_or(&Value::Null);
+                let difference = describe(&old["ports"], &ours["ports"], &theirs["ports"], false)?;
+                Some(format!("{difference} in the container {}", ours["name"]))
+            };
+            differing.take(MAX_CONTAINERS).filter_map(describe_container).collect()
         }
-        Value::Object(fields) => {
-            fields.iter().find_map(|(field, ours)| container_difference(&old[field], ours, &theirs[field]))
-        }
-        _ => None,
+        Value::Object(fields) => fields
+            .iter()
+            .flat_map(|(field, ours)| container_differences(&old[field], ours, &theirs[field]))
+            .collect(),
+        _ => Vec::new(),
     }
 }
 

@@ -12,8 +12,7 @@ use super::{BINARY, manifest::labels};
 
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
 const APPLY: &str = "application/apply-patch+yaml";
-const BY_NUMBER: &str =
-    "Kubernetes matches ports by number alone, so use server-side apply or replace the object";
+const BY_NUMBER: &str = "Kubernetes matches ports by number alone, so replace the object, or use server-side apply if no other field manager owns the ports";
 
 fn port(name: &str) -> Value {
     match name {
@@ -71,5 +70,27 @@ async fn a_warning_says_what_kubernetes_does(
         let expected = format!(r#"Service "edge": on Kubernetes, this patch {effect}"#);
         assert!(warnings[0].starts_with(&expected), "{warnings:?}");
     }
+    lab.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_warning_names_each_container_that_would_lose_a_port() {
+    let lab = Lab::start(BINARY, &["10.96.0.0/16"], "30000-32767").await.unwrap();
+    let spec = |ports: Value| {
+        let containers = ["a", "b"].map(|name| json!({"name": name, "image": "a", "ports": ports}));
+        let labels = json!({"app": "dns"});
+        json!({"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": {"containers": containers}}})
+    };
+    let path = "/apis/apps/v1/namespaces/default/statefulsets";
+    let both = spec(json!([{"containerPort": 53}, {"containerPort": 53, "protocol": "UDP"}]));
+    let object = json!({"metadata": {"name": "dns"}, "spec": both});
+    assert_eq!(lab.client.call("POST", path, &object).await.unwrap().0, 201);
+    let body = json!({"spec": spec(json!([{"$patch": "delete", "containerPort": 53, "protocol": "UDP"}]))});
+    let mut request = request("PATCH", &format!("{path}/dns"), body.to_string().into()).unwrap();
+    request.headers_mut().insert(CONTENT_TYPE, STRATEGIC.parse().unwrap());
+    let effect = r#"also removes 53/TCP in the container "a", and also removes 53/TCP in the container "b""#;
+    let expected = format!(r#"StatefulSet "dns": on Kubernetes, this patch {effect}; {BY_NUMBER}"#);
+    let warnings = lab.client.send(request).await.unwrap().warnings();
+    assert!(warnings.contains(&expected), "{warnings:?}");
     lab.stop().await.unwrap();
 }
