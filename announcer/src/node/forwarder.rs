@@ -197,7 +197,7 @@ impl TableWriter {
             link: 0,
             previous: vec![(NodeId(0), unspecified)],
             holder: None,
-            is_holder: true,
+            closed_links: [0].into(),
         }])?;
         writer.install_rules(&[])?;
         Ok(writer)

@@ -3,6 +3,7 @@
 //! The election chooses the *holder* of each address, which is the process that answers ARP or NDP for it. A node's *rank* says how well
 //! the node can serve an address.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -73,16 +74,16 @@ pub(crate) struct ForwardingRule {
     pub(crate) previous: Vec<(NodeId, IpAddr)>,
     /// On a previous holder: the MAC and IP address of the current holder, to which packets are sent back.
     pub(crate) holder: Option<(Mac, IpAddr)>,
-    /// Whether this node holds the address or is about to take it. Its kernel must then route no packet to the address.
-    pub(crate) is_holder: bool,
+    /// On the holder: the links to which the kernel must not route an untranslated packet, because the network would bring it back.
+    pub(crate) closed_links: BTreeSet<LinkId>,
 }
 
 impl ForwardingRule {
     /// The largest number of previous holders. It is limited because a packet's TTL records which of them have seen the packet.
     pub(crate) const MAX_PREVIOUS: usize = 6;
 
-    pub(crate) const fn without_targets(address: IpAddr, link: LinkId, is_holder: bool) -> Self {
-        Self { address, link, previous: Vec::new(), holder: None, is_holder }
+    pub(crate) const fn without_targets(address: IpAddr, link: LinkId) -> Self {
+        Self { address, link, previous: Vec::new(), holder: None, closed_links: BTreeSet::new() }
     }
 }
 

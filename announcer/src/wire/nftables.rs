@@ -20,8 +20,9 @@
 //!     chain untranslated {
 //!         ct status dnat  accept  # The address is an endpoint of another Service.
 //!         ip ttl 159-192  drop
-//!         iif LINK  ip daddr ADDRESS  drop }  # Only on the holder.
+//!         iif LINK  ip daddr ADDRESS  oif LINK  drop }  # Only on the holder, and also for the link of its default route.
 //!     chain postrouting { type filter hook postrouting priority 2147483646
+//!         icmp type redirect  REDIRECTED_ADDRESS @addresses  drop
 //!         ip ttl 160-193  ct state untracked  jump leaving }
 //!     chain leaving {
 //!         rt ip nexthop NODE  counter name sent  accept  # For each of HOLDER, FIRST and SECOND.
@@ -50,6 +51,9 @@
 //!
 //! `dup` follows the routing table. Without a direct route to the target node, the copy of the packet would go to a router. The router
 //! would send the client an ICMP redirect, which can make connections hang. The chain `leaving` drops such a copy.
+//!
+//! The kernel sends its own redirect before the chain `untranslated` can drop a packet. For IPv6, that redirect has the MAC address of this
+//! node's neighbour entry, which may be outdated and would send the client to the wrong node.
 //!
 //! The numeric constants come from the kernel's `linux/netfilter/nf_tables.h`.
 
@@ -101,6 +105,7 @@ const VERDICT_REGISTER: u32 = 0;
 const REGISTER: u32 = 1;
 const SECOND_REGISTER: u32 = 2;
 const META_IIF: u32 = 4;
+const META_OIF: u32 = 5;
 const META_L4PROTO: u32 = 16;
 const FIB_OUTPUT_INTERFACE: u32 = 1;
 const FIB_SOURCE: u32 = 1;
@@ -120,6 +125,8 @@ const JUMP: i32 = -3;
 const TCP: u8 = 6;
 const ICMP: u8 = 1;
 const ICMPV6: u8 = 58;
+/// In both IP families, an ICMP redirect has the address to which it applies at this offset.
+const REDIRECTED_ADDRESS_OFFSET: u32 = 24;
 const TCP_FLAGS_OFFSET: u32 = 13;
 const FIN: u8 = 0x01;
 const SYN: u8 = 0x02;
@@ -269,9 +276,14 @@ impl Table {
             self.load_ttl(rule).compare_masked(EQUAL, OFFERED).match_state(CT_ESTABLISHED).count(RECEIVED)
         });
         self.add_rule(out, "forward", |rule| {
-            rule.load_payload(NETWORK_HEADER, offset, length);
-            rule.expression("lookup", |lookup| lookup.text(1, ADDRESSES).number(2, REGISTER));
-            rule.jump(UNTRANSLATED)
+            rule.load_payload(NETWORK_HEADER, offset, length).look_up(ADDRESSES).jump(UNTRANSLATED)
+        });
+        self.add_rule(out, "postrouting", |rule| {
+            let redirect = if self.is_ipv4 { 5 } else { 137 };
+            rule.load_meta(META_L4PROTO).compare(EQUAL, &[icmp]);
+            rule.load_payload(TRANSPORT_HEADER, 0, 1).compare(EQUAL, &[redirect]);
+            rule.load_payload(TRANSPORT_HEADER, REDIRECTED_ADDRESS_OFFSET, length);
+            rule.look_up(ADDRESSES).set_verdict(DROP)
         });
         self.add_rule(out, "postrouting", |rule| {
             self.load_ttl(rule).compare(AT_LEAST, &[LOWEST_TTL]).compare(AT_MOST, &[RELAYED_TTL]);
@@ -310,8 +322,11 @@ impl Table {
                 let key = octets(forward.address);
                 set.text(2, ADDRESSES).nested(3, |list| list.nested(1, |element| element.value(1, &key)));
             });
-            if forward.is_holder {
-                self.add_rule(out, UNTRANSLATED, |rule| rule.match_arrival(forward).set_verdict(DROP));
+            for link in &forward.closed_links {
+                self.add_rule(out, UNTRANSLATED, |rule| {
+                    rule.match_arrival(forward).load_meta(META_OIF).compare(EQUAL, &link.to_ne_bytes());
+                    rule.set_verdict(DROP)
+                });
             }
         }
     }
@@ -503,6 +518,10 @@ impl Attributes {
 
     fn compare(&mut self, operator: u32, value: &[u8]) -> &mut Self {
         self.expression("cmp", |cmp| cmp.number(1, REGISTER).number(2, operator).value(3, value))
+    }
+
+    fn look_up(&mut self, set: &str) -> &mut Self {
+        self.expression("lookup", |lookup| lookup.text(1, set).number(2, REGISTER))
     }
 
     fn compare_masked(&mut self, operator: u32, (mask, value): (u8, u8)) -> &mut Self {

@@ -88,9 +88,7 @@ async fn until_packets(node: &str, direction: &str) {
 }
 
 fn remove_direct_routes(node: &str, to_ipv4: &str) {
-    sh(&format!(
-        "ip -n {node} -6 addr flush dev eth0 scope link; ip -n {node} route add {to_ipv4} via 192.0.2.1"
-    ));
+    sh(&format!("ip -n {node} route del fe80::/64 dev eth0; ip -n {node} route add {to_ipv4} via 192.0.2.1"));
 }
 
 /// Starts to count the packets that come from the client `far` and are sent back to the router by a node.

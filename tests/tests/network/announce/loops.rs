@@ -10,7 +10,7 @@ use rustix::net::{AddressFamily, SendFlags, SocketType, ipproto, sendto};
 use serde_json::json;
 
 use super::connections::{PORT, connect, round_trip, serve_lines, start_proxies};
-use super::lan::{V4, V6, build, count_packets, counted_packets, socket};
+use super::lan::{V4, V6, build, count_packets, counted_packets, serve, socket, until_reached};
 use super::site::{Server, Site, until_metric};
 use crate::node::{BINARY, exchange, in_namespace, sh, until, until_logged};
 
@@ -106,6 +106,13 @@ async fn no_neighbour_entry_makes_a_packet_loop(#[case] is_kube_proxy: bool) {
             assert_passed_on_at_most(limit, send_datagram, UNUSED_PORT).await;
         }
     }
+    // A redirect would give the client the outdated neighbour entry.
+    let received = sh("ip netns exec client cat /proc/net/snmp6");
+    let redirects = received.lines().find_map(|line| line.strip_prefix("Icmp6InRedirects"));
+    assert_eq!(redirects.map(str::trim), Some("0"));
+
+    site.replace_announcer("n3").await;
+    assert_passed_on_at_most(2, send_fin, PORT).await;
 }
 
 /// `SCM_OLD_BINARY` names the binary of the release to upgrade from. By default, every node runs the current build.
@@ -129,10 +136,10 @@ async fn one_upgraded_node_of_a_pair_ends_a_loop(#[case] upgraded: &str) {
     assert_passed_on_at_most(4, send_fin, PORT).await;
 }
 
-/// The nodes have no proxies, so only the holder's redirect of port 80 translates a packet.
+/// The pod's node has no proxy, so it does not translate the pod's packets.
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn a_previous_holder_routes_the_untranslated_packets_of_its_pods_to_the_holder() {
+async fn a_node_routes_untranslated_packets_to_the_holder_and_to_its_own_pods() {
     let mut site = Site::without_announcers(Server::Lab, 2).await;
     site.has_net_admin = true;
     build(
@@ -146,6 +153,12 @@ async fn a_previous_holder_routes_the_untranslated_packets_of_its_pods_to_the_ho
     let spec = json!({"ipFamilyPolicy": "RequireDualStack", "externalTrafficPolicy": "Local"});
     site.create_service("web", json!({"spec": spec})).await;
     move_to(&site, "n1", &[]).await;
+    // Some network plugins route a load balancer address to a proxy behind the node.
+    serve("pod", 80);
+    sh(&format!("ip -n n1 route add {V4} via 10.244.1.2; ip -n pod addr add {V4} dev lo"));
+    until_reached("client", V4, |host| host == "pod").await;
+    sh(&format!("ip -n n1 route del {V4}; ip -n pod addr del {V4}/32 dev lo"));
+
     move_to(&site, "n2", &["n1"]).await;
     for address in [V4, V6] {
         let request = in_namespace("pod", move || exchange(&socket(address, 80).to_string(), "", 20));

@@ -9,8 +9,7 @@
 //! A node is removed from that list after an hour, or about two seconds after its kernel stops answering ARP or NDP. Under the `Local`
 //! policy, it is also removed when its last endpoint is gone.
 //!
-//! While the holder lists any node, every other node has rules that keep the offered packets from looping. The holder keeps its own for an
-//! hour after the move, because its neighbour table may still name a previous holder.
+//! The holder always has rules that keep packets from looping. While it lists any node, every other node has such rules too.
 //!
 //! `docs/decisions/0032-connections-in-a-planned-move.md` describes the main limitations. The following limitations apply only in rare
 //! cases:
@@ -59,8 +58,6 @@ pub(super) struct Forwarding {
     /// The previous holders. The oldest comes first, because the newest previous holder is the last to install its rule for sending packets
     /// back.
     previous: Vec<PreviousHolder>,
-    /// When the last previous holder expires, even if it was removed from `previous` earlier.
-    last_expiry: Millis,
     /// The most recent non-empty list of the address's links. Rules are kept during a loss of carrier, because packets arrive again before
     /// the kernel reports that the carrier is back.
     pub(super) links: Vec<LinkId>,
@@ -112,10 +109,10 @@ impl AddressElection {
         let rules =
             self.holder_rules(address, &mut self.previous_after_move(round.own.node, round.now), round);
         let is_installed = |rule: &ForwardingRule| {
-            self.forwarding
-                .installed
-                .iter()
-                .any(|installed| installed.link == rule.link && installed.previous == rule.previous)
+            let mut installed = self.forwarding.installed.iter();
+            rule.previous.is_empty()
+                || installed
+                    .any(|installed| installed.link == rule.link && installed.previous == rule.previous)
         };
         let mut targets = rules.iter().flat_map(|rule| &rule.previous);
         let is_served =
@@ -127,9 +124,6 @@ impl AddressElection {
     pub(super) fn update_forwarding(&mut self, address: IpAddr, round: &mut Round<'_>) {
         let own = round.own.node;
         self.forwarding.previous.retain(|previous| !round.is_due(previous.expiry));
-        let expiries = self.forwarding.previous.iter().map(|previous| previous.expiry);
-        self.forwarding.last_expiry = expiries.fold(self.forwarding.last_expiry, Millis::max);
-        let can_forward = round.can_forward.includes(address);
         let mut rules = Vec::new();
         // A new process has not heard all nodes yet, so its rules would differ from the rules of the process that it replaces.
         let is_new_process = round.stage == Stage::Starting && self.forwarding.rules.is_empty();
@@ -139,23 +133,17 @@ impl AddressElection {
             if self.last_holder == Some(own) {
                 self.forwarding.previous = previous;
             }
-            if can_forward && !round.is_due(self.forwarding.last_expiry) {
-                for &link in &self.forwarding.links {
-                    if rules.iter().all(|rule| rule.link != link) {
-                        rules.push(ForwardingRule::without_targets(address, link, true));
-                    }
-                }
-            }
         }
         if matches!(self.phase, Phase::Holding(holder_state) if !round.is_due(holder_state.taken_at + RULE_OVERLAP))
         {
-            for rule in &mut rules {
+            // Without a target of its own, a rule that names a holder would relay this node's packets there.
+            for rule in rules.iter_mut().filter(|rule| !rule.previous.is_empty()) {
                 rule.holder =
                     self.forwarding.rules.iter().find(|old| old.link == rule.link).and_then(|old| old.holder);
             }
         }
         if let Some(holder) = self.last_holder.filter(|holder| *holder != own)
-            && can_forward
+            && round.can_forward.includes(address)
             && !self.forwarding.previous.is_empty()
         {
             let is_previous_holder = self.forwarding.previous_holders().any(|node| node == own);
@@ -173,10 +161,8 @@ impl AddressElection {
                 let holder = returns_packets.then_some((contact.neighbour.mac, next_hop));
                 match rules.iter_mut().find(|rule| rule.link == link) {
                     Some(rule) => rule.holder = holder,
-                    None => rules.push(ForwardingRule {
-                        holder,
-                        ..ForwardingRule::without_targets(address, link, false)
-                    }),
+                    None => rules
+                        .push(ForwardingRule { holder, ..ForwardingRule::without_targets(address, link) }),
                 }
             }
         }
@@ -214,14 +200,10 @@ impl AddressElection {
                 }
             }
             targets.extend(non_returning_target);
-            if !targets.is_empty() {
-                rules.push(ForwardingRule {
-                    address,
-                    link,
-                    previous: targets,
-                    holder: None,
-                    is_holder: true,
-                });
+            if round.can_forward.includes(address) {
+                // Other interfaces stay open, because a network plugin may route the address to its own proxy.
+                let closed_links = round.links.ids().chain([link]).collect();
+                rules.push(ForwardingRule { address, link, previous: targets, holder: None, closed_links });
             }
         }
         previous.retain(|holder| {

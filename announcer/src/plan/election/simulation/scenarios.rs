@@ -185,7 +185,7 @@ fn planned_moves_leave_no_gap_and_install_forwarding_before_announcing() {
             link: LAN,
             previous: vec![(NodeId(holder), neighbour(holder, LAN).ipv4.into())],
             holder: None,
-            is_holder: true,
+            closed_links: [LAN].into(),
         };
         start_move(&mut world, holder);
         world.run_checking(500, |world| {
@@ -203,7 +203,7 @@ fn planned_moves_leave_no_gap_and_install_forwarding_before_announcing() {
         world.edit_node(holder, |node| node.is_isolated = true);
         world.run(3000);
         let rules: Vec<_> = world.processes.values().flat_map(|process| &process.forwarding_rules).collect();
-        assert_eq!(rules, [&ForwardingRule::without_targets(first_address(), LAN, true)], "move {index}");
+        assert_eq!(rules, [&ForwardingRule { previous: Vec::new(), ..rule }], "move {index}");
     }
 }
 
@@ -247,7 +247,8 @@ fn the_holder_forwards_only_to_previous_holders_that_would_not_drop_the_packets(
     world.run(100);
     assert_eq!(forwarding_targets(&mut world), [0]);
     world.run(3_600_000);
-    assert!(world.processes.values().all(|process| process.forwarding_rules.is_empty()));
+    assert!(forwarding_targets(&mut world).is_empty());
+    assert!(world.processes.values().all(|process| process.node == 1 || process.forwarding_rules.is_empty()));
 }
 
 #[test]
