@@ -93,7 +93,9 @@ fn create_node_ports(spec: &mut ServiceSpec, claims: &mut PortClaims<impl Source
             claims.request(&node_port_field(index), number, protocol_of(port))?;
             continue;
         }
-        let has_own_tie = requested.is_none() && claims.has_unused_tie(port);
+        // Several ports can request the same node port only as the group's, which must then be the first port's too.
+        let must_share = !group.is_claimed && group.requests > 1;
+        let has_own_tie = requested.is_none() && !must_share && claims.has_unused_tie(port);
         if has_own_tie && group.is_claimed {
             port.node_port = claims.choose(Some(port), protocol_of(port))?;
             continue;
@@ -118,6 +120,8 @@ struct Group {
     node_port: Option<i32>,
     /// The protocols that will use the shared node port. A port that requests a different node port does not count.
     protocols: Protocols,
+    /// How many ports request the shared node port.
+    requests: usize,
     /// Whether the node port has been checked or chosen.
     is_claimed: bool,
 }
@@ -127,6 +131,7 @@ fn group_by_number(ports: &[ServicePort]) -> BTreeMap<i32, Group> {
     for port in ports {
         let group = groups.entry(port.port).or_default();
         group.node_port = group.node_port.or(node_port(port));
+        group.requests += usize::from(node_port(port).is_some() && node_port(port) == group.node_port);
         if node_port(port).is_none_or(|requested| Some(requested) == group.node_port) {
             group.protocols = group.protocols.and(protocol_of(port));
         }

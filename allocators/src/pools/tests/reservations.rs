@@ -269,6 +269,13 @@ fn a_port_gets_its_own_tie_whatever_the_history(
     assert_eq!(node_ports(&update(&mut tracker, &old, edit).unwrap()), expected, "update");
 }
 
+#[test]
+fn a_tie_yields_on_a_create_if_two_later_protocols_request_one_node_port() {
+    let service = web_service("a/443/TCP b/443/UDP/30012 c/443/SCTP/30012");
+    let created = create(&mut tracker_with_ties("30010=a,30011=x", 0), service).unwrap();
+    assert_eq!(node_ports(&created), [30012; 3]);
+}
+
 #[rstest]
 #[case::tie_requested_by_another_port("a/443/TCP b/443/UDP c/90/TCP/30011", &[30010, 30010, 30011])]
 #[case::no_tie("c/90/TCP/30011 d/90/UDP", &[30011, 30011])]
