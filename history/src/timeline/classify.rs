@@ -1,6 +1,6 @@
 //! Reduces the [`Cause`] of an outage to what a list needs: a few words, and the class that ranks it.
 
-use service_controllers_runtime::report::format::reason::{self, EVICTED, Kind, Reason, disruption};
+use service_controllers_runtime::report::format::reason::{self, EVICTED, Kind, Reason, disruption, shorten};
 use service_controllers_runtime::report::format::{Entry, ServiceState};
 
 use super::model::{Class, Ending, Millis};
@@ -58,23 +58,24 @@ impl Evidence<'_> {
         self.waiting().rfind(|entry| kind_of(entry).is_unusual())
     }
 
-    /// Whether the last pod that the log names runs to completion.
-    fn is_batch(&self) -> bool {
-        let last = self.waiting().next_back().or(self.cause.left.first());
-        last.is_some_and(|pod| reason::of_batch_pod(reason_of(pod)).is_some())
+    /// The last pod that the log names.
+    fn last_pod(&self) -> Option<&Entry> {
+        self.waiting().next_back().or(self.cause.left.first())
     }
 
     /// Whether no server failed or was slow, and neither the Service nor the labels of its pods changed.
     pub(super) fn is_faultless(&self) -> bool {
         // Releases up to 0.9.0 do not say whether a pod runs to completion.
-        let is_completed = |why: &str| reason::shorten(why).eq_ignore_ascii_case(reason::COMPLETED);
+        let is_completed = |why: &str| shorten(why).eq_ignore_ascii_case(reason::COMPLETED);
         let is_fault =
             |why: &str| (Kind::of(why) != Kind::Routine || why == reason::NOT_SELECTED) && !is_completed(why);
+        let failed_start = self.waiting().rfind(|pod| kind_of(pod).is_unusual() && !is_batch(pod));
+        let servers = self.cause.left.iter().filter(|pod| !is_batch(pod)).chain(failed_start);
         matches!(self.stretch.verdict.state, ServiceState::Down | ServiceState::NoneServing)
             && self.cause.service_change.is_none()
             && !self.is_stale()
-            && (self.is_batch() || self.slow_start().is_none())
-            && !self.cause.left.iter().chain(self.failed_start()).map(reason_of).any(is_fault)
+            && (self.last_pod().is_some_and(is_batch) || self.slow_start().is_none())
+            && !servers.map(reason_of).any(is_fault)
     }
 
     pub(super) fn class(&self) -> Class {
@@ -83,6 +84,7 @@ impl Evidence<'_> {
         let reason = self.failed_start().and_then(|pod| Reason::parse(reason_of(pod)));
         let lacks_family = stretch.verdict.family.is_some()
             || matches!(reason, Some((Reason::NoIpv4 | Reason::NoIpv6 | Reason::NoAddressInFamily, _)));
+        let lacks_server = self.had_no_pods() || self.last_pod().is_some_and(is_batch);
         match stretch.verdict.state {
             ServiceState::Deleted if stretch.ending != Ending::Recovered => Class::Deleted,
             ServiceState::Deleted => Class::Fault,
@@ -92,7 +94,7 @@ impl Evidence<'_> {
             ServiceState::PortMismatch if is_as_found => Class::Idle,
             _ if is_as_found && lacks_family => Class::Idle,
             _ if self.is_faultless() && stretch.past != Past::WasUp && cause.began_empty => Class::Idle,
-            _ if self.is_faultless() && (self.had_no_pods() || self.is_batch()) => Class::LostPods,
+            _ if self.is_faultless() && lacks_server => Class::LostPods,
             // A workload that failed and was then scaled to zero must not stay on top for ever.
             _ if self.is_open() && cause.without_pods.is_running() => Class::LostPods,
             _ => Class::Fault,
@@ -142,11 +144,11 @@ impl Evidence<'_> {
     /// The cause in a few words. An open outage has the cause at the end of the log. An ended one has its start, or what prolonged it.
     pub(super) fn summarize(&self) -> String {
         let (cause, is_open, has_event) = (self.cause, self.is_open(), self.cause.event.is_some());
-        let left = cause.left.first().and_then(|entry| entry.why.as_deref());
-        let is_replaced = left.is_none_or(|why| Kind::of(why) == Kind::Routine || disruption(why).is_some());
+        let left = cause.left.first().map_or("", reason_of);
+        let is_replaced = Kind::of(left) == Kind::Routine || disruption(left).is_some();
         let slow = self.slow_start().filter(|_| is_open || is_replaced).map(|(pod, _)| pod);
         let pod = self.failed_start().filter(|_| !is_open).or(slow);
-        let is_explained = left.is_some_and(|why| Kind::of(why).is_unusual() || why == reason::NOT_SELECTED);
+        let is_explained = Kind::of(left).is_unusual() || left == reason::NOT_SELECTED;
         match (self.stretch.verdict.state, pod) {
             (ServiceState::Deleted, _) => "deleted".into(),
             (ServiceState::Kept, _) => "kubelets stopped reporting".into(),
@@ -169,18 +171,29 @@ impl Evidence<'_> {
         drain.or(event).or(pod).unwrap_or_else(|| "unknown".to_owned())
     }
 
-    /// Adds the disruption with which the outage began to a later cause.
+    /// Adds the disruption or the exit that led to a later cause.
     fn with_origin(&self, later: String) -> String {
-        let left = self.cause.left.first().map(reason_of).unwrap_or_default();
+        let left = self.cause.left.first().map_or("", reason_of);
+        let last = self.last_pod().map_or("", reason_of);
+        let is_same_pod = self.last_pod().map(|pod| pod.name.as_str()) == self.stretch.last_to_leave();
+        let has_restarted = is_same_pod && (Kind::of(left), Kind::of(&later)) == (Kind::Fault, Kind::Probe);
         let failed_node = self.failed_node().filter(|_| later != self.first_reason());
         match (failed_node, self.evicting_node(), disruption(left)) {
             (Some(node), ..) => format!("{later} after a failure of Node {node}"),
             (_, Some(node), _) => format!("{later} after eviction from Node {node}"),
             (.., Some(word)) => format!("{later} after {word}"),
             _ if left == reason::NOT_SELECTED => format!("{later} after a change of labels or selector"),
+            _ if has_restarted => format!("{later} after {}", shorten(left)),
+            _ if last.starts_with(reason::FAILED) && self.cause.without_pods.is_running() => {
+                format!("{later} after a pod {last}")
+            }
             _ => later,
         }
     }
+}
+
+fn is_batch(pod: &Entry) -> bool {
+    pod.why.as_deref().and_then(reason::of_batch_pod).is_some()
 }
 
 /// The reason of a pod in a few words. A failed Node is named.
@@ -188,6 +201,6 @@ fn describe_reason(pod: &Entry) -> String {
     match (Reason::parse(reason_of(pod)), failed_node(pod)) {
         (Some((state, _)), Some(node)) => state.text().replacen("its Node", &format!("Node {node}"), 1),
         (Some((Reason::Deleted, _)), _) => "pod deleted".to_owned(),
-        _ => reason::shorten(reason_of(pod)).to_owned(),
+        _ => shorten(reason_of(pod)).to_owned(),
     }
 }

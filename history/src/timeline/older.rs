@@ -12,6 +12,7 @@ use service_controllers_runtime::report::format::{
 
 use super::model::State;
 use super::report::{SliceReport, Transition};
+use super::stretch::reason_of;
 
 /// Derives the field `state` from the field `endpoints`.
 pub(super) fn verdict(families: &[Readiness]) -> Option<Verdict> {
@@ -91,10 +92,6 @@ fn derive_transitions(report: &SliceReport) -> Vec<Transition<'_>> {
 /// Whether an unready endpoint may have begun to terminate. Release 0.5.0 counts such an endpoint as modified, and does not name it.
 pub(super) fn hides_termination(report: &SliceReport) -> bool {
     report.decision.contains(" modified")
-}
-
-fn reason_of(entry: &Entry) -> &str {
-    entry.why.as_deref().unwrap_or_default()
 }
 
 /// Infers the new state of an endpoint in `left` from the logged reason. Returns `None` if the reason implies removal from the slice.

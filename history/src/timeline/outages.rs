@@ -103,13 +103,8 @@ impl Cause {
             }
         };
         let stale = self.stale.has_run().then_some("the slices were out of date, so check their controller");
-        let clauses = [
-            self.event.as_deref(),
-            self.service_change.as_deref(),
-            effect.as_deref(),
-            self.late_publication,
-            stale,
-        ];
+        let (event, change) = (self.event.as_deref(), self.service_change.as_deref());
+        let clauses = [event, change, effect.as_deref(), self.late_publication, stale];
         let clauses: Vec<&str> = clauses.into_iter().flatten().collect();
         match (&clauses[..], self.previous) {
             ([], None) => "the start of the outage is not in the log".to_owned(),
@@ -122,13 +117,11 @@ impl Cause {
     /// its latest pod. If that leaves none, the description names the pod whose reason stayed the same for the longest time.
     fn describe_waiting(&self, end: Millis, ending: Ending) -> Vec<String> {
         let mut reasons = BTreeSet::new();
-        let notable =
-            self.waiting.iter().rev().map(|(_, entry)| entry).enumerate().filter(|&(age, entry)| {
-                (kind_of(entry).is_unusual() || (age == 0 && ending != Ending::Recovered))
-                    && reasons.insert(reason_of(entry))
-            });
-        let mut clauses: Vec<_> =
-            notable.take(MAX_NAMED_PODS).map(|(_, entry)| describe_pod(entry)).collect();
+        let notable = self.waiting.iter().rev().map(|(_, pod)| pod).enumerate().filter(|&(age, pod)| {
+            (kind_of(pod).is_unusual() || (age == 0 && ending != Ending::Recovered))
+                && reasons.insert(reason_of(pod))
+        });
+        let mut clauses: Vec<_> = notable.take(MAX_NAMED_PODS).map(|(_, pod)| describe_pod(pod)).collect();
         clauses.reverse();
         if clauses.is_empty() {
             clauses.extend(self.longest_waiting(end).map(|(entry, _)| describe_pod(entry)));

@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use service_controllers_runtime::report::format::reason::{Kind, of_batch_pod};
+use service_controllers_runtime::report::format::reason::Kind;
 use service_controllers_runtime::report::format::{Entry, Readiness, ServiceState};
 
 use super::model::{
@@ -23,7 +23,7 @@ use super::older;
 use super::record::{Effect, Record};
 use super::report::{SliceReport, SliceSource, Transition, family_of};
 use super::spans::{self, Track};
-use super::stretch::{MAX_ROUTINE_START, Stretch};
+use super::stretch::{MAX_ROUTINE_START, Stretch, kind_of};
 use super::terms::Term;
 use super::verdicts::{MAX_DELETION_DELAY, Verdicts};
 
@@ -443,10 +443,8 @@ impl<'a> Replay<'a> {
             let Some(pod) = self.pods.get_mut(entry.name.as_str()) else { continue };
             pod.node = entry.node.as_deref().or(pod.node);
             // A pod that starts has not passed its readiness probe yet, which is no failure.
-            let is_failure = |kind: Kind| kind.is_unusual() || (has_left && kind == Kind::Probe);
-            let kind = |reason| Kind::of(of_batch_pod(reason).unwrap_or(reason));
-            if let Some(reason) = entry.why.as_deref().filter(|reason| is_failure(kind(*reason))) {
-                pod.reason.set(at, Some(reason));
+            if kind_of(entry).is_unusual() || (has_left && kind_of(entry) == Kind::Probe) {
+                pod.reason.set(at, entry.why.as_deref());
             }
         }
     }

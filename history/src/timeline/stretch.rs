@@ -167,11 +167,8 @@ impl Stretch {
         if !report.has_changes {
             cause.service_change = cause.service_change.take().or_else(|| report.service_change());
             for late in &report.left {
-                cause
-                    .left
-                    .iter_mut()
-                    .filter(|entry| entry.name == late.name)
-                    .for_each(|entry| entry.why.clone_from(&late.why));
+                let same_pod = cause.left.iter_mut().filter(|entry| entry.name == late.name);
+                same_pod.for_each(|entry| entry.why.clone_from(&late.why));
             }
             cause.left.sort_by_key(|entry| !kind_of(entry).is_unusual());
         }
@@ -195,11 +192,8 @@ impl Stretch {
         cause.without_pods.set(at, has_no_pods);
         let is_affected =
             |family: Option<&str>| self.verdict.family.is_none_or(|only| family == Some(only.name()));
-        let has_endpoints = report
-            .readiness
-            .iter()
-            .flatten()
-            .any(|count| is_affected(count.family.as_deref()) && count.total > 0);
+        let mut counts = report.readiness.iter().flatten();
+        let has_endpoints = counts.any(|count| is_affected(count.family.as_deref()) && count.total > 0);
         cause.serving.set(at, report.serving.is_some() && has_endpoints);
     }
 
@@ -243,16 +237,11 @@ impl Cause {
 
 /// The affected endpoints that were ready until this write, sorted so that endpoints with an unusual reason come first.
 fn last_to_leave(verdict: Verdict, report: &SliceReport, transitions: &[Transition<'_>]) -> Vec<Entry> {
-    let ready = transitions
-        .iter()
-        .filter(|transition| matches!(transition.from, Some(State::Ready | State::Unknown)));
+    let ready = transitions.iter().filter(|one| matches!(one.from, Some(State::Ready | State::Unknown)));
     let is_removed: BTreeMap<&str, bool> =
         ready.map(|one| (one.entry.name.as_str(), one.to.is_none())).collect();
-    let left = report
-        .left
-        .iter()
-        .filter(|entry| verdict.family.is_none_or(|family| family.name() == family_of(entry)));
-    let left = left.filter_map(|entry| {
+    let is_affected = |entry: &&Entry| verdict.family.is_none_or(|family| family.name() == family_of(entry));
+    let left = report.left.iter().filter(is_affected).filter_map(|entry| {
         let why = entry.why.as_deref().or(is_removed.get(entry.name.as_str())?.then_some(REMOVED));
         Some(Entry::new(&entry.name, why, None, entry.node.as_deref()))
     });
@@ -275,8 +264,9 @@ fn late_publication_reason(report: &SliceReport, left: &[Entry]) -> Option<&'sta
     reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
 }
 
+/// The pod's reason, without the prefix of a pod that runs to completion.
 pub(super) fn reason_of(entry: &Entry) -> &str {
-    entry.why.as_deref().unwrap_or_default()
+    entry.why.as_deref().map_or("", |why| reason::of_batch_pod(why).unwrap_or(why))
 }
 
 pub(super) fn kind_of(entry: &Entry) -> Kind {

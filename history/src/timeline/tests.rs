@@ -627,7 +627,7 @@ fn rows_of(lines: &str) -> String {
 )]
 #[case::job_fails(
     "900 LEAVES(batch pod: not ready)\n901 WAITS(batch pod: not ready: Error with exit code 1)",
-    "LostPods 1x ≥ 99 s, open: batch pod: not ready: Error with exit code 1"
+    "LostPods 1x ≥ 99 s, open: Error with exit code 1"
 )]
 #[case::server_exits(
     "900 LEAVES(not ready: Completed with exit code 0)\n901 EMPTY\n960 RETURNS",

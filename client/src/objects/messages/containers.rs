@@ -86,7 +86,11 @@ impl ContainerStatus {
 
     /// Whether the container runs, but has not passed its readiness or startup probe.
     pub(super) fn awaits_probe(&self) -> bool {
-        !self.ready && self.state.as_ref().is_some_and(|state| state.running.is_some())
+        !self.ready && self.is_running()
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.running.is_some())
     }
 
     /// Whether this is an init container that has done its work. The kubelet marks it as ready.

@@ -125,6 +125,8 @@ pub struct PodDetails {
     pub may_stay_unready: bool,
     /// Whether the pod's containers are meant to exit, as those of a Job are.
     pub runs_to_completion: bool,
+    /// Whether all containers run again, so that `unready_reason` describes an exit that is over.
+    pub has_restarted: bool,
 }
 
 impl PodStatus {
@@ -137,6 +139,8 @@ impl PodStatus {
             may_stay_unready: self.condition("Ready", "True").is_none()
                 && (spec.runs_to_completion() || is_gated()),
             runs_to_completion: spec.runs_to_completion(),
+            has_restarted: self.active_containers().all(ContainerStatus::is_running)
+                && self.container_reason().is_some(),
             has_failed: self.phase == "Failed",
             reason: self.reason(),
             unready_reason: self.unready_reason(),

@@ -55,6 +55,8 @@ pub(crate) struct Log {
     watches: Option<interruptions::Watches>,
     /// The Nodes that were not ready at the last tick.
     unready_nodes: BTreeSet<Text>,
+    /// The Services that have waiting pods, or had them at the last tick.
+    outages: BTreeSet<Name>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

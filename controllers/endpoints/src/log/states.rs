@@ -101,6 +101,7 @@ impl<'a> Logger<'a> {
         self.resume_after_interruption();
         self.start_without_nodes();
         self.follow_readiness_of_nodes();
+        self.follow_restarts();
         if let Some(grace) = self.log.grace_for_comparisons() {
             self.compare_slices_with_pods(grace);
         }

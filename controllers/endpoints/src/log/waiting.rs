@@ -27,6 +27,9 @@ use super::{Logger, Name, ServiceLog};
 const MAX_REASONS: usize = 16;
 /// An outage gets at most this many returns to an earlier reason.
 const MAX_RETURNS: usize = 32;
+/// A container that has run for this many ticks since its restart only waits for its probe. The number doubles whenever such a container
+/// exits again, so that a slow crash loop soon stops logging its turns.
+const TICKS_AFTER_RESTART: usize = 5;
 
 /// What the log has said about the pods of a Service during its current outage.
 #[derive(Debug, Default)]
@@ -41,6 +44,10 @@ pub(super) struct Waiting {
     last_reason: Option<String>,
     /// The pod that has `last_reason`, unless it has gone.
     followed: Option<Text>,
+    /// The followed pod, if its containers run again after an exit, and the number of ticks that have seen this.
+    restarted: Option<(Text, usize)>,
+    /// The number of ticks that earlier turns have added to [`TICKS_AFTER_RESTART`].
+    extra_ticks: usize,
     /// Whether the Service had any pods at the time of the last line.
     pub(super) has_pods: bool,
 }
@@ -97,6 +104,33 @@ impl Waiting {
         })
     }
 
+    /// Counts a tick for the followed pod, if its containers run again.
+    fn tick(&mut self, index: &Index, namespace: &str) {
+        let has_restarted =
+            |pod: &&Text| index.pod_details(namespace, pod).is_some_and(|pod| pod.has_restarted);
+        let pod = self.followed.as_ref().filter(has_restarted);
+        if self.stable_pod().is_some_and(|stable| Some(stable) != pod) {
+            self.extra_ticks += TICKS_AFTER_RESTART + self.extra_ticks;
+        }
+        let earlier = self.restarted.take().filter(|(earlier, _)| Some(earlier) == pod);
+        self.restarted = pod.map(|pod| (pod.clone(), earlier.map_or(0, |(_, ticks)| ticks + 1)));
+    }
+
+    /// The pod whose containers have run for so long that their last exit is no longer its reason.
+    fn stable_pod(&self) -> Option<&Text> {
+        let (pod, ticks) = self.restarted.as_ref()?;
+        (*ticks >= TICKS_AFTER_RESTART + self.extra_ticks).then_some(pod)
+    }
+
+    /// Removes the last exit from the reason of the stable pod.
+    fn without_past_exit(&self, index: &Index, namespace: &str, pod: &Pod, reason: String) -> String {
+        let details = index.pod_details(namespace, &pod.name);
+        let details = details.filter(|details| details.has_restarted && self.stable_pod() == Some(&pod.name));
+        let exit = details.and_then(|details| details.unready_reason.as_deref());
+        let state = exit.and_then(|exit| reason.strip_suffix(exit)?.strip_suffix(": "));
+        state.map(str::to_owned).unwrap_or(reason)
+    }
+
     /// Why a pod is waiting, if it is.
     fn reason_of(&self, index: &Index, service: &Service, pod: &Pod) -> Option<String> {
         let missing_family =
@@ -107,7 +141,9 @@ impl Waiting {
         match missing_family {
             Some(AddressType::IPv4) => Some(Reason::NoIpv4.print(None)),
             Some(_) => Some(Reason::NoIpv6.print(None)),
-            None => index.why_waiting(service, pod).or_else(|| awaits_probe.then(|| NOT_READY.to_owned())),
+            None => (index.why_waiting(service, pod))
+                .map(|reason| self.without_past_exit(index, &service.namespace, pod, reason))
+                .or_else(|| awaits_probe.then(|| NOT_READY.to_owned())),
         }
     }
 
@@ -198,6 +234,7 @@ impl Logger<'_> {
         let entries: Vec<String> = line.waiting.take().into_iter().chain(stuck).chain(entries).collect();
         let entries: Vec<&str> = entries.iter().map(String::as_str).collect();
         line.waiting = (!entries.is_empty()).then(|| print_entries(&entries, 0));
+        self.log.outages.insert((key.namespace.clone(), key.name.clone()));
     }
 
     /// Whether the last line of an outage is out of date, because the followed pod or the Service's last pod has gone.
@@ -223,6 +260,21 @@ impl Logger<'_> {
             (before.contains(node) != now.contains(node)).then(|| (namespace.clone(), pod.name.clone()))
         });
         for (namespace, pod) in affected.collect::<BTreeSet<_>>() {
+            self.pod_is_unready(&namespace, &pod, u64::MAX);
+        }
+    }
+
+    /// Logs the followed pods that have left a crash loop, but fail their probe. No watch event says that a container keeps running.
+    pub(super) fn follow_restarts(&mut self) {
+        let mut stable = BTreeSet::new();
+        self.log.outages.retain(|name| {
+            let waiting = self.log.services.get_mut(name).and_then(|logged| logged.waiting.as_mut());
+            let Some(waiting) = waiting else { return false };
+            waiting.tick(self.index, &name.0);
+            stable.extend(waiting.stable_pod().map(|pod| (name.0.clone(), pod.clone())));
+            true
+        });
+        for (namespace, pod) in stable {
             self.pod_is_unready(&namespace, &pod, u64::MAX);
         }
     }

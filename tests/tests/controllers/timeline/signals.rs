@@ -187,7 +187,7 @@ async fn a_missing_port_is_suspected_only_after_a_pod_has_declared_it(
 /// The status of an unready pod whose container has this state, and has exited with 1 before.
 fn failing(state: &Value) -> Value {
     let container = json!({"name": "c", "image": "i", "imageID": "", "ready": false, "restartCount": 1,
-        "state": merged(json!({"waiting": null, "terminated": null}), state), "lastState": exited()});
+        "state": merged(json!({"waiting": null, "running": null, "terminated": null}), state), "lastState": exited()});
     merged(running(1, false), &json!({"containerStatuses": [container]}))
 }
 
@@ -207,6 +207,7 @@ async fn an_open_outage_has_the_present_cause(#[values(false, true)] is_shadow: 
 
 async fn check_present_causes(rig: &Rig) {
     const CRASH: &str = "CrashLoopBackOff after Error with exit code 1";
+    const TIME: &str = "2026-01-01T00:00:00Z";
     let until = async |name: &str, expected: &str| {
         rig.until(|log| {
             let last = log.outages().remove(name).and_then(|mut outages| outages.pop());
@@ -223,13 +224,16 @@ async fn check_present_causes(rig: &Rig) {
         rig.send("nodes", "PATCH", "/api/v1/nodes/n/status", &status).await;
     };
     let none = json!({});
-    for (name, spec) in [("web", &none), ("job", &json!({"restartPolicy": "OnFailure"}))] {
+    let policy = |policy: &str| json!({"restartPolicy": policy});
+    for (name, spec) in [("web", &none), ("job", &policy("OnFailure")), ("bare", &policy("Never"))] {
         rig.add_service(name, &none).await;
         rig.add_pod(name, spec, &running(1, true)).await;
         rig.until(|log| Some(log.about(name)).filter(|text| !text.contains("1 of 1 ready"))).await;
     }
     rig.set_status("job", &failing(&exited())).await;
-    until("job", "lost-pods: batch pod: not ready: Error with exit code 1").await;
+    until("job", "lost-pods: Error with exit code 1").await;
+    rig.set_status("job", &merged(failing(&exited()), &json!({"phase": "Failed"}))).await;
+    until("job", "lost-pods: no pods after a pod failed: Error with exit code 1").await;
 
     for _ in 0..3 {
         rig.set_status("web", &failing(&exited())).await;
@@ -238,6 +242,13 @@ async fn check_present_causes(rig: &Rig) {
     }
     until("web", &format!("fault: {CRASH}")).await;
     assert_eq!(rig.log().await.about("web").matches(CRASH).count(), 1);
+
+    // The container keeps running, and fails its probe.
+    let unready = json!({"conditions": [{"type": "Ready", "status": "False", "lastTransitionTime": TIME}]});
+    rig.set_status("web", &merged(failing(&json!({"running": {"startedAt": TIME}})), &unready)).await;
+    until("web", "fault: not ready after Error with exit code 1").await;
+    rig.set_status("web", &waiting("CrashLoopBackOff")).await;
+    until("web", &format!("fault: {CRASH}")).await;
 
     // A rollout fails too, and is undone.
     rig.add_pod(
@@ -252,6 +263,9 @@ async fn check_present_causes(rig: &Rig) {
 
     set_node("Unknown").await;
     until("web", "fault: Node n is not ready").await;
+    rig.set_status("bare", &running(1, false)).await;
+    until("bare", "lost-pods: Node n is not ready").await;
+    assert_eq!(rig.log().await.outages()["bare"].last().unwrap().node.as_deref(), Some("n"));
     set_node("True").await;
     until("web", &format!("fault: {CRASH}")).await;
 

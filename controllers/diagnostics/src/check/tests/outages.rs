@@ -26,6 +26,16 @@ fn a_workload_that_wants_replicas_explains_the_lack_of_pods(#[case] edits: &[&st
     assert_summary(&edited(&[STORED_SERVICE, &other_pod, &old, STATEFUL_SET, EVENT], edits), expected);
 }
 
+#[test]
+fn a_changed_label_is_named_although_another_namespace_has_a_match() {
+    let changed = POD.replace("app: web", "app: web2");
+    let elsewhere = POD.replace("namespace: default", "namespace: staging");
+    assert_summary(
+        &edited(&[STORED_SERVICE, &changed, &elsewhere], &[]),
+        "No pod matches the selector. The closest is pod web-5d-x, which has app=web2 instead of app=web.",
+    );
+}
+
 #[rstest]
 #[case("running: {}", "Unhealthy", "Pod web-5d-x: last warning: probe failed")]
 #[case("waiting: {reason: ImagePullBackOff, message: no image}", "Failed", "Pod web-5d-x: no image")]

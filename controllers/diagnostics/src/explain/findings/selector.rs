@@ -159,7 +159,8 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
         let finding = no_match_finding(case, index, selector)?;
         let has_hint = index.by_namespace.contains_key(case.key.0.as_str())
             || index.match_in_any_namespace(selector).is_some();
-        let news = has_hint.then(|| format!("No pod matches the selector. {}", finding.message));
+        let hint = finding.news.as_ref().unwrap_or(&finding.message);
+        let news = has_hint.then(|| format!("No pod matches the selector. {hint}"));
         finding.with_news(news)
     };
     finding.message =
@@ -247,6 +248,8 @@ fn no_match_finding(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labe
     if let Some(other) =
         elsewhere.filter(|_| best_confidence < Confidence::Certain || case.snapshot.knows(Kind::Pod))
     {
+        // In an outage, a near match in the Service's own namespace says more than a namesake elsewhere.
+        let news = intended.map(|_| hint.clone());
         let hint = intended.map(|_| format!(" {hint}")).unwrap_or_default();
         let workload = describe(other);
         let other_namespace = other.namespace;
@@ -266,7 +269,7 @@ fn no_match_finding(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labe
             };
         return adjust_for_missing_pods(
             best_confidence.max(other_namespace_confidence),
-            Code::NoPods.problem(cause).with_fix(Fix::UseSameNamespace),
+            Code::NoPods.problem(cause).with_fix(Fix::UseSameNamespace).with_news(news),
         );
     }
     if let Some((_, other)) = intended.or(similar.first()).filter(|_| !is_live)
