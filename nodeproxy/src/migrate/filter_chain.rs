@@ -9,9 +9,9 @@ use service_api::address::Family;
 
 use super::{
     netlink::{
-        NF_ACCEPT, NF_INET_FORWARD, NFTA_CMP_DATA, NFTA_DATA_VALUE, NFTA_DATA_VERDICT, NFTA_EXPR_DATA,
-        NFTA_EXPR_NAME, NFTA_IMMEDIATE_DATA, NFTA_MATCH_INFO, NFTA_MATCH_NAME, NFTA_RULE_EXPRESSIONS,
-        NFTA_VERDICT_CHAIN, NFTA_VERDICT_CODE, select_rules,
+        NF_ACCEPT, NF_INET_FORWARD, NFT_META_L4PROTO, NFTA_CMP_DATA, NFTA_DATA_VALUE, NFTA_DATA_VERDICT,
+        NFTA_EXPR_DATA, NFTA_EXPR_NAME, NFTA_IMMEDIATE_DATA, NFTA_MATCH_INFO, NFTA_MATCH_NAME, NFTA_META_KEY,
+        NFTA_RULE_EXPRESSIONS, NFTA_VERDICT_CHAIN, NFTA_VERDICT_CODE, select_rules,
     },
     plan::{Inventory, Jump, KUBE_FORWARD, KUBE_NODEPORTS},
 };
@@ -30,8 +30,6 @@ const NFTA_RULE_POSITION: u16 = 6;
 const NFTA_RULE_COMPAT_PROTO: u16 = 1;
 const NFTA_RULE_COMPAT_FLAGS: u16 = 2;
 const NFTA_META_DREG: u16 = 1;
-const NFTA_META_KEY: u16 = 2;
-const NFT_META_L4PROTO: u32 = 16;
 const NFTA_CMP_SREG: u16 = 1;
 const NFTA_CMP_OP: u16 = 2;
 const NFT_CMP_EQ: u32 = 0;
@@ -69,7 +67,7 @@ pub(crate) enum Placement {
     /// Above all rules, as kube-proxy does.
     Top,
     /// Below the existing rules, unless they drop packets by default. The jump to `KUBE-FORWARD` then goes to the top. The jump to
-    /// `KUBE-NODEPORTS` goes only above the rule that drops the remaining packets, so the earlier rules still apply.
+    /// `KUBE-NODEPORTS` goes only above the rules that drop the remaining packets, so the earlier rules still apply.
     BelowBans,
 }
 
@@ -131,8 +129,7 @@ impl FilterChain {
         if placement == Placement::Top || (matches!(self, Self::Forward { .. }) && filter.drops(built_in)) {
             return Some(Position::First);
         }
-        let dropping = filter.rules_of(built_in).find(|jump| filter.drops_all(jump));
-        Some(dropping.map_or(Position::Last, Position::Before))
+        Some(filter.first_default_drop(built_in).map_or(Position::Last, Position::Before))
     }
 
     /// Returns a script that replaces the chain's rules, and adds the jump if it is missing.

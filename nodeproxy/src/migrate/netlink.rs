@@ -43,6 +43,12 @@ pub(super) const NFTA_VERDICT_CODE: u16 = 1;
 pub(super) const NFTA_VERDICT_CHAIN: u16 = 2;
 pub(super) const NFTA_MATCH_NAME: u16 = 1;
 pub(super) const NFTA_MATCH_INFO: u16 = 3;
+pub(super) const NFTA_META_KEY: u16 = 2;
+const NFT_META_IIFNAME: u32 = 6;
+pub(super) const NFT_META_L4PROTO: u32 = 16;
+const NFTA_PAYLOAD_BASE: u16 = 2;
+const NFTA_PAYLOAD_OFFSET: u16 = 3;
+const NFT_PAYLOAD_TRANSPORT_HEADER: u32 = 2;
 const NFTA_BITWISE_MASK: u16 = 4;
 pub(super) const NFTA_CMP_DATA: u16 = 3;
 pub(super) const NFTA_DATA_VALUE: u16 = 1;
@@ -50,6 +56,7 @@ const NF_DROP: &[u8] = &[0; 4];
 pub(super) const NF_ACCEPT: &[u8] = &[0, 0, 0, 1];
 // From `linux/netfilter/nf_conntrack_common.h`.
 const IPS_DST_NAT: u32 = 1 << 5;
+const TCP_FLAGS_OFFSET: u32 = 13;
 
 /// The order of removal. `nat` comes first, because the load balancer firewall in `filter` must stay as long as the NAT rules exist.
 const TABLES: [&str; 3] = ["nat", "filter", "mangle"];
@@ -129,7 +136,7 @@ pub(super) fn read_nat(family: Family) -> Result<Inventory<u64>, SocketError> {
     Ok(nat)
 }
 
-/// Reads a built-in chain and the chains that it jumps to unconditionally. That is enough to tell whether the built-in chain drops packets
+/// Reads a built-in chain and the chains that it sends all clients to. That is enough to tell whether the built-in chain drops packets
 /// by default. The other chains are skipped, because a node can have thousands of them.
 pub(super) fn read_filter_chain(family: Family, built_in: &str) -> Result<Inventory<u64>, SocketError> {
     let (mut socket, header) = (Socket::netfilter()?, of_family(family_number(family)));
@@ -142,7 +149,8 @@ pub(super) fn read_filter_chain(family: Family, built_in: &str) -> Result<Invent
         }
         let Some(attrs) = read_chain(&mut socket, &header, "filter", &chain)? else { continue };
         let jumps = read_jumps(&mut socket, &header, "filter", &chain)?;
-        pending.extend(jumps.iter().filter(|jump| jump.is_unconditional).map(|jump| jump.target.clone()));
+        let is_followed = |jump: &&Jump<u64>| jump.is_unconditional || (jump.is_general && chain == "INPUT");
+        pending.extend(jumps.iter().filter(is_followed).map(|jump| jump.target.clone()));
         inventory.jumps.extend(jumps);
         inventory.chains_with_drop_policy.extend(policy_drops(&attrs).then(|| chain.clone()));
         inventory.chains.push(chain);
@@ -306,12 +314,15 @@ fn parse_jump(chain: &str, body: &[u8]) -> Option<Jump<u64>> {
         }
         _ => return None,
     };
-    let is_unconditional = !items(expressions).any(is_condition);
+    let conditions = || items(expressions).filter(|expression| is_condition(expression));
+    // For `-i +`, which firewalld uses, iptables loads the interface but compares it with nothing.
+    let is_unconditional = conditions().all(|expression| text(expression, NFTA_EXPR_NAME) == Some("meta"));
     let tcp_port = items(expressions).find_map(parse_tcp_port);
     Some(Jump {
         chain: chain.to_owned(),
         target: target.to_owned(),
         is_unconditional,
+        is_general: conditions().all(is_general_condition),
         tcp_port,
         number: 0,
         id,
@@ -334,5 +345,28 @@ fn is_condition(expression: &[u8]) -> bool {
         Some("counter" | "log" | "target" | "reject" | "immediate") => false,
         Some("match") => match_name() != Some("comment"),
         _ => true,
+    }
+}
+
+/// Whether a condition selects neither an address nor a port.
+fn is_general_condition(expression: &[u8]) -> bool {
+    let data = find_attr(expression, NFTA_EXPR_DATA).unwrap_or_default();
+    let number = |attribute| fixed(data, attribute).map(u32::from_be_bytes);
+    match text(expression, NFTA_EXPR_NAME) {
+        // A mask or a comparison depends on the expression before it, which loads the value.
+        Some("bitwise" | "cmp" | "limit") => true,
+        Some("meta") => matches!(number(NFTA_META_KEY), Some(NFT_META_IIFNAME | NFT_META_L4PROTO)),
+        Some("payload") => {
+            number(NFTA_PAYLOAD_BASE) == Some(NFT_PAYLOAD_TRANSPORT_HEADER)
+                && number(NFTA_PAYLOAD_OFFSET) == Some(TCP_FLAGS_OFFSET)
+        }
+        Some("match") => match text(data, NFTA_MATCH_NAME) {
+            // Older versions of iptables check TCP flags with this match, and then select all source and destination ports.
+            Some("tcp") => find_attr(data, NFTA_MATCH_INFO).is_some_and(|info| {
+                info.starts_with(&[0, u16::MAX, 0, u16::MAX].map(u16::to_ne_bytes).concat())
+            }),
+            name => matches!(name, Some("conntrack" | "state" | "limit")),
+        },
+        _ => false,
     }
 }

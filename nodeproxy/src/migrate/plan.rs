@@ -12,6 +12,11 @@ pub(super) const KUBE_NODEPORTS: &str = "KUBE-NODEPORTS";
 pub(super) const KUBE_MARK_MASQ: &str = "KUBE-MARK-MASQ";
 /// This chain of ufw ends with `DROP`, but first returns every packet that is addressed to the node.
 const UFW_NOT_LOCAL: &str = "ufw-not-local";
+/// The targets that cannot ban a client.
+const HARMLESS_TARGETS: [&str; 4] = ["ACCEPT", "LOG", "NFLOG", "RETURN"];
+/// The options of iptables that select neither an address nor a port.
+const GENERAL_OPTIONS: [&str; 9] =
+    ["-m", "-p", "-i", "--comment", "--state", "--ctstate", "--tcp-flags", "--limit", "--limit-burst"];
 
 /// A rule that has a target; `id` identifies it for deletion.
 #[derive(Debug, Default)]
@@ -19,6 +24,8 @@ pub(super) struct Jump<Id> {
     pub(super) chain: String,
     pub(super) target: String,
     pub(super) is_unconditional: bool,
+    /// Whether the rule's conditions select neither an address nor a port, so that the rule cannot be a ban.
+    pub(super) is_general: bool,
     /// The TCP destination port, if the rule matches only one.
     pub(super) tcp_port: Option<u16>,
     /// The rule's position in its chain, counted from 1. It is zero for a rule that was read over netlink.
@@ -72,12 +79,21 @@ impl Jump<String> {
         let matches: Vec<&str> =
             unquoted.split(' ').take_while(|word| !matches!(*word, "-j" | "-g")).collect();
         let is_unconditional = matches!(matches[..], [] | ["-m", "comment", "--comment", _]);
+        let is_general = matches.iter().all(|word| !word.starts_with('-') || GENERAL_OPTIONS.contains(word));
         let target = iptables::target(&rule)?.to_owned();
         let tcp_port = matches.windows(3).find_map(|words| match words {
             ["tcp", "--dport", port] => port.parse().ok(),
             _ => None,
         });
-        Some(Self { chain: chain.to_owned(), target, is_unconditional, tcp_port, number, id: rule })
+        Some(Self {
+            chain: chain.to_owned(),
+            target,
+            is_unconditional,
+            is_general,
+            tcp_port,
+            number,
+            id: rule,
+        })
     }
 }
 
@@ -103,14 +119,40 @@ impl<Id> Inventory<Id> {
     }
 
     /// Whether a rule drops the packets that reach it, or sends them all to a chain that drops packets by default.
-    pub(super) fn drops_all(&self, jump: &Jump<Id>) -> bool {
+    fn drops_all(&self, jump: &Jump<Id>) -> bool {
         jump.is_unconditional && jump.target != UFW_NOT_LOCAL && self.drops(&jump.target)
+    }
+
+    /// Whether a rule, or a chain that it leads to, may drop the packets of particular clients or ports.
+    fn may_ban(&self, jump: &Jump<Id>) -> bool {
+        (!jump.is_general && !HARMLESS_TARGETS.contains(&jump.target.as_str()))
+            || self.rules_of(&jump.target).any(|jump| self.may_ban(jump))
+    }
+
+    /// Returns the first of the rules with which `chain` drops the packets that nothing has accepted. There can be several, such as one for
+    /// each protocol. No ban follows the returned rule, and neither does a jump to a chain that does not drop by default.
+    pub(super) fn first_default_drop(&self, chain: &str) -> Option<&Jump<Id>> {
+        let mut first = None;
+        for jump in self.rules_of(chain) {
+            if self.drops(&jump.target) && !self.may_ban(jump) {
+                first.get_or_insert(jump);
+            } else if !HARMLESS_TARGETS.contains(&jump.target.as_str()) {
+                first = None;
+            }
+            // Packets continue after a chain that returns some of them, such as a rate limit.
+            if self.drops_all(jump) && !self.has_jump(&jump.target, "RETURN") {
+                break;
+            }
+        }
+        first.filter(|_| self.drops(chain))
     }
 
     /// Whether `chain` has a jump to `target`, but drops packets before it.
     pub(super) fn drops_before(&self, chain: &str, target: &str) -> bool {
         let mut earlier = self.rules_of(chain).take_while(|jump| jump.target != target);
-        self.has_jump(chain, target) && earlier.any(|jump| self.drops_all(jump))
+        let leads_to_drop =
+            |jump: &Jump<Id>| jump.is_general && self.rules_of(&jump.target).any(|jump| self.drops_all(jump));
+        self.has_jump(chain, target) && earlier.any(|jump| self.drops_all(jump) || leads_to_drop(jump))
     }
 
     /// Returns a NAT rule of `chain` that acts on packets before the jump to `KUBE-SERVICES`, if there is such a rule.
@@ -186,6 +228,21 @@ mod tests {
     fn drops_detects_a_chain_that_drops_packets_by_default(#[case] rules: &str, #[case] drops: bool) {
         let filter = &Inventory::parse(&format!("*filter\n{rules}\nCOMMIT\n"))["filter"];
         assert_eq!(filter.drops("FORWARD"), drops);
+    }
+
+    #[rstest::rstest]
+    #[case::open("-A INPUT -i eth1 -j DROP", None)]
+    #[case::ban_of_a_port("-A INPUT -p tcp -m tcp --dport 30078 -j DROP\n-A INPUT -j DROP", Some(2))]
+    #[case::each_protocol("-A INPUT -p tcp -j REJECT\n-A INPUT -j LOG\n-A INPUT -j REJECT", Some(1))]
+    #[case::ban_in_a_zone("-A zone -s 192.0.2.2/32 -j DROP\n-A zone -j DROP\n-A INPUT -j zone", None)]
+    #[case::unreachable_ban("-A INPUT -j DROP\n-A INPUT -s 192.0.2.2/32 -j DROP", Some(1))]
+    #[case::ban_after_a_rate_limit(
+        "-A rate -m limit --limit 9/sec -j RETURN\n-A rate -j DROP\n-A INPUT -j rate\n-A INPUT -s 192.0.2.2/32 -j DROP",
+        None
+    )]
+    fn the_first_default_drop_follows_every_ban(#[case] rules: &str, #[case] number: Option<usize>) {
+        let filter = &Inventory::parse(&format!("*filter\n{rules}\nCOMMIT\n"))["filter"];
+        assert_eq!(filter.first_default_drop("INPUT").map(|jump| jump.number), number);
     }
 
     #[test]

@@ -116,7 +116,12 @@ impl Agent {
     /// deleted. Call this once another proxy serves the node.
     pub(super) async fn hand_firewall_over(&mut self) {
         let has_open_ports = !std::mem::take(&mut self.firewall.health_ports).is_empty();
-        if !(has_open_ports && self.handover.kube_proxy_ignores_node_ports_chain()) {
+        if !self.handover.kube_proxy_ignores_node_ports_chain() {
+            return;
+        }
+        // In mode `nftables`, kube-proxy removes the jump, so the next takeover is like an upgrade.
+        self.firewall.upgraded_families.clone_from(&self.settings.families);
+        if !has_open_ports {
             return;
         }
         for &family in &self.settings.families {

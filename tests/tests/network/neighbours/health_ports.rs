@@ -65,7 +65,11 @@ async fn a_port_is_open_only_while_its_service_has_it(#[values("nft", "legacy")]
 /// The client is banned, and the pod stands for a load balancer. Deleting the jump simulates release 0.9.0, which did not write it.
 #[rstest]
 #[case::policy("nft", "-P INPUT DROP")]
-#[case::last_rule("nft", "-A INPUT -j REJECT")]
+#[case::any_interface("nft", "-A INPUT -i + -j REJECT")]
+#[case::last_rules(
+    "nft",
+    "-A INPUT -p tcp --syn -m state --state NEW -j REJECT; iptables-nft -A INPUT -j REJECT"
+)]
 #[case::legacy_last_rule("legacy", "-A INPUT -j REJECT")]
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
@@ -114,8 +118,12 @@ async fn the_jump_keeps_its_position_through_takeovers() {
     let dir = node.dir.path().display();
     sh(&format!("for program in iptables iptables-restore; do ln -sf /bin/false {dir}/$program; done"));
     node.configure("mode: nftables", "");
-    let _upstream = node.start_kube_proxy().await;
+    let upstream = node.start_kube_proxy().await;
     until("the chain is empty", || sh("iptables -S KUBE-NODEPORTS") == "-N KUBE-NODEPORTS\n").await;
+    // With working programs, it removes the jump.
+    sh("iptables -D INPUT -m comment --comment 'kubernetes health check service ports' -j KUBE-NODEPORTS");
+    upstream.terminate().await.unwrap();
+    assert_position().await;
 }
 
 #[tokio::test]
