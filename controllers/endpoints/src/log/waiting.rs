@@ -110,7 +110,7 @@ impl Waiting {
             |pod: &&Text| index.pod_details(namespace, pod).is_some_and(|pod| pod.has_restarted);
         let pod = self.followed.as_ref().filter(has_restarted);
         if self.stable_pod().is_some_and(|stable| Some(stable) != pod) {
-            self.extra_ticks += TICKS_AFTER_RESTART + self.extra_ticks;
+            self.extra_ticks = 2 * self.extra_ticks + TICKS_AFTER_RESTART;
         }
         let earlier = self.restarted.take().filter(|(earlier, _)| Some(earlier) == pod);
         self.restarted = pod.map(|pod| (pod.clone(), earlier.map_or(0, |(_, ticks)| ticks + 1)));
