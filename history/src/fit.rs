@@ -1,11 +1,7 @@
 //! Fits the list of outages into a number of rows, without hiding the Services that are still down.
 
-use std::collections::BTreeSet;
-
+use crate::causes::join_causes;
 use crate::timeline::{Class, OutageList, OutageRow};
-
-/// A shared row lists at most this many causes.
-const MAX_CAUSES: usize = 3;
 
 /// What did not fit into a list.
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,11 +38,4 @@ fn merge(mut rows: Vec<OutageRow>) -> Option<OutageRow> {
     let services = rows.iter().flat_map(|row| row.services.clone()).collect();
     let open_services = rows.iter().flat_map(|row| row.open_services.clone()).collect();
     Some(OutageRow { services, open_services, cause, ..rows.pop()? })
-}
-
-/// Lists the different causes of a shared row.
-pub(crate) fn join_causes<'a>(causes: impl Iterator<Item = &'a str>) -> String {
-    let causes: BTreeSet<&str> = causes.collect();
-    let others = (causes.len() > MAX_CAUSES).then_some("and others");
-    causes.into_iter().take(MAX_CAUSES).chain(others).collect::<Vec<_>>().join("; ")
 }

@@ -12,6 +12,7 @@
 #![cfg_attr(doc, doc(hidden))]
 
 pub mod captured;
+mod causes;
 pub mod fit;
 pub mod logfmt;
 pub mod logs;

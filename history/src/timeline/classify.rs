@@ -4,9 +4,8 @@ use service_controllers_runtime::report::format::reason::{self, EVICTED, Kind, R
 use service_controllers_runtime::report::format::{Entry, ServiceState};
 
 use super::model::{Class, Ending, Millis};
-use super::stretch::{
-    Cause, MAX_ROUTINE_START, Past, REPLACEMENT_DELAY, Stretch, failed_node, kind_of, reason_of,
-};
+use super::report::reason_of;
+use super::stretch::{Cause, MAX_ROUTINE_START, Past, REPLACEMENT_DELAY, Stretch, failed_node, kind_of};
 use super::summary::Shared;
 
 /// A replacement that starts within this time is not blamed for an outage.

@@ -11,8 +11,7 @@ use service_controllers_runtime::report::format::{
 };
 
 use super::model::State;
-use super::report::{SliceReport, Transition};
-use super::stretch::reason_of;
+use super::report::{SliceReport, Transition, reason_of};
 
 /// Derives the field `state` from the field `endpoints`.
 pub(super) fn verdict(families: &[Readiness]) -> Option<Verdict> {

@@ -6,7 +6,8 @@ use service_controllers_runtime::report::format::{Entry, ServiceState, Verdict};
 
 use super::classify::Evidence;
 use super::model::{Ending, Millis, Outage, Present};
-use super::stretch::{Cause, MAX_ROUTINE_START, REPLACEMENT_DELAY, Stretch, failed_node, kind_of, reason_of};
+use super::report::reason_of;
+use super::stretch::{Cause, MAX_ROUTINE_START, REPLACEMENT_DELAY, Stretch, failed_node, kind_of};
 
 /// The maximum number of waiting pods that the description of an outage names.
 const MAX_NAMED_PODS: usize = 3;

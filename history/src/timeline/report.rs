@@ -4,7 +4,7 @@ use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::report::format::{
     EndpointState, Entry, KEEPING_ENDPOINTS, NO_READY_ENDPOINT, Readiness, SERVICE_DELETED, SLICE_DELETED,
     SLICE_EDITED, SLICE_REMOVED, SLICES_CHANGED, STATE_CHANGED, STOPPED_KEEPING, Verdict, WROTE_SLICES,
-    event, parse_entries, parse_readiness, parse_transition, parse_versions,
+    event, parse_entries, parse_readiness, parse_transition, parse_versions, reason,
 };
 
 use super::model::{LogLine, Millis, State};
@@ -258,4 +258,9 @@ pub(super) fn event_and_change<'a>(line: &LogLine<'a>) -> (&'a str, Option<&'a s
 /// The IP family of an entry's address.
 pub(super) fn family_of(entry: &Entry) -> &'static str {
     if entry.address.as_ref().unwrap_or(&entry.name).contains(':') { "IPv6" } else { "IPv4" }
+}
+
+/// The pod's reason, without the prefix of a pod that runs to completion.
+pub(super) fn reason_of(entry: &Entry) -> &str {
+    entry.why.as_deref().map_or("", |why| reason::of_batch_pod(why).unwrap_or(why))
 }

@@ -11,7 +11,7 @@ use service_controllers_runtime::report::format::{Entry, ServiceState, Verdict};
 
 use super::model::{Ending, Millis, State};
 use super::older;
-use super::report::{SliceReport, SliceSource, Transition, family_of};
+use super::report::{SliceReport, SliceSource, Transition, family_of, reason_of};
 
 /// The maximum number of pods that are remembered as leaving, and as waiting.
 const MAX_ENTRIES: usize = 32;
@@ -262,11 +262,6 @@ fn late_publication_reason(report: &SliceReport, left: &[Entry]) -> Option<&'sta
         (kind_of(first) == Kind::NodeFailure, "the Node may have failed earlier"),
     ];
     reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
-}
-
-/// The pod's reason, without the prefix of a pod that runs to completion.
-pub(super) fn reason_of(entry: &Entry) -> &str {
-    entry.why.as_deref().map_or("", |why| reason::of_batch_pod(why).unwrap_or(why))
 }
 
 pub(super) fn kind_of(entry: &Entry) -> Kind {

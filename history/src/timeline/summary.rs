@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::{Class, Ending, Millis, Outage, ServiceOutage, ServiceState, describe_length};
-use crate::fit::join_causes;
+use crate::causes::join_causes;
 
 /// The optional groups have at most this many members, which bounds the memory. Further outages are added to each Service's own row.
 const MAX_MEMBERS: usize = 20_000;

@@ -13,6 +13,9 @@ use service_controllers::{allocation, health, load_balancer};
 
 use crate::args::{Controller, ControllerSelection, OptionalFlags, RepairMode, SyncArgs};
 
+/// Shadow mode's history does not need these resources, and the role `view` does not include them.
+pub(super) const OPTIONAL_IN_SHADOW: &[&str] = &["nodes", "servicecidrs", "ipaddresses"];
+
 /// Builds the settings from the flags that `run`, `lab` and `diff` have in common.
 pub(super) fn settings(sync: &SyncArgs, selection: &ControllerSelection) -> Settings {
     Settings {

@@ -31,9 +31,6 @@ use crate::{
     trace::Verbosity,
 };
 
-/// The history does not need these resources, and the role `view` does not include them.
-pub(super) const OPTIONAL_IN_SHADOW: &[&str] = &["nodes", "servicecidrs", "ipaddresses"];
-
 /// Runs the controllers until a signal arrives or the Lease is lost.
 pub(super) async fn run(
     args: RunArgs,
@@ -66,7 +63,7 @@ pub(super) async fn run(
     settings.metrics = Metrics::register(&mut registry);
     if args.shadow {
         settings.metrics.watches().health().expect_missing_kinds();
-        settings.failures = Arc::new(FailureLog::with_optional(OPTIONAL_IN_SHADOW));
+        settings.failures = Arc::new(FailureLog::with_optional(controllers::OPTIONAL_IN_SHADOW));
     } else {
         // Only `--withdraw-unreachable-nodes` watches Leases.
         settings.failures = Arc::new(FailureLog::with_optional(&["leases"]));

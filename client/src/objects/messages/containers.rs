@@ -4,11 +4,12 @@ use prost::Message;
 use serde::Deserialize;
 
 use super::Time;
-use super::pod::is_single_word;
 use crate::objects::{ContainerPortWire, ContainerWire, list};
 
 /// The kubelet may restart a container this many seconds before it reports the pod as not ready.
 const REPORTING_DELAY_SECONDS: i64 = 2;
+/// The longest reason that is kept for the log. The API restricts neither the length nor the characters of a reason.
+const MAX_REASON_LENGTH: usize = 64;
 /// A container's name is a DNS label.
 const MAX_NAME_LENGTH: usize = 63;
 
@@ -137,4 +138,8 @@ impl ContainerStatus {
     fn last_exit(&self) -> Option<&Terminated> {
         self.last_state.as_ref()?.terminated.as_ref()
     }
+}
+
+pub(super) fn is_single_word(reason: &str) -> bool {
+    (1..=MAX_REASON_LENGTH).contains(&reason.len()) && reason.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }

@@ -3,7 +3,7 @@
 use prost::Message;
 use serde::Deserialize;
 
-use super::containers::{Container, ContainerStatus};
+use super::containers::{Container, ContainerStatus, is_single_word};
 use super::{Entry, ObjectMeta, Time, convert, meta::pairs};
 use crate::objects::kubelet::{DaemonEndpoints, NodeAddress, kubelet_address};
 use crate::objects::{
@@ -12,8 +12,6 @@ use crate::objects::{
 };
 use crate::protobuf::DecodeError;
 
-/// The longest reason that is kept for the log. The API restricts neither the length nor the characters of a reason.
-const MAX_REASON_LENGTH: usize = 64;
 /// The maximum number of containers that a reason names.
 const MAX_NAMED_CONTAINERS: usize = 4;
 
@@ -226,10 +224,6 @@ impl PodStatus {
             .iter()
             .chain(self.init_container_statuses.iter().filter(|init| !init.is_done()))
     }
-}
-
-pub(super) fn is_single_word(reason: &str) -> bool {
-    (1..=MAX_REASON_LENGTH).contains(&reason.len()) && reason.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 /// A pod that was decoded from either encoding.

@@ -3,7 +3,7 @@
 use service_controllers::report::format::{LISTENING, STARTED, WATCHING, WITHOUT_NODES};
 use tracing::Level;
 
-use crate::{cmd::run::OPTIONAL_IN_SHADOW, logs::Entry};
+use crate::{cmd::controllers::OPTIONAL_IN_SHADOW, logs::Entry};
 
 /// Follows the starts in a log. Shadow mode may append several runs to one file.
 #[derive(Default)]
