@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Lists the public Rust items of the last release that the working tree has lost or changed.
 
-Usage: hack/check-public-api.py [REVISION...]    (default: d6813372)
+Usage: hack/check-public-api.py [REVISION...]    (default: f9a7e717)
 
 Compares rustdoc's JSON for each tree: paths, signatures, trait implementations, and the members
 of structs and enums that callers can construct or match. cargo-semver-checks does not follow
@@ -26,7 +26,7 @@ ROOT = Path(__file__).resolve().parent.parent
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "service-controller-manager", "public-api")
 # Each release was compared with the one before it, so the last one is enough.
-RELEASE = "d6813372"
+RELEASE = "f9a7e717"
 # This trait only allows constants as patterns, and no constant can hold an Arc.
 UNOBSERVABLE = ("::text::Labels: StructuralPartialEq",)
 # Types that have two names: the one that signatures use, and the one that was released first.

@@ -34,7 +34,7 @@ cd "$(dirname "$0")/.."
 exec 4>&1 >&2
 name=service-controllers
 program=service-controller-manager
-image=service-controller-manager:0.9.0
+image=service-controller-manager:0.10.0
 node_image=${KIND_NODE_IMAGE:-kindest/node:v1.34.0}
 
 kube() { kubectl --context "kind-$name" "$@"; }

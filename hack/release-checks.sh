@@ -20,7 +20,7 @@ cd "$(dirname "$0")/.."
 # shellcheck source=steps.sh
 source hack/steps.sh
 
-release=d6813372
+release=f9a7e717
 minimum_rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
 checks=(advisories minimum-rust macos libraries package tests kind kustomize-upgrade helm-upgrade cut-off)
 
