@@ -1,4 +1,4 @@
-//! `--outages`: lists the outages of all Services, as JSON or as a table. Only a finding can be wider than 80 columns.
+//! `--outages`: lists the outages of all Services, as a table of at most 80 columns or as JSON.
 
 use std::{
     collections::BTreeSet,
@@ -373,8 +373,10 @@ impl Report {
                     let _ = writeln!(out, "    {}", paint.text(Style::Faint, part));
                 }
             }
+            let width = if is_wide { usize::MAX } else { WIDTH };
             for line in self.findings_of(row) {
-                let _ = writeln!(out, "    {}", printable(&line));
+                let line = printable(&line);
+                let _ = writeln!(out, "    {}", wrap(&line, "; ", width - 4, width - 6).join("\n      "));
             }
         }
         out
