@@ -1,8 +1,8 @@
 //! Runs the commands of a guide under `docs/`.
 //!
-//! Every `sh` block runs in order, and a command that ends in `# fails` must fail. An `sh` block may be followed by a `text` block.
-//! The output must then contain each line of the `text` block, in which `...` is a wildcard. Read-only commands are repeated until the
-//! output contains those lines.
+//! Every `sh` block runs in order. If its fence says `sh fails`, its last command must fail. An `sh` block may be followed by a `text`
+//! block. The output must then contain each line of the `text` block, in which `...` is a wildcard. Read-only commands are repeated until
+//! the output contains those lines.
 
 use std::{
     path::Path,
@@ -43,9 +43,11 @@ pub fn follow(text: &str, mut run: impl FnMut(&str) -> (bool, String)) {
     assert!(text.contains("```sh\n"), "the guide has no commands");
     let mut blocks = text.split("```").skip(1).step_by(2).peekable();
     while let Some(block) = blocks.next() {
-        if let Some(script) = block.strip_prefix("sh\n") {
+        if let Some((fence @ ("sh" | "sh fails"), script)) = block.split_once('\n') {
+            let mut commands = commands(script);
+            let failing = commands.pop_if(|_| fence == "sh fails");
             let expected = blocks.peek().and_then(|next| next.strip_prefix("text\n"));
-            run_block(&mut run, &commands(script), expected.unwrap_or_default());
+            run_block(&mut run, &commands, failing.as_deref(), expected.unwrap_or_default());
         }
     }
 }
@@ -66,16 +68,26 @@ pub fn retry(goal: &str, mut attempt: impl FnMut() -> (bool, String)) -> String 
     }
 }
 
-fn run_block(run: &mut impl FnMut(&str) -> (bool, String), commands: &[String], expected: &str) {
+fn run_block(
+    run: &mut impl FnMut(&str) -> (bool, String),
+    commands: &[String],
+    failing: Option<&str>,
+    expected: &str,
+) {
     let mut output = String::new();
     for command in commands {
         if is_read_only(command) {
             output += &retry(command, || run(command));
         } else {
             let (succeeded, printed) = run(command);
-            assert_eq!(succeeded, !command.ends_with("# fails"), "$ {command}\n{printed}");
+            assert!(succeeded, "$ {command}\n{printed}");
             output += &printed;
         }
+    }
+    if let Some(command) = failing {
+        let (succeeded, printed) = run(command);
+        assert!(!succeeded, "this command should fail: {command}\n{printed}");
+        output += &printed;
     }
     if !shows(&output, expected) {
         retry(expected, || {
@@ -104,19 +116,18 @@ fn commands(script: &str) -> Vec<String> {
 
 fn is_read_only(command: &str) -> bool {
     let words: Vec<&str> = command.split_whitespace().collect();
-    !command.ends_with("# fails")
-        && matches!(
-            words[..],
-            ["kubectl", "get" | "logs" | "exec", ..]
-                | ["kubectl", "-n", _, "get" | "logs", ..]
-                | ["curl", ..]
-                | ["service-controller-manager", "proxy", "--dry-run", ..]
-                | [
-                    "service-controller-manager",
-                    "check" | "diff" | "explain" | "logs" | "ranges" | "simulate",
-                    ..
-                ]
-        )
+    matches!(
+        words[..],
+        ["kubectl", "get" | "logs" | "exec", ..]
+            | ["kubectl", "-n", _, "get" | "logs", ..]
+            | ["curl", ..]
+            | ["service-controller-manager", "proxy", "--dry-run", ..]
+            | [
+                "service-controller-manager",
+                "check" | "diff" | "explain" | "logs" | "ranges" | "simulate",
+                ..
+            ]
+    )
 }
 
 /// Whether each line of `expected` matches a line of `output`.
