@@ -193,8 +193,9 @@ pub(crate) fn arrange(root: Command, arguments: &[OsString]) -> Command {
 /// Lays out `-h`, which shows only the arguments in the summary, and two examples that each fit on one line.
 fn short_help_layout(command: Command, summary: &Summary) -> Command {
     let all = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-    let fits = |line: &&str| line.len() <= WIDTH && line.starts_with("  ") && !line.starts_with("  #");
-    let examples: Vec<&str> = all.lines().filter(fits).take(2).collect();
+    let commands =
+        all.lines().filter_map(|line| line.strip_prefix("  ")).filter(|line| line.starts_with("  "));
+    let examples: Vec<&str> = commands.filter(|line| line.len() <= WIDTH).take(2).collect();
     let after = format!("Examples:\n{}\n\nUse --help for all flags and more examples.", examples.join("\n"));
     command.about(summary.about).after_help(after).mut_args(|argument| {
         let has_value = argument.get_action().takes_values();

@@ -5,3 +5,4 @@ pub mod guide;
 pub mod kubectl;
 pub mod transcript;
 pub mod user;
+pub mod zsh;

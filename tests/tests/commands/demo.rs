@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, path::Path, process::Stdio, time::Duration};
 
 use service_client::connect::{Watched, connect};
 use service_tests::{
-    cli::{guide, user::has},
+    cli::{guide, user::has, zsh},
     eventually::eventually,
     require,
     servers::process::{Process, clear_settings},
@@ -134,7 +134,9 @@ async fn the_demo_converges_and_errors_suggest_a_next_step() {
     let terminated = pod_rows.iter().filter(|row| row.contains('▒')).count();
     assert_eq!((pod_rows.len(), terminated), (4, 1), "the demo should replace one of three pods: {ending}");
     assert!(pod_rows.iter().all(|row| !row.contains('?')), "{ending}");
-    has(ending, &[" logs --timeline --object demo/hello\n", " logs --outages\n  # 2.", " verify\n"]);
+    has(ending, &[" logs --timeline --object demo/hello\n", " logs --outages\n", " verify\n"]);
+    let (_, suggested) = ending.split_once("  export KUBECONFIG=").unwrap();
+    assert_eq!(zsh::hazard(suggested.split_once("\n\n").unwrap().0), None, "{ending}");
     assert!(
         ending.contains(" explain service demo/broken\n") && ending.contains("Web UI: https://"),
         "{ending}"

@@ -20,5 +20,6 @@ mod overlays;
 mod pods;
 mod proxy;
 mod security;
+mod shell_blocks;
 mod version;
 mod webhook;

@@ -123,7 +123,7 @@ async fn services_carry_traffic_and_nothing_is_left_behind() {
         curl("http://192.168.10.21:30077/").await;
     }
     // The last command that the demo suggests works. A pool that the user creates also works.
-    let suggestion = "curl http://192.168.10.200:80/";
+    let suggestion = "curl 'http://192.168.10.200:80/'";
     eventually(suggestion, async || lab.server.process.output().contains(suggestion).then_some(())).await;
     let demo_responds =
         async || curl("http://192.168.10.200:80/").await.0.starts_with("hello from hello-").then_some(());

@@ -155,7 +155,7 @@ pub fn suggest_with(
     let kubectl = |command| format!("kubectl -n {NAMESPACE} {command}");
     let (last_suggestion, command) = match announced {
         Some(address) => {
-            ("Connect to the load balancer", format!("curl http://{}/", SocketAddr::new(address, 80)))
+            ("Connect to the load balancer", format!("curl 'http://{}/'", SocketAddr::new(address, 80)))
         }
         None if access.nodes > 0 => {
             ("Add pods until hello needs a second slice", kubectl("scale deployment hello --replicas=120"))
@@ -164,18 +164,19 @@ pub fn suggest_with(
     };
     let warning = "The lab has its own CA, so your browser will warn about the certificate.";
     let link = link.map(|link| format!("\nWeb UI: {link}\n{warning}\n")).unwrap_or_default();
+    // The commands are pasted together. They have no comments, because an interactive zsh would run those.
     let text = format!(
         "
 The lab keeps serving until Ctrl-C. Four things to try in another terminal:
+1. Draw the history of hello from the lab's log, and list all outages.
+2. Test the allocators and the endpoint controllers.
+3. Find out why the Service \"broken\" has no endpoints.
+4. {last_suggestion}.
   export KUBECONFIG={}
-  # 1. Draw the history of hello from the lab's log, and list all outages
   {program} logs --timeline --object {NAMESPACE}/hello
   {program} logs --outages
-  # 2. Test the allocators and the endpoint controllers
   {program} verify
-  # 3. Find out why the Service \"broken\" has no endpoints
   {program} explain service {NAMESPACE}/broken
-  # 4. {last_suggestion}
   {command}
 {link}",
         shell_path(access.kubeconfig)
