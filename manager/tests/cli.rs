@@ -37,6 +37,7 @@ fn run_binary(arguments: &[&str]) -> (Option<i32>, String, String) {
 #[case(&["run", "--kube-api-qps", "NaN"], "number")]
 #[case(&["run", "--leader-elect=maybe"], "maybe")]
 #[case(&["run", "--cluster-cidr=10.244.0.0/16"], "'--cluster-cidr' is a flag of kube-controller-manager")]
+#[case(&["run", "--tls-curve-preferences=29"], "is a flag of kube-controller-manager")]
 #[case(&["run", "--use-service-account-credentials"], "does not apply")]
 #[case(&["run", "--concurrent-endpoint-sync=2"], "'--concurrent-endpoint-syncs'")]
 #[case(&["walk"], "'walk'; see 'service-controller-manager --help'")]

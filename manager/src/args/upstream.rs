@@ -26,7 +26,8 @@ const INAPPLICABLE: &str = "
     namespace-sync-period node-* permit-* profiling pv-recycler-* pvclaimbinder-sync-period requestheader-*
     resource-quota-sync-period root-ca-file route-reconciliation-period secondary-node-eviction-rate
     service-account-private-key-file service-cluster-ip-range show-hidden-metrics-for-version
-    terminated-pod-gc-threshold tls-sni-cert-key unhealthy-zone-threshold use-service-account-credentials";
+    terminated-pod-gc-threshold tls-curve-preferences tls-sni-cert-key unhealthy-zone-threshold
+    use-service-account-credentials";
 
 // The flags that `run` accepts for compatibility. This is not a doc comment, because clap would use it as the command's description.
 #[derive(Debug, Clone, Default, Args)]
