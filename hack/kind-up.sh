@@ -10,8 +10,8 @@
 #   shadow         runs read-only alongside the active controllers
 #   all            everything but shadow (default)
 #
-# Needs Docker or Podman, kind 0.27 or later and kubectl, and makes the cluster kubectl's current context. See docs/kind.md.
-#   KIND_NODE_IMAGE             selects another Kubernetes version
+# Needs Docker or Podman, kind and kubectl, and makes the cluster kubectl's current context. See docs/kind.md.
+#   KIND_NODE_IMAGE             selects another Kubernetes version than kind's default
 #   KIND_EXPERIMENTAL_PROVIDER  selects the container engine
 #   SCM_BUILD_PROFILE           the Cargo profile: quick (default), release or dist
 set -euo pipefail
@@ -35,7 +35,7 @@ exec 4>&1 >&2
 name=service-controllers
 program=service-controller-manager
 image=service-controller-manager:0.10.0
-node_image=${KIND_NODE_IMAGE:-kindest/node:v1.34.0}
+node_image=${KIND_NODE_IMAGE:-}
 
 kube() { kubectl --context "kind-$name" "$@"; }
 wants() { [[ " $components " == *" $1 "* ]]; }
@@ -58,7 +58,7 @@ builds_with_buildx() {
 }
 
 check_tools() {
-    local tool minor problem
+    local tool
     for tool in "$engine" kind kubectl; do
         command -v "$tool" >/dev/null || die "$tool is required but is not on PATH"
     done
@@ -66,12 +66,40 @@ check_tools() {
     if builds_with_buildx; then
         docker buildx version >/dev/null || die "the build needs BuildKit; install Docker's buildx plugin"
     fi
-    minor=$(kind version | sed -n 's/^kind v0\.\([0-9]*\).*/\1/p')
-    if [ -n "$minor" ] && [ "$minor" -lt 27 ]; then
-        problem="kind 0.$minor cannot load an image into nodes with containerd 2; install kind 0.27 or later"
-        # An older node image may still have containerd 1.
-        [ -n "${KIND_NODE_IMAGE:-}" ] || die "$problem"
-        echo "warning: $problem" >&2
+}
+
+# below MINOR LIMIT and at_least MINOR LIMIT are both false for a version that is unknown.
+below() { [ -n "$1" ] && [ "$1" -lt "$2" ]; }
+at_least() { [ -n "$1" ] && [ "$1" -ge "$2" ]; }
+
+# Kubelets from 1.35 on refuse to start with cgroup v1. The first pattern is Docker's, and the second is Podman's.
+require_cgroup_v2() {
+    case $("$engine" info 2>/dev/null) in
+        *"Cgroup Version: 1"* | *"cgroupVersion: v1"*)
+            die "$engine uses cgroup v1, on which Kubernetes 1.35 and later do not start; set KIND_NODE_IMAGE=kindest/node:v1.34.0"
+            ;;
+    esac
+}
+
+# Rejects a new cluster that cannot work.
+check_versions() {
+    local kind_minor minor
+    kind_minor=$(kind version | sed -n 's/^kind v0\.\([0-9]*\).*/\1/p')
+    if [ -z "$node_image" ]; then
+        # The default of kind 0.23 is Kubernetes 1.30, and that of kind 0.31 is 1.35.
+        if below "$kind_minor" 23; then die "the default of kind 0.$kind_minor is older than Kubernetes 1.30; install a current kind"; fi
+        below "$kind_minor" 31 || require_cgroup_v2
+        return
+    fi
+    minor=$(echo "$node_image" | sed -n 's/.*:v1\.\([0-9]*\).*/\1/p')
+    if below "$minor" 30; then die "$node_image is older than Kubernetes 1.30; unset KIND_NODE_IMAGE, or choose a later version"; fi
+    if at_least "$minor" 35; then require_cgroup_v2; fi
+    if below "$kind_minor" 32; then
+        # It cannot load an image into nodes with containerd 2.3, and writes a configuration that kubeadm 1.37 rejects.
+        if at_least "$minor" 37 || [[ $node_image == *kindest/node:v1.36.* ]]; then
+            die "kind 0.$kind_minor cannot use $node_image; install kind 0.32 or later"
+        fi
+        echo "warning: kind 0.$kind_minor may fail with a node image that is newer than itself; those from June 2026 on need kind 0.32" >&2
     fi
 }
 
@@ -87,14 +115,8 @@ upstream_endpoints_disabled() { upstream_disabled endpointslice-controller; }
 server_minor() { kube get --raw /version | sed -n 's/.*"minor": *"\([0-9]*\).*/\1/p'; }
 replaces_service_cidr_controller() { [ "$(server_minor)" -ge 33 ] && upstream_disabled service-cidr-controller; }
 
-# The image's name need not show its version. That is safe, because Kubernetes 1.30 to 1.32 accept the controller's name, and do
-# not run it anyway.
-config_for_endpoints() {
-    case $node_image in
-        *:v1.[12][0-9].* | *:v1.3[0-2].*) cat manifests/kind.yaml ;;
-        *) sed 's/,-endpointslice-mirroring-controller/&,-service-cidr-controller/' manifests/kind.yaml ;;
-    esac
-}
+# Kubernetes 1.30 to 1.32 accept the name of the ServiceCIDR controller too, although they do not run it.
+config_for_endpoints() { sed 's/,-endpointslice-mirroring-controller/&,-service-cidr-controller/' manifests/kind.yaml; }
 
 # Disables only the upstream components that the modes replace.
 cluster_config() {
@@ -226,8 +248,9 @@ if kind get clusters | grep -x "$name" >/dev/null; then
     check_prerequisites
     build_image
 else
+    check_versions
     build_image
-    cluster_config | kind create cluster --image "$node_image" --config -
+    cluster_config | kind create cluster --config - ${node_image:+--image "$node_image"}
     check_cluster
 fi
 load_image

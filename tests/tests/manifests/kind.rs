@@ -19,7 +19,7 @@ engine() {
     record "$@" || return 2
     # Read a Dockerfile that is piped in, so that its writer does not get SIGPIPE.
     case $* in *build*" -") cat >/dev/null ;; esac
-    case $* in *" info") echo "Docker Root Dir: ${SNAP_ROOT-}/var/lib/docker" ;; esac
+    case $* in *" info") printf ' %s\n' "${CGROUPS-Cgroup Version: 2}" "Docker Root Dir: ${SNAP_ROOT-}/var/lib/docker" ;; esac
     case $* in *" ps "*) echo "${STOPPED-}" ;; *" verify "*) printf %s "${REPORT-}" ;; esac
     case $* in *" cat "*) echo "${FLAGS--endpointslice-controller}" ;; *" -v") echo "${DOCKER-Docker} version ${CLIENT-28.2.2}" ;; esac
 }
@@ -30,7 +30,7 @@ kind() {
     case $1 in
         get) echo "${EXISTS:+service-controllers}" ;;
         create) cat >&3 ;;
-        version) echo "kind v${KIND-0.27.0} go1.24.0 darwin/arm64" ;;
+        version) echo "kind v${KIND-0.33.0} go1.24.0 darwin/arm64" ;;
     esac
 }
 kubectl() {
@@ -99,8 +99,13 @@ fn verify_gets_its_flags_and_sets_the_exit_status(
 }
 
 #[rstest]
-#[case("KIND=0.26.0", "install kind 0.27 or later")]
-#[case("KIND=0.9.0", "install kind 0.27 or later")]
+#[case("KIND=0.22.0", "older than Kubernetes 1.30")]
+#[case("KIND=0.9.0", "older than Kubernetes 1.30")]
+#[case("KIND_NODE_IMAGE=kindest/node:v1.29.2", "older than Kubernetes 1.30")]
+#[case("KIND=0.31.0 KIND_NODE_IMAGE=kindest/node:v1.36.1", "install kind 0.32 or later")]
+#[case("KIND=0.31.0 KIND_NODE_IMAGE=mine:v1.37.0@sha256:0123", "install kind 0.32 or later")]
+#[case("KIND=0.31.0 CGROUPS='Cgroup Version: 1'", "set KIND_NODE_IMAGE=kindest/node:v1.34.0")]
+#[case("DOCKER=podman CGROUPS='cgroupVersion: v1' KIND_NODE_IMAGE=kindest/node:v1.35.0", "cgroup v1")]
 #[case("FAILS='docker info'", "start docker")]
 #[case("FAILS=buildx", "install Docker's buildx plugin")]
 #[case("CLIENT=23.0.0 FAILS=buildx", "install Docker's buildx plugin")]
@@ -110,6 +115,27 @@ fn verify_gets_its_flags_and_sets_the_exit_status(
 fn a_missing_prerequisite_is_reported_before_the_build(#[case] machine: &str, #[case] expected: &str) {
     let log = failed_kind_up(machine, "proxy webhook");
     assert!(log.contains(expected) && !log.contains("build -t") && !log.contains("kind create"), "{log}");
+}
+
+#[rstest]
+#[case("", "", false)]
+#[case("KIND=0.23.0", "", false)]
+#[case("KIND=1.0.0", "", false)]
+#[case("KIND=0.30.0 CGROUPS='Cgroup Version: 1'", "", false)]
+#[case("CGROUPS='Cgroup Version: 1'", "kindest/node:v1.34.0", false)]
+#[case("KIND=0.32.0", "kindest/node:v1.37.0", false)]
+#[case("KIND=0.31.0", "kindest/node:v1.35.5", true)]
+#[case("KIND=0.31.0 CGROUPS='Cgroup Version: 1'", "mine:v1", true)]
+fn kind_chooses_the_node_image_unless_the_user_does(
+    #[case] machine: &str,
+    #[case] image: &str,
+    #[case] warns: bool,
+) {
+    let log = kind_up(&format!("{machine} KIND_NODE_IMAGE={image}"), "all 2>&1").unwrap();
+    let creation = log.lines().find_map(|line| line.strip_prefix("kind create cluster --config -")).unwrap();
+    assert_eq!(creation.strip_prefix(" --image ").unwrap_or(creation), image);
+    assert_eq!(creation.is_empty(), image.is_empty());
+    assert_eq!(log.split_once("build -t").unwrap().0.contains("warning: "), warns, "{log}");
 }
 
 #[rstest]
@@ -127,20 +153,7 @@ fn the_script_waits_for_the_api_server_of_restarted_nodes() {
 /// The fakes print `FLAGS` when the script reads the manifest of kube-controller-manager from the running cluster.
 #[rstest]
 #[case::new_cluster(UPSTREAM_CONTROLLERS_DISABLED, "", "endpoints", true, true)]
-#[case::old_version_in_image_tag(
-    "",
-    "KIND_NODE_IMAGE=kindest/node:v1.32.2 MINOR=32",
-    "endpoints",
-    false,
-    false
-)]
-#[case::old_version_without_image_tag(
-    UPSTREAM_CONTROLLERS_DISABLED,
-    "KIND_NODE_IMAGE=mine MINOR=32",
-    "endpoints",
-    true,
-    false
-)]
+#[case::old_version(UPSTREAM_CONTROLLERS_DISABLED, "MINOR=32", "endpoints", true, false)]
 #[case::without_our_deployment("FLAGS=", "", "ledger webhook", false, false)]
 #[case::existing_cluster_with_upstream_controller("", "EXISTS=yes", "endpoints", false, false)]
 #[case::existing_cluster_with_our_controller(
@@ -246,7 +259,7 @@ fn a_mode_disables_only_what_it_replaces(#[case] mode: &str, #[case] folders: &[
         folders.contains(&"manifests/proxy"),
         "{log}"
     );
-    assert!(log.contains("--image kindest/node:v") && log.contains("\nname: service-controllers\n"), "{log}");
+    assert!(log.contains("\nname: service-controllers\n"), "{log}");
     assert!(
         log.contains(concat!("load docker-image service-controller-manager:", env!("CARGO_PKG_VERSION")))
     );
