@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod log_keys;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -61,8 +63,8 @@ const IMPURE_ROOTS: &[&str] = &[
 const IMPURE_CALLS: &[&str] =
     &["Timestamp::now", "Zoned::now", "Instant::now", "SystemTime::now", "rand::rng", "rand::random"];
 
-/// The Rust paths that each crate refers to. Parsing takes seconds, so the tests share the result.
-static REFERENCES: LazyLock<BTreeMap<&str, Vec<Reference>>> =
+/// The files of each crate, and the Rust paths that they refer to. Parsing takes seconds, so the tests share the result.
+static SOURCES: LazyLock<BTreeMap<&str, Reader>> =
     LazyLock::new(|| CRATES.iter().map(|name| (*name, Reader::read(&root(name)))).collect());
 
 /// One use of a Rust path: the module `from` refers to the path `to`. Both are relative to the crate root.
@@ -72,21 +74,24 @@ struct Reference {
     to: Vec<String>,
 }
 
-/// Collects the paths that one crate uses, excluding its tests.
+/// Collects the files of one crate and the paths that it uses, excluding its tests.
 struct Reader {
     module: Vec<String>,
     /// The directory with the files of the child modules.
     folder: PathBuf,
-    found: Vec<Reference>,
+    files: Vec<PathBuf>,
+    references: Vec<Reference>,
 }
 
 impl Reader {
-    fn read(root: &Path) -> Vec<Reference> {
-        let mut reader = Self { module: Vec::new(), folder: root.join("src"), found: Vec::new() };
+    fn read(root: &Path) -> Self {
         let main = ["lib.rs", "main.rs"].map(|name| root.join("src").join(name));
         let main = main.into_iter().find(|file| file.exists()).unwrap();
-        reader.visit_file(&parse(&main));
-        reader.found
+        let file = parse(&main);
+        let mut reader =
+            Self { module: Vec::new(), folder: root.join("src"), files: vec![main], references: Vec::new() };
+        reader.visit_file(&file);
+        reader
     }
 
     fn record_path(&mut self, path: &[String]) {
@@ -101,7 +106,7 @@ impl Reader {
             // Another crate, the standard library, or a name imported by `use`.
             _ => path.iter().map(|part| format!("::{part}")).collect(),
         };
-        self.found.push(Reference { from: self.module.clone(), to });
+        self.references.push(Reference { from: self.module.clone(), to });
     }
 
     fn record_use_tree(&mut self, prefix: &mut Vec<String>, tree: &UseTree) {
@@ -146,6 +151,7 @@ impl<'ast> Visit<'ast> for Reader {
             visit::visit_item_mod(self, item);
         } else {
             let file = file.iter().find(|file| file.exists()).unwrap_or_else(|| panic!("{file:?}"));
+            self.files.push(file.clone());
             self.visit_file(&parse(file));
         }
         self.module.pop();
@@ -226,7 +232,7 @@ fn cycles<'a>(dependencies: &BTreeMap<&'a str, BTreeSet<&'a str>>) -> BTreeMap<&
 fn the_modules_of_a_crate_have_no_dependency_cycles() {
     let mut found = Vec::new();
     for name in CRATES {
-        let mut references = REFERENCES[name].clone();
+        let mut references = SOURCES[name].references.clone();
         // Ignore references to `compat`. Modules re-export their deprecated items from `compat`, which in turn depends on those modules.
         references.retain(|reference| reference.to.first().is_none_or(|module| module != "compat"));
         for (parent, dependencies) in dependencies(&references) {
@@ -243,7 +249,7 @@ fn the_modules_of_a_crate_have_no_dependency_cycles() {
 fn decision_logic_is_pure() {
     let mut found = BTreeSet::new();
     for name in CRATES {
-        for Reference { from, to } in &REFERENCES[name] {
+        for Reference { from, to } in &SOURCES[name].references {
             if !PURE.contains(name) && !from.iter().any(|module| module == "plan") {
                 continue;
             }
@@ -326,7 +332,8 @@ fn starts_a_watch(path: &[String]) -> bool {
 
 #[test]
 fn only_the_client_crate_starts_watches() {
-    let watches = |name: &&str| REFERENCES[name].iter().any(|reference| starts_a_watch(&reference.to));
+    let watches =
+        |name: &&str| SOURCES[name].references.iter().any(|reference| starts_a_watch(&reference.to));
     assert_eq!(CRATES.iter().copied().filter(watches).collect::<Vec<_>>(), ["client"]);
 }
 
@@ -334,7 +341,7 @@ fn only_the_client_crate_starts_watches() {
 fn every_watch_is_supervised() {
     let mut found = BTreeSet::new();
     for name in CRATES.iter().filter(|name| **name != "client") {
-        for Reference { from, to } in &REFERENCES[name] {
+        for Reference { from, to } in &SOURCES[name].references {
             let path: Vec<&str> = to.iter().map(|part| part.trim_start_matches(':')).collect();
             let is_compat = from.first().is_some_and(|module| module == "compat");
             if !is_compat && matches!(path[..], [.., "stream", "follow" | "follow_with" | "events"]) {
