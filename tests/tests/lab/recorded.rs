@@ -47,12 +47,12 @@ fn no_recording_was_edited(#[case] folder: &str, #[case] extension: &str, #[case
 
 #[test]
 fn every_known_failure_refers_to_one_documented_difference() {
-    let read = |path| std::fs::read_to_string(conformance().join(path)).unwrap();
-    let page = read("../../docs/differences.md");
+    let read = |path: &str| std::fs::read_to_string(conformance().join(path)).unwrap();
     for (case, reason) in known_failures::parse(&read("known-failures.txt")).unwrap() {
         let Reason::Better(place) = reason else { continue };
         // We differ from upstream on purpose here, and `place` refers to the documentation of that difference.
-        let id = place.trim_start_matches("docs/differences.md, ");
+        let (file, id) = place.split_once(", ").unwrap();
+        let page = read(&format!("../../{file}"));
         assert_eq!(page.matches(&format!("| {id}: ")).count(), 1, "{case}: {place}");
     }
 }

@@ -1,6 +1,10 @@
 //! Predicts the controllers' writes and their cost, for a set of objects and after each edit.
 //!
 //! This module does no I/O. It calls the planners of the controllers and the allocators.
+//!
+//! * A smaller `max-endpoints-per-slice` leaves larger slices as they are until they are next written, as in a cluster.
+//! * The nodes of a new zone get the CPU of the largest node, and a pod of every DaemonSet.
+//! * A drained node's pods terminate in one step, and are rescheduled in the next.
 
 pub mod edit;
 mod lines;
