@@ -6,6 +6,7 @@
 #   minimum-rust       the oldest supported Rust, which rustup must have, type-checks everything
 #   macos              the program and its tests type-check for Apple silicon; see hack/check-macos.sh
 #   libraries          another program can use both libraries with an older Kubernetes version
+#   flags              every command keeps the flags and the environment variables of the last release
 #   package            the crates can be packaged
 #   tests              the slow variants of CI's tests, all seeds of the simulation, and 100 of the control experiment
 #   kind               the command of the kind guide passes on kind and Podman, with the binary that it builds for users
@@ -22,7 +23,7 @@ source hack/steps.sh
 
 release=f9a7e717
 minimum_rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-checks=(advisories minimum-rust macos libraries package tests kind kustomize-upgrade helm-upgrade cut-off)
+checks=(advisories minimum-rust macos libraries flags package tests kind kustomize-upgrade helm-upgrade cut-off)
 
 (($#)) || set -- "${checks[@]}"
 for name; do
@@ -37,12 +38,32 @@ export CARGO_INCREMENTAL=0
 exports=$(hack/install-tools.sh linters)
 eval "$exports"
 
+# Reads docs/cli.md, which a test keeps current, and prints each flag and each variable with its command.
+list_flags() {
+    awk -F '[`]' '
+        /^## / { command = $2 }
+        /^\| `-/ {
+            count = split($2, words, /,? /)
+            for (word = 1; word <= count; word++) if (words[word] ~ /^-/) print command, words[word]
+            if (match($0, /\| `SCM_[A-Z0-9_]+` \|/)) print command, substr($0, RSTART + 3, RLENGTH - 6)
+        }' | sort -u
+}
+
+keeps_released_flags() {
+    local released lost
+    released=$(git show "$release:docs/cli.md" | list_flags)
+    lost=$(comm -23 <(echo "$released") <(list_flags <docs/cli.md))
+    echo "$(wc -l <<<"$released") released flags and variables; lost: ${lost:-none}"
+    [[ -n $released && -z $lost ]]
+}
+
 check() {
     case $1 in
     advisories) cargo-deny --locked check advisories ;;
     minimum-rust) cargo "+$minimum_rust.0" check --workspace --all-targets --locked ;;
     macos) hack/check-macos.sh ;;
     libraries) hack/check-libraries.sh ;;
+    flags) keeps_released_flags ;;
     package) cargo package --workspace --exclude service-tests --locked ;;
     tests) env -u SCM_BINARY hack/test-real.sh extended ;;
     kind) env -u SCM_BINARY hack/test-kind.sh ;;
