@@ -52,6 +52,8 @@ start_kubernetes() {
 
     for node in $(nodes); do wait_for 120 on n1 kubectl wait --for=condition=Ready "node/$node"; done
     phase upload-config kubeadm
+    # A current kubeadm grants the API server its access to the kubelets in this phase.
+    phase bootstrap-token --skip-token-print
     phase mark-control-plane
     wait_for 120 on n1 kubectl get serviceaccount default
     say "the nodes are Ready"
