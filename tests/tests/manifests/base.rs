@@ -392,7 +392,8 @@ fn the_cluster_guide_matches_the_manifests() {
     let shell = code_blocks(CLUSTER_GUIDE, "sh").join("\n").replace("\\\n", " ");
     let runs = shell.lines().filter_map(|line| line.trim().strip_prefix("service-controller-manager run"));
     let mut seen = 0;
-    for arguments in runs {
+    // Shadow mode replaces no controller.
+    for arguments in runs.filter(|arguments| !arguments.contains("--shadow")) {
         let words = ["run"].into_iter().chain(arguments.split_whitespace()).map(str::to_owned);
         let Command::Run(args) = crate::files::parse(words) else { panic!("{arguments}") };
         let names = args.controllers.selection.enabled().map(|controller| controller.name().to_owned());
