@@ -12,11 +12,13 @@ permissions:
 
 jobs:
   guide:
-    runs-on: ubuntu-24.04
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     strategy:
       matrix:
-        kubernetes: [v1.34.0, v1.35.0]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        # Each release of kind lists the node images that it supports.
+        kubernetes: [v1.36.4, v1.37.0]
     env:
       KIND_NODE_IMAGE: kindest/node:${{ matrix.kubernetes }}
       CARGO_INCREMENTAL: "0"
@@ -25,18 +27,17 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
-      - uses: mamba-org/setup-micromamba@v3
+      # hack/install-tools.sh cannot provide Helm and kubectl here, because conda-forge has no Kubernetes for Linux on Arm.
+      - uses: azure/setup-helm@v5
+        with: {version: v4.2.0}
       - uses: helm/kind-action@v1
-        with: {version: v0.31.0, install_only: true}
+        with: {version: v0.33.0, kubectl_version: "${{ matrix.kubernetes }}", install_only: true}
       - uses: ./.github/actions/rust
       - run: hack/kind-up.sh endpoints ledger webhook load-balancer
       - name: Follow the guide
-        run: |
-          exports=$(hack/install-tools.sh kubernetes)
-          eval "$exports"
-          cargo test --workspace --locked --test cluster -- --ignored the_kind_guide
+        run: cargo test --workspace --locked --test cluster -- --ignored the_kind_guide
       - if: failure()
         run: kind export logs kind-logs --name "$SCM_TEST_KIND_CLUSTER"
       - if: failure()
         uses: actions/upload-artifact@v6
-        with: {name: "kind-logs-${{ matrix.kubernetes }}", path: kind-logs}
+        with: {name: "kind-logs-${{ matrix.runner }}-${{ matrix.kubernetes }}", path: kind-logs}
