@@ -3,12 +3,13 @@
 #
 #   exports=$(hack/install-tools.sh [GROUP...]) && eval "$exports"
 #
-# Groups (default: all but kind, guest and keepalived):
+# Groups (default: all but kind, guest, arm and keepalived):
 #   kubernetes      Kubernetes and Helm from conda-forge, with etcd        KUBE_BIN, KUBEBUILDER_ASSETS, KUBE_PROXY_BINARY
 #   old-kubernetes  Kubernetes 1.30, 1.32 and 1.33 from conda-forge        KUBE_BIN_1_30, KUBE_BIN_1_32, KUBE_BIN_1_33
 #   runtime         containerd, runc, CNI plugins and BusyBox from Debian  CONTAINER_RUNTIME_ROOT
 #   guest           QEMU, ipset, ipvsadm and a kernel from Debian          GUEST_TOOLS, GUEST_KERNEL
 #                   (GUEST_KERNEL_PACKAGE, default linux-image-cloud-amd64)
+#   arm             Rust, GCC, QEMU and a system for arm64 from Debian 12  ARM_TOOLS
 #   firewalls       ufw, firewalld and D-Bus from Debian, only unpacked    FIREWALLS_ROOT
 #   kind            kind and kubectl from conda-forge; Podman from Debian
 #   network         ip, nft, conntrack, iptables, curl, jq, xxd from Debian
@@ -25,7 +26,7 @@
 # To use your own binaries, set the variable in the last column or, if there is none, put the program on PATH. To replace only etcd,
 # set ETCD_BIN to a directory with etcd, etcdctl and, from etcd 3.6, etcdutl.
 # Tools go into SCM_TOOLS_DIR (default: ~/.cache/service-controller-manager). The exceptions are network, browser, systemd,
-# keepalived, Podman and ShellCheck, which apt-get installs system-wide if they are missing. conda-forge needs micromamba, mamba or conda.
+# keepalived, GCC, Podman and ShellCheck, which apt-get installs system-wide if they are missing. conda-forge needs micromamba, mamba or conda.
 set -euo pipefail
 
 kubernetes=1.34.3
@@ -231,6 +232,30 @@ unpack_kernel() {
     unpack "$1" "$image"
 }
 
+# unpack_arm DIRECTORY: unpacks rustc and QEMU, an arm64 system in DIRECTORY/root, and its kernel in DIRECTORY/kernel.
+unpack_arm() {
+    local apt=$1/apt
+    unpack_with_dependencies "$1" qemu-user qemu-system-arm qemu-system-common busybox-static kmod rustc-web libstd-rust-web-dev
+    # apt gets its own lists and sees no installed package, so the machine does not learn of the other architecture.
+    mkdir -p "$apt/lists/partial"
+    cat >"$apt/apt.conf" <<END
+APT::Architecture "arm64";
+APT::Architectures { "arm64"; };
+Dir::State::status "/dev/null";
+Dir::State::lists "$apt/lists";
+Dir::Cache "$apt";
+APT::Sandbox::User "$(id -un)";
+END
+    (
+        export APT_CONFIG=$apt/apt.conf
+        apt-get -qq update
+        unpack_with_dependencies "$1/root" busybox-static dash kmod socat kubernetes-client libgcc-s1
+        unpack_kernel "$1/kernel" linux-image-6.12-arm64-16k
+        unpack "$1" libstd-rust-web-dev
+    )
+    rm -r "$apt"
+}
+
 # pip_create DIRECTORY PROGRAM VERSION: only the program goes into DIRECTORY/path, so the user's python3 stays first on PATH.
 pip_create() {
     python3 -m venv "$1"
@@ -294,6 +319,11 @@ install_group() {
             [ -n "${GUEST_KERNEL:-}" ] || once "$cache/$kernel" unpack_kernel "$cache/$kernel" "$kernel"
             print_export GUEST_TOOLS "${GUEST_TOOLS:-$cache/guest}"
             print_export GUEST_KERNEL "${GUEST_KERNEL:-$cache/$kernel}"
+            ;;
+        arm)
+            apt_install aarch64-linux-gnu-gcc:{gcc-aarch64-linux-gnu,libc6-dev-arm64-cross}
+            [ -n "${ARM_TOOLS:-}" ] || once "$cache/arm" unpack_arm "$cache/arm"
+            print_export ARM_TOOLS "${ARM_TOOLS:-$cache/arm}"
             ;;
         browser) apt_install chromium:chromium chromedriver:chromium-driver ;;
         systemd) apt_install systemd-analyze:systemd ;;

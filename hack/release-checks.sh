@@ -5,6 +5,7 @@
 #   advisories         no dependency has a known vulnerability; downloads the RustSec database
 #   minimum-rust       the oldest supported Rust, which rustup must have, type-checks everything
 #   macos              the program and its tests type-check for Apple silicon; see hack/check-macos.sh
+#   arm                the demo, `verify` and the proxy work on an emulated arm64 machine; see hack/test-arm.sh
 #   libraries          another program can use both libraries with an older Kubernetes version
 #   flags              every command keeps the flags and the environment variables of the last release
 #   package            the crates can be packaged
@@ -23,7 +24,7 @@ source hack/steps.sh
 
 release=f9a7e717
 minimum_rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-checks=(advisories minimum-rust macos libraries flags package tests kind kustomize-upgrade helm-upgrade cut-off)
+checks=(advisories minimum-rust macos arm libraries flags package tests kind kustomize-upgrade helm-upgrade cut-off)
 
 (($#)) || set -- "${checks[@]}"
 for name; do
@@ -62,6 +63,7 @@ check() {
     advisories) cargo-deny --locked check advisories ;;
     minimum-rust) cargo "+$minimum_rust.0" check --workspace --all-targets --locked ;;
     macos) hack/check-macos.sh ;;
+    arm) hack/test-arm.sh ;;
     libraries) hack/check-libraries.sh ;;
     flags) keeps_released_flags ;;
     package) cargo package --workspace --exclude service-tests --locked ;;
