@@ -6,6 +6,7 @@
 #        hack/bench/controllers.sh backlog                           only one of its figures: an unready pod behind 600 Services
 #        hack/bench/controllers.sh takeover                          only those of a change of leader, with 200 changed Services
 #        hack/bench/controllers.sh cost                              only the CPU, memory and bytes with 10,000 pods
+#        hack/bench/controllers.sh total                             only the cost of kube-controller-manager with its usual controllers, alone and next to ours
 #        hack/bench/controllers.sh rollout                           only the bytes and delays of a large Service's rollout
 #        hack/bench/controllers.sh complete-rollout                  the same, when a new revision replaces all of 1,000 pods
 #        hack/bench/controllers.sh [--controllers=NAMES] SIZE...     alone, on the lab: medium medium1ns large huge limit
@@ -27,7 +28,7 @@ if [[ -z ${BENCH_EXAMPLES:-} ]]; then
     cargo build --release --quiet -p service-tests --features tools --example tools
     BENCH_EXAMPLES=$target/release/examples
 fi
-if (($#)) && [[ ! $1 =~ ^(backlog|takeover|large-takeover|cost|rollout|complete-rollout)$ ]]; then exec "$BENCH_EXAMPLES/tools" bench_controllers "$SCM_BINARY" "$@"; fi
+if (($#)) && [[ ! $1 =~ ^(backlog|takeover|large-takeover|cost|total|rollout|complete-rollout)$ ]]; then exec "$BENCH_EXAMPLES/tools" bench_controllers "$SCM_BINARY" "$@"; fi
 
 exports=$(hack/install-tools.sh kubernetes)
 eval "$exports"
@@ -55,9 +56,20 @@ rollout_turns() {
         printf 'ours, 20 requests a second: %q run --kube-api-qps=20 --kube-api-burst=30\n' "$SCM_BINARY"
     done
 }
+# Nothing renews the Nodes' Leases, so upstream gets a grace period that never ends.
+total_turns() {
+    local usual three=-endpointslice-controller,-endpoints-controller,-endpointslice-mirroring-controller
+    usual=$(printf 'env -u GOGC -u GOMEMLIMIT %q' "$KUBE_BIN/kube-controller-manager")
+    usual+=" --kube-api-qps=-1 --leader-elect=false --node-monitor-grace-period=24h --node-startup-grace-period=24h --controllers='*',bootstrapsigner,tokencleaner"
+    for ((round = 0; round < ${ROUNDS:-3}; round++)); do
+        printf 'upstream: %s\n' "$usual"
+        printf 'upstream without the three, and ours: %s,%s & %q run --leader-elect=false\n' "$usual" "$three" "$SCM_BINARY"
+    done
+}
 # The server collects garbage only between phases. One cycle costs more than a restart, and falls into a phase by chance.
 (($#)) || turns all | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream
 [[ ${1:-} != cost ]] || turns | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream
+[[ ${1:-total} != total ]] || total_turns | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream total
 [[ ${1:-backlog} != backlog ]] || turns | "$BENCH_EXAMPLES/tools" bench_upstream backlog
 [[ ${1:-takeover} != takeover ]] || turns | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream takeover
 [[ ${1:-rollout} != rollout ]] || rollout_turns all | "$BENCH_EXAMPLES/tools" bench_upstream rollout

@@ -4,12 +4,13 @@
 # Usage: hack/bench/figures.sh [GROUP...]    (default: all)
 #
 #   allocation     the lab with the allocation controller, next to kube-apiserver with etcd
-#   controllers    cost, backlog, change of leader and rollout, next to kube-controller-manager
+#   controllers    cost alone and in total, backlog, change of leader and rollout, next to kube-controller-manager
 #   admission      a create with the webhook, next to a bare kube-apiserver
 #   faults         the fault matrix, next to kube-controller-manager
 #   proxy          5,000 Services, next to kube-proxy
 #   load-balancer  failover, next to keepalived
 #   packet-loss    false moves under broadcast loss, next to keepalived
+#   dead-node      failed connections after a Node loses power, next to upstream with two grace periods; needs cgroup v1
 #   silent-nodes   the cost of --withdraw-unreachable-nodes, next to the flag turned off
 #   health         health checks, which have no peer
 #   check          how `check` scales, which has no peer
@@ -21,7 +22,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-groups=(allocation controllers admission faults proxy load-balancer packet-loss silent-nodes health check logs soak)
+groups=(allocation controllers admission faults proxy load-balancer packet-loss dead-node silent-nodes health check logs soak)
 (($#)) || set -- "${groups[@]}"
 for group; do
     if [[ " ${groups[*]} " != *" $group "* ]]; then
@@ -65,6 +66,7 @@ for group; do
         hack/bench/failover.py --impaired
         ;;
     packet-loss) hack/bench/failover.py --soak 600 --busy-loops 0 --broadcast-loss 20 ;;
+    dead-node) hack/bench/dead-node.sh ;;
     silent-nodes) hack/bench/silent_nodes.py ;;
     health) hack/bench/health.py "$SCM_BINARY" ;;
     check) hack/bench/check.py 1000 10000 ;;

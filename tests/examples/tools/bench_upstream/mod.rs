@@ -9,6 +9,7 @@
 //! - `backlog`: the time to publish that a pod is unready, while many other Services are queued for a reconcile.
 //! - `takeover` and `large-takeover`: the cost of a change of leader.
 //! - `rollout`: how much data the rollout of a large Service sends to each node.
+//! - `total`: the memory and the CPU of several processes that run at the same time.
 
 mod backlog;
 mod large_takeover;
@@ -16,6 +17,7 @@ mod relay;
 mod rollout;
 mod scenario;
 mod takeover;
+mod total;
 
 use std::{error::Error, process::ExitCode, time::Duration};
 
@@ -61,6 +63,7 @@ async fn run() -> BenchResult<()> {
         Some("backlog") => return backlog::compare(assets.as_ref()).await,
         Some("takeover") => return takeover::compare(assets.as_ref()).await,
         Some("rollout") => return rollout::compare(assets.as_ref()).await,
+        Some("total") => return total::compare(assets.as_ref()).await,
         _ => {}
     }
     let mut scenario = Scenario::start(assets.as_ref()).await?;

@@ -30,6 +30,8 @@ pub(crate) const UPDATES: usize = 500;
 pub(crate) const PER_SECOND: u32 = 50;
 /// A phase ends after this long without traffic.
 pub(crate) const QUIET_PERIOD: Duration = Duration::from_secs(2);
+/// kube-controller-manager can pause while it starts its controllers, so a quiet period alone does not show that it has started.
+const START_OF_ALL_CONTROLLERS: Duration = Duration::from_secs(20);
 pub(crate) const PHASES: [&str; 4] = ["Cold start", "Restart", "Readiness changes", "Irrelevant updates"];
 pub(crate) const MEASURES: [&str; 6] =
     ["CPU, ms", "API server CPU, ms", "sent, kB", "received, kB", "server writes", "peak memory, MiB"];
@@ -52,19 +54,38 @@ pub(crate) fn spawn(command: &str, dir: &Path) -> BenchResult<Process> {
 
 /// Like `spawn`, but with the given leader election flags.
 pub(crate) fn spawn_with(command: &str, election: &str, dir: &Path) -> BenchResult<Process> {
-    let flags = "--controllers=endpointslice-controller,endpoints-controller --bind-address=127.0.0.1 --secure-port=0";
+    spawn_command(
+        &format!("{command} --controllers=endpointslice-controller,endpoints-controller {election}"),
+        dir,
+        "log",
+    )
+}
+
+/// Starts a command that chooses its own controllers. It writes to the file `log` in `dir`.
+fn spawn_command(command: &str, dir: &Path, log: &str) -> BenchResult<Process> {
     let mut shell = Command::new("sh");
     shell
         .arg("-c")
-        .arg(format!("exec {command} {flags} {election} --kubeconfig=\"$0\""))
+        .arg(format!("exec {command} --bind-address=127.0.0.1 --secure-port=0 --kubeconfig=\"$0\""))
         .arg(dir.join("kubeconfig"));
-    Ok(Process::start(shell, &dir.join("log"))?)
+    Ok(Process::start(shell, &dir.join(log))?)
 }
 
 /// The number of writes that the server has stored.
 pub(crate) async fn revision(client: &Client) -> BenchResult<u32> {
     let (_, list) = client.get("/api/v1/namespaces?limit=1").await?;
     Ok(list["metadata"]["resourceVersion"].as_str().unwrap_or_default().parse()?)
+}
+
+/// The prime 7919 scatters consecutive numbers over the workload's pods.
+fn scattered_pod(number: usize) -> usize {
+    number * 7919 % WORKLOAD.total_pods()
+}
+
+/// The first half of these updates makes pods unready, and the second half makes the same pods ready again.
+fn readiness_changes() -> Vec<LoadRequest> {
+    let half = UPDATES / 2;
+    (0..UPDATES).map(|number| WORKLOAD.status(scattered_pod(number % half), number >= half)).collect()
 }
 
 impl Scenario {
@@ -88,11 +109,7 @@ impl Scenario {
         }
         let (process, cold) = self.measure_startup(command).await?;
         process.kill().await?;
-        let slice_watch = SliceWatch::follow(&self.server.target).await?;
-        if !slice_watch.until_ready(WORKLOAD.total_pods(), Duration::from_mins(1)).await {
-            return Err(format!("`{command}` published only {} endpoints", slice_watch.ready()).into());
-        }
-        drop(slice_watch);
+        self.expect_all_endpoints(command).await?;
         let [restart, readiness, irrelevant] = self.measure_warm_turn(command).await?;
         Ok([cold, restart, readiness, irrelevant])
     }
@@ -101,17 +118,50 @@ impl Scenario {
     pub(crate) async fn measure_warm_turn(&mut self, command: &str) -> BenchResult<[Cost; 3]> {
         self.turns += 1;
         let (process, restart) = self.measure_startup(command).await?;
-        let (pod, half) = (|number: usize| number * 7919 % WORKLOAD.total_pods(), UPDATES / 2);
-        // The first half of the updates makes pods unready, and the second half makes the same pods ready again. The prime 7919 scatters
-        // these pods over the workload.
-        let readiness_changes =
-            (0..UPDATES).map(|number| WORKLOAD.status(pod(number % half), number >= half));
-        let readiness = self.measure_updates(&process, readiness_changes.collect()).await?;
+        let readiness = self.measure_updates(&process, readiness_changes()).await?;
         let irrelevant_updates =
-            (0..UPDATES).map(|number| WORKLOAD.irrelevant_status(pod(number), self.turns));
+            (0..UPDATES).map(|number| WORKLOAD.irrelevant_status(scattered_pod(number), self.turns));
         let irrelevant = self.measure_updates(&process, irrelevant_updates.collect()).await?;
         process.kill().await?;
         Ok([restart, readiness, irrelevant])
+    }
+
+    /// Runs the shell commands at the same time. Returns the cost of each process in the start, and in the readiness changes.
+    pub(crate) async fn measure_together(&self, commands: &[&str]) -> BenchResult<Vec<[Cost; 2]>> {
+        let before = self.begin_phase(None).await?;
+        let mut processes = Vec::new();
+        for (number, command) in commands.iter().enumerate() {
+            processes.push(spawn_command(command, self.dir.path(), &format!("log-{number}"))?);
+        }
+        sleep(START_OF_ALL_CONTROLLERS).await;
+        let mut starts = Vec::new();
+        for process in &mut processes {
+            process.check_running()?;
+            starts.push(self.end_phase(process, before).await?);
+        }
+        let mut befores = Vec::new();
+        for process in &processes {
+            befores.push(self.begin_phase(process.id()).await?);
+        }
+        send_paced(&self.server.target, readiness_changes(), CONNECTIONS, PER_SECOND).await?;
+        let mut costs = Vec::new();
+        for ((process, start), before) in processes.iter().zip(starts).zip(befores) {
+            costs.push([start, self.end_phase(process, before).await?]);
+        }
+        // Another controller could have deleted the pods, or marked them as unready.
+        self.expect_all_endpoints(&commands.join(" & ")).await?;
+        for process in processes {
+            process.kill().await?;
+        }
+        Ok(costs)
+    }
+
+    async fn expect_all_endpoints(&self, command: &str) -> BenchResult<()> {
+        let slice_watch = SliceWatch::follow(&self.server.target).await?;
+        if !slice_watch.until_ready(WORKLOAD.total_pods(), Duration::from_mins(1)).await {
+            return Err(format!("`{command}` published only {} endpoints", slice_watch.ready()).into());
+        }
+        Ok(())
     }
 
     async fn measure_startup(&self, command: &str) -> BenchResult<(Process, Cost)> {
