@@ -34,7 +34,10 @@ pub fn hazard(script: &str) -> Option<&'static str> {
 }
 
 fn without_here_documents(block: &str) -> String {
-    let parts = block.split("\nEND\n").map(|part| part.split_once("<<").map_or(part, |(command, _)| command));
+    let parts = block.split_inclusive("\nEND\n").map(|part| match part.split_once("<<") {
+        Some((command, _)) if part.ends_with("\nEND\n") => command,
+        _ => part,
+    });
     parts.collect::<Vec<_>>().join("\n")
 }
 
@@ -49,6 +52,7 @@ fn without_here_documents(block: &str) -> String {
 #[case("kubectl get pods -l \"!app\"", "a history expansion")]
 #[case("docker pull \"$image:latest\"", "a modifier")]
 #[case("apply <<END\na: [1]\nEND\ncurl http://[::1]/", "an unquoted pattern")]
+#[case("jq . <<<\"$list\" # all", "a comment")]
 fn what_zsh_misreads_is_found(#[case] block: &str, #[case] expected: &str) {
     assert_eq!(hazard(block), Some(expected));
 }
