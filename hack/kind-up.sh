@@ -36,6 +36,8 @@ name=service-controllers
 program=service-controller-manager
 image=service-controller-manager:0.10.0
 node_image=${KIND_NODE_IMAGE:-}
+# Many users of Arm Macs set this to linux/amd64, but kind's nodes do not start under emulation, and the image must match them.
+unset DOCKER_DEFAULT_PLATFORM
 
 kube() { kubectl --context "kind-$name" "$@"; }
 wants() { [[ " $components " == *" $1 "* ]]; }

@@ -14,7 +14,7 @@ const UPSTREAM_CONTROLLERS_DISABLED: &str = "FLAGS=-endpointslice-controller,-se
 /// A fake fails if its command line contains the value of `FAILS`.
 const FAKES: &str = r#"
 exec 3>&1
-record() { echo "$*" >&3; [[ $* != *"${FAILS-nothing}"* ]]; }
+record() { echo "$*${DOCKER_DEFAULT_PLATFORM:+ for $DOCKER_DEFAULT_PLATFORM}" >&3; [[ $* != *"${FAILS-nothing}"* ]]; }
 engine() {
     record "$@" || return 2
     # Read a Dockerfile that is piped in, so that its writer does not get SIGPIPE.
@@ -136,6 +136,12 @@ fn kind_chooses_the_node_image_unless_the_user_does(
     assert_eq!(creation.strip_prefix(" --image ").unwrap_or(creation), image);
     assert_eq!(creation.is_empty(), image.is_empty());
     assert_eq!(log.split_once("build -t").unwrap().0.contains("warning: "), warns, "{log}");
+}
+
+#[test]
+fn the_image_and_the_nodes_have_the_architecture_of_the_host() {
+    let log = kind_up("DOCKER_DEFAULT_PLATFORM=linux/amd64", "all").unwrap();
+    assert!(log.contains("kind create") && !log.contains("linux/amd64"), "{log}");
 }
 
 #[rstest]
