@@ -106,6 +106,8 @@ Examples:
 
 pub(super) const COMPLETION: &str = "\
 Examples:
+  Print the script for zsh:
+    service-controller-manager completion zsh
   Install the completions of bash, zsh or fish:
     service-controller-manager completion bash > /etc/bash_completion.d/service-controller-manager
     service-controller-manager completion zsh > ~/.zfunc/_service-controller-manager
