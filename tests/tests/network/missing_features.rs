@@ -153,7 +153,8 @@ async fn a_family_needs_its_features_only_once_it_has_services() {
     let service = "{apiVersion: v1, kind: Service, metadata: {name: six}, spec: {ipFamilies: [IPv6], ports: [{port: 80}]}}";
     node.lab.ok_with("create -f -", &format!("---\n{service}")).await;
     until("the option in /readyz", || get(READY).contains("CONFIG_NFT_FIB_IPV6")).await;
-    node.lab.ok("delete service six web").await;
+    // The proxy is ready as soon as `six` is gone, so `web` must be deleted first.
+    node.lab.ok("delete service web six").await;
     until_status(READY, "200").await;
     assert!(from_client(NODE_PORT).is_none());
 }
