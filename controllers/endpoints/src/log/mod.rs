@@ -78,6 +78,8 @@ struct ServiceLog {
     is_new: bool,
     /// The latest verdict, and since when this process has known it.
     verdict: Option<(Verdict, Instant)>,
+    /// The resource version of the Service's last change, if that came during a port mismatch.
+    changed_during_mismatch: Option<u64>,
     waiting: Option<Box<waiting::Waiting>>,
     /// One entry for each controller whose last write failed.
     failed_writes: Vec<writes::FailedWrite>,

@@ -79,6 +79,10 @@ impl Logger<'_> {
         {
             target_ports::warn_of_missing(new, &objects.pods.pods_of(&name.1).collect::<Vec<_>>());
         }
+        if let Some(logged) = self.log.services.get_mut(&name) {
+            let state = logged.verdict.map(|(verdict, _)| verdict.state);
+            logged.changed_during_mismatch = (state == Some(ServiceState::PortMismatch)).then_some(version);
+        }
         if self.log.mode == Mode::Shadow {
             self.compare_soon(name.clone());
             if let Some(change) = describe_change(old, new) {

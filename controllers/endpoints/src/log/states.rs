@@ -171,10 +171,16 @@ impl<'a> Logger<'a> {
         let index = self.index;
         // Upstream keeps no endpoints.
         let rules = (self.log.mode == Mode::Writing).then(|| EndpointRules::new(index, service));
+        let name = (key.namespace.clone(), key.name.clone());
         Judge {
             service,
+            changed_during_mismatch: self
+                .log
+                .services
+                .get(&name)
+                .and_then(|logged| logged.changed_during_mismatch),
             other_slices: self.slices(&other_controller(key)),
-            has_external_endpoint: self.log.external.serve(&(key.namespace.clone(), key.name.clone())),
+            has_external_endpoint: self.log.external.serve(&name),
             is_kept: Box::new(move |endpoint: &Endpoint| {
                 rules.as_ref().is_some_and(|rules| can_be_kept(index, rules, endpoint))
             }),

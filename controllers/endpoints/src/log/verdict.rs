@@ -11,6 +11,8 @@ use service_controllers_runtime::verdict::EndpointRules;
 /// Everything that decides the state of a Service, apart from the slices of one controller. The log and the gauge both use it.
 pub(super) struct Judge<'a> {
     pub(super) service: &'a Service,
+    /// The resource version of the Service's last change, if that came during a port mismatch.
+    pub(super) changed_during_mismatch: Option<u64>,
     /// The slices of the other controller, which is the EndpointSlice or the mirroring controller.
     pub(super) other_slices: Vec<Arc<Slice>>,
     /// Whether a slice of any other manager has a ready endpoint.
@@ -23,7 +25,7 @@ impl Judge<'_> {
     /// The state of each IP family.
     pub(super) fn states(&self, own_slices: &[Arc<Slice>]) -> Vec<(AddressType, ServiceState)> {
         let slices = [own_slices, &self.other_slices].concat();
-        let state = |family| match state_in(family, self.service, &slices, &self.is_kept) {
+        let state = |family| match self.state_in(family, &slices) {
             ServiceState::Down | ServiceState::NoneServing | ServiceState::PortMismatch
                 if self.has_external_endpoint =>
             {
@@ -55,43 +57,41 @@ impl Judge<'_> {
         };
         verdict.unwrap_or_default()
     }
-}
 
-fn state_in(
-    family: AddressType,
-    service: &Service,
-    slices: &[Arc<Slice>],
-    is_kept: &dyn Fn(&Endpoint) -> bool,
-) -> ServiceState {
-    let ready = || endpoints_in(slices, family).filter(|endpoint| endpoint.is_ready());
-    let is_served = |port| {
-        slices_in(slices, family)
-            .any(|slice| has_port(service, slice, port) && slice.endpoints.iter().any(Endpoint::is_ready))
-    };
-    if kept_in(family, service, slices, is_kept) > 0 {
-        ServiceState::Kept
-    } else if ready().next().is_none() {
-        ServiceState::Down
-    } else if ready().all(|endpoint| endpoint.serving == Some(false)) {
-        ServiceState::NoneServing
-    } else if service.headless || service.ports.iter().all(is_served) {
-        // The name of a headless Service resolves to its endpoints, whichever ports they have.
-        ServiceState::Up
-    } else {
-        ServiceState::PortMismatch
+    fn state_in(&self, family: AddressType, slices: &[Arc<Slice>]) -> ServiceState {
+        let service = self.service;
+        let ready = || endpoints_in(slices, family).filter(|endpoint| endpoint.is_ready());
+        let is_served = |port| {
+            slices_in(slices, family)
+                .any(|slice| self.has_port(slice, port) && slice.endpoints.iter().any(Endpoint::is_ready))
+        };
+        if kept_in(family, service, slices, &self.is_kept) > 0 {
+            ServiceState::Kept
+        } else if ready().next().is_none() {
+            ServiceState::Down
+        } else if ready().all(|endpoint| endpoint.serving == Some(false)) {
+            ServiceState::NoneServing
+        } else if service.headless || service.ports.iter().all(is_served) {
+            // The name of a headless Service resolves to its endpoints, whichever ports they have.
+            ServiceState::Up
+        } else {
+            ServiceState::PortMismatch
+        }
     }
-}
 
-/// Proxies match the port of a slice by its name and protocol.
-///
-/// The slices of pods follow the Service's ports, and omit only a named `targetPort` that the pods lack. Any other difference means that
-/// a change has reached only one of the two watches.
-fn has_port(service: &Service, slice: &Slice, port: &ServicePort) -> bool {
-    let may_be_omitted =
-        matches!(port.target, TargetPort::Name(_)) && slice.ports.iter().len() < service.ports.len();
-    let is_mirror = || slice.labels.get(MANAGED_BY).is_some_and(|manager| **manager == *MIRROR_MANAGER);
-    (service.selects_pods() && !may_be_omitted && !is_mirror())
-        || slice.ports.iter().any(|other| other.name == port.name && other.protocol == port.protocol)
+    /// Proxies match the port of a slice by its name and protocol.
+    ///
+    /// The slices of pods follow the Service's ports, and omit only a named `targetPort` that the pods lack. Any other difference means that
+    /// a change has reached only one of the two watches. A slice that is older than the change cannot end a mismatch, however.
+    fn has_port(&self, slice: &Slice, port: &ServicePort) -> bool {
+        let service = self.service;
+        let is_outdated = self.changed_during_mismatch.is_some_and(|version| slice.version < version);
+        let may_be_omitted =
+            matches!(port.target, TargetPort::Name(_)) && slice.ports.iter().len() < service.ports.len();
+        let is_mirror = || slice.labels.get(MANAGED_BY).is_some_and(|manager| **manager == *MIRROR_MANAGER);
+        (service.selects_pods() && !may_be_omitted && !is_outdated && !is_mirror())
+            || slice.ports.iter().any(|other| other.name == port.name && other.protocol == port.protocol)
+    }
 }
 
 /// The number of kept endpoints if they get all traffic of an IP family, and otherwise 0.
@@ -159,11 +159,39 @@ mod tests {
         let slices = [Arc::new(Slice::read(from_value(slice).unwrap(), shared))];
         let verdict = |has_external_endpoint| {
             let is_kept = Box::new(|endpoint: &Endpoint| endpoint.hostname.is_some());
-            Judge { service: &service, other_slices: Vec::new(), has_external_endpoint, is_kept }
-                .verdict(&slices)
+            Judge {
+                service: &service,
+                changed_during_mismatch: None,
+                other_slices: Vec::new(),
+                has_external_endpoint,
+                is_kept,
+            }
+            .verdict(&slices)
         };
         assert_eq!(verdict(false).to_string(), expected);
         let with_external = verdict(true).state;
         assert!(with_external.is_ordinary() || expected == "kept", "{with_external:?}");
+    }
+
+    #[rstest::rstest]
+    #[case(9, "port-mismatch")]
+    #[case(11, "up")]
+    fn only_a_slice_that_is_newer_than_the_service_ends_a_mismatch(
+        #[case] version: u64,
+        #[case] expected: &str,
+    ) {
+        let spec = json!({"ipFamilies": ["IPv4"], "selector": {"a": "b"}, "ports": [{"name": "sql", "targetPort": 5432}]});
+        let metadata = json!({"resourceVersion": version.to_string()});
+        let slice = json!({"metadata": metadata, "addressType": "IPv4", "ports": [{"name": "other"}], "endpoints": [{}]});
+        let shared = &mut Index::default().shared;
+        let judge = Judge {
+            service: &Service::read(&from_value(json!({"spec": spec})).unwrap(), shared),
+            changed_during_mismatch: Some(10),
+            other_slices: Vec::new(),
+            has_external_endpoint: false,
+            is_kept: Box::new(|_| false),
+        };
+        let slices = [Arc::new(Slice::read(from_value(slice).unwrap(), shared))];
+        assert_eq!(judge.verdict(&slices).to_string(), expected);
     }
 }

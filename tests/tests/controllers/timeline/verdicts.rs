@@ -281,6 +281,8 @@ impl World {
                 .filter(|pod| is_unconfirmed(pod) && pod["metadata"]["labels"] == spec["selector"]);
             unready.any(|pod| pod["metadata"]["name"] == endpoint["targetRef"]["name"])
         };
+        // Slices that have not followed a change of the Service begin no mismatch, but they do not end one either.
+        let was_mismatched = !self.steps.is_empty() && self.present().0 == "port-mismatch";
         if self.keeps_endpoints
             && spec["publishNotReadyAddresses"] != true
             && serving.peek().is_some()
@@ -292,7 +294,7 @@ impl World {
         } else if ready.iter().all(|(_, endpoint)| endpoint["conditions"]["serving"] == false) {
             "none-serving"
         } else if ready.iter().all(|(slice, _)| slice["ports"][0]["name"] != spec["ports"][0]["name"])
-            && (spec["selector"].is_null() || spec["ports"][0]["targetPort"].is_string())
+            && (spec["selector"].is_null() || spec["ports"][0]["targetPort"].is_string() || was_mismatched)
         {
             "port-mismatch"
         } else {
