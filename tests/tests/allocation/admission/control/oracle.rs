@@ -143,6 +143,11 @@ impl<'a> Run<'a> {
             "OutsidePool" | "PoolFallback" | "ExclusivePoolViolated" => {
                 self.records.iter().flat_map(misplaced).collect()
             }
+            // The Event names the value that the Service got instead of its reserved one.
+            "ReservationUnused" if warning.object == Pool::RESERVATION_OWNER => {
+                let of_owner = self.records.iter().filter(|record| record.sequence.name == warning.object);
+                of_owner.flat_map(misplaced).collect()
+            }
             "EightyPercentUsed" | "NinetyPercentUsed" | "Full" => {
                 return self.reached_eighty_percent(&warning.object);
             }
